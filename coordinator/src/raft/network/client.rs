@@ -19,6 +19,7 @@ use crate::raft::adapter::convert::{election, required_vote};
 use crate::raft::adapter::type_config::{TypeConfig, Vote};
 use crate::raft::snapshot::store::{Snapshot, SnapshotFile};
 use crate::raft::snapshot::stream::pieces;
+use crate::raft::types::NodeId;
 
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = RaftPeer;
@@ -51,8 +52,13 @@ impl RaftPeer {
                 client.vote(message).await
             }
         };
-        let reply = self.call(RPCTypes::Vote, timeout, call).await?;
-        election::vote_reply_from_wire(reply.into_inner()).map_err(|error| malformed(&error))
+        let reply = self.call(RPCTypes::Vote, timeout, call).await;
+        let (voters, voter) = (&self.network.voters, NodeId(self.target));
+        match &reply {
+            Ok(_) => voters.answered(voter, self.address()),
+            Err(error) => voters.failed(voter, self.address(), error),
+        };
+        election::vote_reply_from_wire(reply?.into_inner()).map_err(|error| malformed(&error))
     }
 }
 

@@ -18,7 +18,7 @@ use unanimo_proto::transport::Connector;
 
 use super::addresses::Addresses;
 use super::connection_pool::ConnectionPool;
-use super::reachability::Reachability;
+use super::reachability::{Calls, Reachability};
 use crate::raft::adapter::type_config::{TypeConfig, Vote};
 use crate::raft::log::purged_marker;
 use crate::raft::log::store::LogStore;
@@ -33,7 +33,8 @@ pub(in crate::raft) struct Network {
     pub(super) connector: Arc<dyn Connector>,
     pub(super) addresses: Arc<Addresses>,
     pub(super) connections: Arc<ConnectionPool>,
-    pub(super) reachability: Arc<Reachability>,
+    pub(super) followers: Arc<Reachability>,
+    pub(super) voters: Arc<Reachability>,
     pub(super) background: DiskExecutor,
     /// Timeout of a reply in a stream. Tolerates short stalls of a follower's disk, because a new stream costs more than the wait.
     pub(super) reply_timeout: Duration,
@@ -56,7 +57,8 @@ impl Network {
             connector,
             addresses: Arc::new(Addresses::new(options.peers.clone())),
             connections: Arc::default(),
-            reachability: Arc::new(Reachability::new(reply_timeout)),
+            followers: Arc::new(Reachability::new(Calls::Replication, reply_timeout)),
+            voters: Arc::new(Reachability::new(Calls::Votes, 5 * reply_timeout)),
             background,
             reply_timeout,
             log,

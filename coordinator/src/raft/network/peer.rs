@@ -159,13 +159,13 @@ impl RaftPeer {
     /// Records that the follower has answered a replication request.
     pub(super) fn note_reachable(&self) {
         let node = NodeId(self.target);
-        self.network.reachability.answered(node, self.address());
+        self.network.followers.answered(node, self.address());
     }
 
     /// Records that replication to the follower has failed.
     pub(super) fn note_unreachable(&self, error: &RpcError) {
         let node = NodeId(self.target);
-        self.network.reachability.failed(node, self.address(), error);
+        self.network.followers.failed(node, self.address(), error);
     }
 }
 

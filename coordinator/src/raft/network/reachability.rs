@@ -1,4 +1,4 @@
-//! Logs once when a follower becomes unreachable, and once when it answers again.
+//! Logs once when a node becomes unreachable for replication or for vote requests, and once when it answers again.
 //!
 //! Replaces openraft's own messages, dozens a second for each dead node, which [`LOG_FILTER`](crate::LOG_FILTER) suppresses.
 
@@ -11,7 +11,18 @@ use tokio::time::Instant;
 
 use crate::raft::types::NodeId;
 
+/// Failures that are further apart belong to different outages: a node sends vote requests only during elections.
+const MAX_PAUSE: Duration = Duration::from_secs(30);
+
+/// The calls whose failures are tracked.
+#[derive(Clone, Copy)]
+pub(super) enum Calls {
+    Replication,
+    Votes,
+}
+
 pub(super) struct Reachability {
+    calls: Calls,
     /// How long attempts have to fail before a warning, so that short breaks of a connection are not logged.
     threshold: Duration,
     outages: Mutex<BTreeMap<NodeId, Outage>>,
@@ -19,6 +30,7 @@ pub(super) struct Reachability {
 
 struct Outage {
     failing_since: Instant,
+    last_failure: Instant,
     logged: bool,
 }
 
@@ -29,8 +41,9 @@ pub(super) enum Event {
 }
 
 impl Reachability {
-    pub(in crate::raft) fn new(threshold: Duration) -> Self {
+    pub(super) fn new(calls: Calls, threshold: Duration) -> Self {
         Self {
+            calls,
             threshold,
             outages: Mutex::default(),
         }
@@ -39,22 +52,41 @@ impl Reachability {
     pub(in crate::raft) fn answered(&self, node: NodeId, address: &str) -> Option<Event> {
         let outage = self.lock().remove(&node).filter(|outage| outage.logged)?;
         let after = outage.failing_since.elapsed();
-        tracing::info!(%node, address, ?after, "follower reachable again");
+        match self.calls {
+            Calls::Replication => tracing::info!(%node, address, ?after, "follower reachable again"),
+            Calls::Votes => tracing::info!(%node, address, ?after, "voter answers again"),
+        }
         Some(Event::Reachable { after })
     }
 
     /// Has to be called for every failed attempt.
     pub(in crate::raft) fn failed(&self, node: NodeId, address: &str, error: &dyn Display) -> Option<Event> {
         let mut outages = self.lock();
-        let outage = outages.entry(node).or_insert_with(|| Outage {
-            failing_since: Instant::now(),
+        let now = Instant::now();
+        if matches!(self.calls, Calls::Votes) {
+            outages.retain(|_, outage| now - outage.last_failure <= MAX_PAUSE);
+        }
+        let outage = outages.entry(node).or_insert(Outage {
+            failing_since: now,
+            last_failure: now,
             logged: false,
         });
+        outage.last_failure = now;
         if outage.logged || outage.failing_since.elapsed() < self.threshold {
             return None;
         }
         outage.logged = true;
-        tracing::warn!(%node, address, %error, "follower unreachable; it catches up once it answers");
+        match self.calls {
+            Calls::Replication => {
+                tracing::warn!(%node, address, %error, "follower unreachable; it catches up once it answers");
+            }
+            Calls::Votes => tracing::warn!(
+                %node,
+                address,
+                %error,
+                "vote requests fail; start the node, or raise raft.election_min_ms if it is slow to answer"
+            ),
+        }
         Some(Event::Unreachable)
     }
 
@@ -71,7 +103,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_outage_is_logged_once_at_each_end() {
-        let reachability = Reachability::new(Duration::from_millis(600));
+        let reachability = Reachability::new(Calls::Replication, Duration::from_millis(600));
         let failed = |node| reachability.failed(NodeId(node), "there", &"connection refused");
         let answered = |node| reachability.answered(NodeId(node), "there");
         // A short break.
@@ -88,5 +120,19 @@ mod tests {
         assert_eq!(answered(2), Some(Event::Reachable { after }));
         assert_eq!(answered(2), None);
         assert_eq!(failed(2), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_election_that_fails_for_long_is_logged() {
+        let reachability = Reachability::new(Calls::Votes, Duration::from_millis(600));
+        for (requests, expected) in [(1, 0), (1, 0), (200, 1), (200, 1)] {
+            let mut warnings = 0;
+            for _ in 0..requests {
+                warnings += usize::from(reachability.failed(NodeId(2), "there", &"timeout").is_some());
+                advance(Duration::from_millis(400)).await;
+            }
+            assert_eq!(warnings, expected, "{requests} requests");
+            advance(MAX_PAUSE).await;
+        }
     }
 }
