@@ -13,8 +13,9 @@ use unanimo_core::Timestamp;
 use unanimo_core::coordinator::{AuditClock, FailureQuota};
 use unanimo_core::table::{AuditEntry, Command, CommandOutcome, Level};
 
-use super::peer_nodes::RecordOutcome;
-use super::{Driver, DriverError, DriverState, SettingError};
+use super::state::DriverState;
+use super::state::peer_nodes::RecordOutcome;
+use super::{Driver, DriverError, SettingError};
 use crate::audit_log;
 
 /// How long a node retries to record an entry. After that the entry is only in the log output of this node.

@@ -15,7 +15,8 @@ use unanimo_core::table::{
 };
 use unanimo_core::{ParticipantId, TransactionId};
 
-use super::{Driver, DriverError, DriverState};
+use super::state::DriverState;
+use super::{Driver, DriverError};
 use crate::config::check_window;
 use crate::raft::{MembershipError, NodeId};
 

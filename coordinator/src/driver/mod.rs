@@ -1,46 +1,28 @@
 //! The driver: runs transactions on the leader, from the request to the last acknowledgement.
 //!
-//! The protocol itself is [`unanimo_core::Transaction`]; the driver executes its effects. [`client_requests`] answers clients; one task
-//! runs one transaction ([`transaction`]); concurrent decisions share a Raft entry ([`proposer`]); [`participant_calls`] calls the members;
-//! [`inquiries`] answers participants in doubt; [`known_transactions`] reports transactions to operators; and [`takeover`] lets a new
-//! leader resume the work of the previous one.
+//! The protocol itself is [`unanimo_core::Transaction`]; the driver executes its effects. [`requests`] answers clients, and participants in
+//! doubt; one task runs one transaction ([`transaction`]); [`participant_calls`] calls the members; [`state`] has what the tasks share, such
+//! as the proposer of Raft entries; [`operators`] serves operators; and [`takeover`] lets a new leader resume the work of the previous one.
 //!
 //! Nothing in memory is needed for safety. A leader may lose all of it at any time: decisions are in the table (R1, R2),
 //! prepared branches are in the participants' journals (R3), and missing votes are requested again (R6).
 
-mod active_transactions;
-mod ages;
 mod audit;
 mod backups;
-mod client_requests;
 mod cluster_settings;
-mod cluster_time;
-mod decided_transactions;
 mod error;
-mod idempotency_keys;
-mod in_doubt;
-mod inquiries;
-mod known_transactions;
-mod lost_participants;
-mod lost_transactions;
-mod operator_requests;
+mod operators;
 mod participant_calls;
 mod participant_versions;
-mod peer_nodes;
-mod proposer;
-mod recent_decisions;
 mod registrations;
+mod requests;
 mod retention;
-mod revocation;
-mod rules;
-mod table;
+mod state;
 mod takeover;
-mod tasks;
 mod transaction;
-mod transaction_pages;
 mod transaction_usage;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -48,56 +30,33 @@ use tokio::time::Instant;
 use unanimo_core::table::Horizon;
 use unanimo_core::{ClusterId, ParticipantId};
 use unanimo_proto::transport::{Clock, Connector};
+use unanimo_proto::v1::DecisionSample;
 
 use crate::config::{LimitsConfig, LiveLimits, RetentionConfig};
 use crate::node::IdSource;
 use crate::raft::Replica;
-use active_transactions::ActiveTransactions;
 use audit::Auditor;
 pub(crate) use audit::CommandFailure;
 pub(crate) use backups::BackupRefusal;
 use backups::Backups;
 pub(crate) use cluster_settings::SettingError;
-use cluster_time::ClusterTime;
 pub(crate) use error::DriverError;
-use in_doubt::InDoubtTransactions;
-pub(crate) use known_transactions::{KnownMember, KnownTransaction, MemberProgress, TransactionState};
-use lost_transactions::LostTransactions;
-pub(crate) use lost_transactions::ResolveError;
-pub(crate) use operator_requests::SettleError;
-use participant_calls::Participants;
+pub(crate) use operators::{
+    KnownMember, KnownTransaction, MemberProgress, ResolveError, SettleError, TransactionFilter,
+    TransactionState,
+};
 pub(crate) use participant_calls::{Failure, HealthReport, is_without_reply};
 use participant_versions::ParticipantVersions;
-use peer_nodes::PeerNodes;
-use proposer::Proposer;
-use recent_decisions::RecentDecisions;
 use registrations::Newcomers;
-use tasks::DriverTasks;
-pub(crate) use transaction_pages::TransactionFilter;
-use transaction_usage::{Load, TransactionUsage};
+use state::DriverState;
+use state::in_doubt::InDoubtTransactions;
+use transaction_usage::Load;
 
 /// Runs transactions. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Driver {
     shared: Arc<DriverState>,
     requests: Arc<RequestState>,
-}
-
-/// State shared by all tasks of the driver.
-struct DriverState {
-    replica: Replica,
-    proposer: Proposer,
-    participants: Arc<Participants>,
-    peers: PeerNodes,
-    ids: Arc<dyn IdSource>,
-    time: ClusterTime,
-    /// The term in which this node leads and has applied all earlier decisions; none otherwise.
-    ready: watch::Sender<Option<u64>>,
-    running: Mutex<ActiveTransactions>,
-    usage: Arc<TransactionUsage>,
-    lost: LostTransactions,
-    recent_decisions: RecentDecisions,
-    tasks: DriverTasks,
 }
 
 /// State of registrations, inquiries and operators' commands that the tasks of transactions do not need.
@@ -114,33 +73,13 @@ impl Driver {
     /// replies from a majority.
     pub(crate) fn start(
         cluster: ClusterId,
-        (limits, retention): (LiveLimits, RetentionConfig),
+        config: (LiveLimits, RetentionConfig),
         replica: Replica,
         connector: Arc<dyn Connector>,
-        (clock, ids): (Arc<dyn Clock>, Arc<dyn IdSource>),
+        sources: (Arc<dyn Clock>, Arc<dyn IdSource>),
         quorum_timeout: Duration,
     ) -> Self {
-        let tasks = DriverTasks::default();
-        let usage = Arc::new(TransactionUsage::new(limits));
-        let shared = Arc::new(DriverState {
-            proposer: Proposer::start(replica.clone(), &tasks),
-            participants: Arc::new(Participants::new(
-                cluster.clone(),
-                replica.clone(),
-                Arc::clone(&connector),
-                Arc::clone(&usage),
-            )),
-            peers: PeerNodes::new(cluster, connector),
-            replica,
-            ids,
-            time: ClusterTime::new(retention, clock),
-            ready: watch::Sender::new(None),
-            running: Mutex::new(ActiveTransactions::new(Arc::clone(&usage))),
-            usage,
-            lost: LostTransactions::default(),
-            recent_decisions: RecentDecisions::new(),
-            tasks,
-        });
+        let shared = Arc::new(DriverState::start(cluster, config, replica, connector, sources));
         let leading = takeover::lead_whenever_elected(Arc::downgrade(&shared), quorum_timeout);
         let leading = shared.tasks.until_cancelled(leading);
         shared
@@ -180,6 +119,11 @@ impl Driver {
     /// The addresses of a participant that get no calls, because they fail while others answer.
     pub(crate) fn failing_addresses(&self, participant: &ParticipantId) -> Vec<String> {
         self.shared.participants.failing_addresses(participant)
+    }
+
+    /// The decisions of this leader in the last minutes, oldest first.
+    pub(crate) fn recent_decisions(&self) -> Vec<DecisionSample> {
+        self.shared.recent_decisions.ended(self.shared.time.wall_clock())
     }
 
     /// The limits in force.

@@ -6,7 +6,8 @@ use unanimo_core::table::{Addresses, Command, CommandResult, Horizon, View as _}
 use unanimo_core::{Address, Generation, ParticipantId};
 use unanimo_proto::Registering;
 
-use super::{Driver, DriverError, DriverState};
+use super::state::DriverState;
+use super::{Driver, DriverError};
 
 /// New participants whose registrations are in flight. They count against `limits.participants`.
 #[derive(Default)]

@@ -6,7 +6,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use unanimo_core::TransactionId;
 
-use super::{DriverState, retention};
+use super::retention;
+use super::state::DriverState;
 use crate::raft::{Leadership, Replica};
 
 /// Interval of the leader's quorum check.

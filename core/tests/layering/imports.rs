@@ -189,6 +189,9 @@ impl<'ast> Visit<'ast> for Reader<'_> {
         self.read_use(&item.tree, &[], is_public);
     }
 
+    /// `pub(in path)` imports nothing.
+    fn visit_visibility(&mut self, _: &'ast syn::Visibility) {}
+
     fn visit_path(&mut self, path: &'ast syn::Path) {
         let names: Path = path
             .segments
@@ -299,6 +302,9 @@ mod tests {
         let inner = ("log/a/inner.rs", "use crate::log::LIMIT;");
         assert_eq!(found(&[lends, file, inner]), Vec::<String>::new());
         assert_eq!(found(&[uses, file, inner]), ["log: a -> mod -> a"]);
+        let visible = ("log/a.rs", "pub(in crate::log) struct A;");
+        let inner = ("log/a/inner.rs", "");
+        assert_eq!(found(&[uses, visible, inner]), Vec::<String>::new());
     }
 
     #[test]

@@ -13,7 +13,8 @@ use unanimo_core::TransactionId;
 use unanimo_core::coordinator::WallClocks;
 use unanimo_core::table::{Command, time_step};
 
-use super::{DriverError, DriverState};
+use crate::driver::DriverError;
+use crate::driver::state::DriverState;
 use expiry_scan::ExpiryScan;
 
 /// Maximum delay of a new cluster's first cluster time, which waits until all first members have reported their levels.

@@ -9,9 +9,10 @@ use unanimo_core::{Members, RequestHash, Timestamp, Transaction, TransactionEffe
 
 use super::new_run::NewRun;
 use super::task::TransactionTask;
-use crate::driver::active_transactions::TransactionResult;
+use crate::driver::DriverError;
+use crate::driver::state::DriverState;
+use crate::driver::state::active_transactions::TransactionResult;
 use crate::driver::transaction_usage::InFlightSlot;
-use crate::driver::{DriverError, DriverState};
 
 /// A transaction that was started, or was active.
 pub(crate) enum StartResult {

@@ -17,11 +17,14 @@ use unanimo_core::{
 use unanimo_trace::{Span, SpanKind};
 
 use super::new_run::NewRun;
-use crate::driver::active_transactions::{ActiveTransaction, Inbox, TransactionProgress, TransactionResult};
+use crate::driver::DriverError;
 use crate::driver::participant_calls::{CallOutcome, FanOut, MemberCall, Messages, OverdueVotes};
-use crate::driver::table::ProposalOutcome;
+use crate::driver::state::DriverState;
+use crate::driver::state::active_transactions::{
+    ActiveTransaction, Inbox, TransactionProgress, TransactionResult,
+};
+use crate::driver::state::table::ProposalOutcome;
 use crate::driver::transaction_usage::InFlightSlot;
-use crate::driver::{DriverError, DriverState};
 use crate::metrics::{self, Alarm, IgnoredReply, Reply};
 
 /// A transaction that waits longer for a vote does not count against the in-flight limit of transactions of other members.

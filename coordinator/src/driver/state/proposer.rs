@@ -31,7 +31,7 @@ const ACKNOWLEDGEMENT_LINGER: Duration = Duration::from_millis(25);
 
 /// A cheap handle on the queue.
 #[derive(Clone)]
-pub(super) struct Proposer {
+pub(in crate::driver) struct Proposer {
     queue: mpsc::Sender<Pending>,
 }
 
@@ -62,7 +62,7 @@ impl Pending {
 }
 
 impl Proposer {
-    pub(super) fn start(replica: Replica, tasks: &DriverTasks) -> Self {
+    pub(in crate::driver) fn start(replica: Replica, tasks: &DriverTasks) -> Self {
         let (queue, pending) = mpsc::channel(QUEUE);
         // When this task ends, it drops the queue, and all callers get `Unknown`.
         let grouping = tasks.until_cancelled(group(replica.clone(), pending));
@@ -71,7 +71,7 @@ impl Proposer {
     }
 
     /// Proposes a command, and returns the result of applying it.
-    pub(super) fn propose(
+    pub(in crate::driver) fn propose(
         &self,
         command: Command,
     ) -> impl Future<Output = Result<CommandResult, ProposeError>> + Send + use<> {
@@ -79,7 +79,7 @@ impl Proposer {
     }
 
     /// Like [`propose`](Self::propose), for a command that may linger to be batched.
-    pub(super) fn propose_within(
+    pub(in crate::driver) fn propose_within(
         &self,
         linger: Duration,
         command: Command,
@@ -88,7 +88,10 @@ impl Proposer {
     }
 
     /// Proposes a command that may linger, and returns when it is applied or lost.
-    pub(super) fn propose_lazily(&self, command: Command) -> impl Future<Output = ()> + Send + use<> {
+    pub(in crate::driver) fn propose_lazily(
+        &self,
+        command: Command,
+    ) -> impl Future<Output = ()> + Send + use<> {
         // If the process stops, the command is lost, and the next leader repeats the delivery.
         self.enqueue(command, ACKNOWLEDGEMENT_LINGER).map(drop)
     }

@@ -8,7 +8,9 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use unanimo_core::{ParticipantId, TransactionId};
 
-use super::{Driver, DriverError, DriverState, KnownTransaction, MemberProgress, TransactionState};
+use super::{KnownTransaction, MemberProgress, TransactionState};
+use crate::driver::state::DriverState;
+use crate::driver::{Driver, DriverError};
 
 /// Maximum number of transactions that a page takes from each source.
 const PAGE: usize = 256;

@@ -7,10 +7,11 @@ use futures::TryFutureExt as _;
 use unanimo_core::table::{Command, CommandResult, DecisionRecord, Horizon, Proposal, Registration};
 use unanimo_core::{Members, ParticipantId, PromiseReports, TransactionId};
 
-use super::{DriverError, DriverState};
+use super::DriverState;
+use crate::driver::DriverError;
 
 /// The result of a proposed decision.
-pub(super) enum ProposalOutcome {
+pub(in crate::driver) enum ProposalOutcome {
     Record(DecisionRecord),
     Superseded(Members),
     Expired { watermark: TransactionId },
@@ -18,15 +19,18 @@ pub(super) enum ProposalOutcome {
 
 impl DriverState {
     /// The term in which this node leads and is ready.
-    pub(super) fn leading(&self) -> Result<u64, DriverError> {
+    pub(in crate::driver) fn leading(&self) -> Result<u64, DriverError> {
         (*self.ready.borrow()).ok_or(DriverError::NotLeader)
     }
 
-    pub(super) fn record(&self, transaction: TransactionId) -> Result<Option<DecisionRecord>, DriverError> {
+    pub(in crate::driver) fn record(
+        &self,
+        transaction: TransactionId,
+    ) -> Result<Option<DecisionRecord>, DriverError> {
         self.replica.record(transaction).map_err(DriverError::storage)
     }
 
-    pub(super) fn registration(
+    pub(in crate::driver) fn registration(
         &self,
         participant: &ParticipantId,
     ) -> Result<Option<Arc<Registration>>, DriverError> {
@@ -35,15 +39,15 @@ impl DriverState {
             .map_err(DriverError::storage)
     }
 
-    pub(super) fn horizon(&self) -> Result<Horizon, DriverError> {
+    pub(in crate::driver) fn horizon(&self) -> Result<Horizon, DriverError> {
         self.replica.horizon().map_err(DriverError::storage)
     }
 
-    pub(super) async fn barrier(&self) -> Result<(), DriverError> {
+    pub(in crate::driver) async fn barrier(&self) -> Result<(), DriverError> {
         self.replica.read_barrier().await.map_err(DriverError::from)
     }
 
-    pub(super) fn propose(
+    pub(in crate::driver) fn propose(
         &self,
         command: Command,
     ) -> impl Future<Output = Result<CommandResult, DriverError>> + Send + use<> {
@@ -53,7 +57,7 @@ impl DriverState {
     /// Proposes a decision, which may linger to be batched. Returns the recorded decision, which may be an earlier one (R1), the members
     /// that have to vote again (R11), or the watermark that has closed the transaction (R7). `reports` has what the members have reported
     /// with their votes.
-    pub(super) async fn decide(
+    pub(in crate::driver) async fn decide(
         &self,
         proposal: Proposal,
         reports: &PromiseReports,
@@ -64,7 +68,7 @@ impl DriverState {
     }
 
     /// Like [`decide`](Self::decide), but without its check, because an operator is responsible for the decision.
-    pub(super) async fn record_decision(
+    pub(in crate::driver) async fn record_decision(
         &self,
         proposal: Proposal,
         linger: Duration,

@@ -8,7 +8,9 @@ use futures::future::try_join_all;
 use unanimo_core::table::DecisionRecord;
 use unanimo_core::{ParticipantId, Timestamp, TransactionId};
 
-use super::{Driver, DriverError, DriverState, KnownTransaction};
+use super::KnownTransaction;
+use crate::driver::state::DriverState;
+use crate::driver::{Driver, DriverError};
 
 /// Maximum number of records that are read for one page.
 const SCANNED: usize = 1024;

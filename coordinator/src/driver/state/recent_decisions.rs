@@ -8,8 +8,6 @@ use hdrhistogram::Histogram;
 use unanimo_core::{Decision, Timestamp};
 use unanimo_proto::v1::DecisionSample;
 
-use super::Driver;
-
 const SAMPLE_SECONDS: u32 = 5;
 const SAMPLE_MS: u64 = SAMPLE_SECONDS as u64 * 1000;
 const SAMPLES: usize = 60;
@@ -17,7 +15,7 @@ const SAMPLES: usize = 60;
 const LONGEST_US: u64 = 600 * 1_000_000;
 
 /// Counts decisions, and the time that they took.
-pub(super) struct RecentDecisions {
+pub(in crate::driver) struct RecentDecisions {
     state: Mutex<DecisionSamples>,
 }
 
@@ -31,7 +29,7 @@ struct DecisionSamples {
 }
 
 impl RecentDecisions {
-    pub(super) fn new() -> Self {
+    pub(in crate::driver) fn new() -> Self {
         let times = match Histogram::new_with_bounds(1, LONGEST_US, 2) {
             Ok(times) => times,
             Err(error) => unreachable!("the bounds are constants: {error}"),
@@ -46,7 +44,7 @@ impl RecentDecisions {
     }
 
     /// Counts a decision, and the time since the start of its transaction.
-    pub(super) fn record(&self, now: Timestamp, decision: &Decision, took: Duration) {
+    pub(in crate::driver) fn record(&self, now: Timestamp, decision: &Decision, took: Duration) {
         let mut state = self.at(now);
         let count = match decision {
             Decision::Commit => &mut state.sample.committed,
@@ -58,7 +56,7 @@ impl RecentDecisions {
     }
 
     /// The completed samples of the last minutes.
-    fn ended(&self, now: Timestamp) -> Vec<DecisionSample> {
+    pub(in crate::driver) fn ended(&self, now: Timestamp) -> Vec<DecisionSample> {
         let state = self.at(now);
         let span = SAMPLE_MS * SAMPLES as u64;
         let recent = state.ended.iter().copied();
@@ -98,14 +96,6 @@ impl DecisionSamples {
             seconds: SAMPLE_SECONDS,
             ..Default::default()
         };
-    }
-}
-
-impl Driver {
-    /// The decisions of this leader in the last minutes, oldest first.
-    pub(crate) fn recent_decisions(&self) -> Vec<DecisionSample> {
-        let shared = &self.shared;
-        shared.recent_decisions.ended(shared.time.wall_clock())
     }
 }
 

@@ -11,7 +11,8 @@ use unanimo_core::table::{
 };
 use unanimo_core::{Limits, ParticipantId, Timestamp, TransactionId};
 
-use super::{DriverError, DriverState};
+use super::DriverState;
+use crate::driver::DriverError;
 use crate::raft::Replica;
 
 impl Node for DriverState {
@@ -41,7 +42,7 @@ impl Node for DriverState {
 
 impl DriverState {
     /// Confirms that this node leads, and waits until it has applied all earlier entries.
-    pub(super) async fn confirm(&self) -> Result<Freshness, DriverError> {
+    pub(in crate::driver) async fn confirm(&self) -> Result<Freshness, DriverError> {
         self.leading()?;
         // Boxed, because the future of every submit would otherwise reserve memory for it.
         Box::pin(self.barrier()).await?;

@@ -9,13 +9,13 @@ use tokio_util::task::TaskTracker;
 
 /// Starts tasks, and waits for their end.
 #[derive(Default)]
-pub(super) struct DriverTasks {
+pub(in crate::driver) struct DriverTasks {
     tracker: TaskTracker,
     stop: CancellationToken,
 }
 
 impl DriverTasks {
-    pub(super) fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
+    pub(in crate::driver) fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
     where
         F: Future + Send + 'static,
         F::Output: Send + 'static,
@@ -24,19 +24,19 @@ impl DriverTasks {
     }
 
     /// Runs a future until [`cancel`](Self::cancel). None if it was cancelled.
-    pub(super) fn until_cancelled<F: Future>(
+    pub(in crate::driver) fn until_cancelled<F: Future>(
         &self,
         future: F,
     ) -> impl Future<Output = Option<F::Output>> + use<F> {
         self.stop.clone().run_until_cancelled_owned(future)
     }
 
-    pub(super) fn cancel(&self) {
+    pub(in crate::driver) fn cancel(&self) {
         self.stop.cancel();
     }
 
     /// Waits until all tasks have ended, for `limit` at most.
-    pub(super) async fn wait(&self, limit: Duration) {
+    pub(in crate::driver) async fn wait(&self, limit: Duration) {
         self.tracker.close();
         if timeout(limit, self.tracker.wait()).await.is_err() {
             tracing::warn!("shutdown timeout: transaction tasks are still running");

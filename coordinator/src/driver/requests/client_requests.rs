@@ -7,11 +7,11 @@ use unanimo_core::coordinator::{self, AbortStep, CommitRequest, CommitStep, Fres
 use unanimo_core::table::Proposal;
 use unanimo_core::{Decision, Members, PromiseReports, Request, RequestHash, TransactionId};
 
-use super::active_transactions::TransactionResult;
-use super::table::ProposalOutcome;
-use super::transaction::{NewRun, StartResult};
-use super::transaction_usage::InFlightSlot;
-use super::{Driver, DriverError};
+use crate::driver::state::active_transactions::TransactionResult;
+use crate::driver::state::table::ProposalOutcome;
+use crate::driver::transaction::{NewRun, StartResult};
+use crate::driver::transaction_usage::InFlightSlot;
+use crate::driver::{Driver, DriverError};
 
 impl Driver {
     /// Runs a one-shot request, or joins the active transaction of the same request, and waits for the decision (R12).
@@ -62,7 +62,7 @@ impl Driver {
 
     /// Requests an abort from an active transaction, and returns its decision. None if the transaction has ended meanwhile: the table then
     /// has the decision.
-    pub(super) async fn abort_active(
+    pub(in crate::driver) async fn abort_active(
         &self,
         transaction: TransactionId,
     ) -> Option<Result<Decision, DriverError>> {
@@ -108,7 +108,7 @@ impl Driver {
     }
 
     /// Answers from the table, joins the active transaction, or starts one.
-    pub(super) async fn join_or_start(
+    pub(in crate::driver) async fn join_or_start(
         &self,
         request: CommitRequest<'_>,
         voting_timeout: Duration,

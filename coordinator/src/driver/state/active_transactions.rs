@@ -12,13 +12,14 @@ use tokio::time::Instant;
 use unanimo_core::table::Command;
 use unanimo_core::{Decision, ParticipantId, RequestHash, TransactionId, TransactionInput, TransactionPhase};
 
-use super::participant_calls::FailedCalls;
-use super::transaction_usage::{InFlightSlot, TransactionUsage};
-use super::{DriverError, DriverState};
+use super::DriverState;
+use crate::driver::DriverError;
+use crate::driver::participant_calls::FailedCalls;
+use crate::driver::transaction_usage::{InFlightSlot, TransactionUsage};
 
 /// The active transactions by id, and the admission of new ones. The map is read-only apart from `insert` and `remove`, which update the
 /// number of transactions in [`TransactionUsage`].
-pub(super) struct ActiveTransactions {
+pub(in crate::driver) struct ActiveTransactions {
     by_id: BTreeMap<TransactionId, ActiveTransaction>,
     usage: Arc<TransactionUsage>,
     /// Set when this node stops: no transaction starts after that.
@@ -26,7 +27,7 @@ pub(super) struct ActiveTransactions {
 }
 
 impl ActiveTransactions {
-    pub(super) fn new(usage: Arc<TransactionUsage>) -> Self {
+    pub(in crate::driver) fn new(usage: Arc<TransactionUsage>) -> Self {
         Self {
             by_id: BTreeMap::new(),
             usage,
@@ -35,11 +36,11 @@ impl ActiveTransactions {
     }
 
     /// Refuses new transactions from now on.
-    pub(super) fn hand_over(&mut self) {
+    pub(in crate::driver) fn hand_over(&mut self) {
         self.is_handing_over = true;
     }
 
-    pub(super) fn check_not_handing_over(&self) -> Result<(), DriverError> {
+    pub(in crate::driver) fn check_not_handing_over(&self) -> Result<(), DriverError> {
         match self.is_handing_over {
             true => Err(DriverError::HandingOver),
             false => Ok(()),
@@ -47,7 +48,7 @@ impl ActiveTransactions {
     }
 
     /// Reserves a slot for a new transaction. Needs the lock, so that check and reservation are atomic, and `drain` sees every reservation.
-    pub(super) fn admit(
+    pub(in crate::driver) fn admit(
         &self,
         operation_bytes: usize,
         keep_others_waiting: impl FnOnce() -> bool,
@@ -56,12 +57,12 @@ impl ActiveTransactions {
         self.usage.admit(operation_bytes, keep_others_waiting)
     }
 
-    pub(super) fn insert(&mut self, transaction: TransactionId, active: ActiveTransaction) {
+    pub(in crate::driver) fn insert(&mut self, transaction: TransactionId, active: ActiveTransaction) {
         self.by_id.insert(transaction, active);
         self.usage.set_active(self.by_id.len());
     }
 
-    pub(super) fn remove(&mut self, transaction: TransactionId) {
+    pub(in crate::driver) fn remove(&mut self, transaction: TransactionId) {
         self.by_id.remove(&transaction);
         self.usage.set_active(self.by_id.len());
     }
@@ -138,17 +139,17 @@ impl Inbox {
     }
 
     /// Resolves after a request.
-    pub(super) fn received(&self) -> Notified<'_> {
+    pub(in crate::driver) fn received(&self) -> Notified<'_> {
         self.received.notified()
     }
 
     /// Whether an abort was requested since the last call.
-    pub(super) fn take_abort(&self) -> bool {
+    pub(in crate::driver) fn take_abort(&self) -> bool {
         self.abort.swap(false, Ordering::Acquire)
     }
 
     /// Takes the acknowledgements since the last call.
-    pub(super) fn take_acknowledgements(&self) -> Vec<TransactionInput> {
+    pub(in crate::driver) fn take_acknowledgements(&self) -> Vec<TransactionInput> {
         let mut acknowledgements = self
             .acknowledgements
             .lock()
@@ -157,7 +158,7 @@ impl Inbox {
     }
 
     /// Takes the channels of the callers that wait for the progress.
-    pub(super) fn take_inspectors(&self) -> Vec<oneshot::Sender<TransactionProgress>> {
+    pub(in crate::driver) fn take_inspectors(&self) -> Vec<oneshot::Sender<TransactionProgress>> {
         let mut inspectors = self.inspectors.lock().unwrap_or_else(PoisonError::into_inner);
         std::mem::take(&mut *inspectors)
     }
@@ -177,12 +178,12 @@ pub(crate) struct TransactionProgress {
 }
 
 impl DriverState {
-    pub(super) fn running(&self) -> MutexGuard<'_, ActiveTransactions> {
+    pub(in crate::driver) fn running(&self) -> MutexGuard<'_, ActiveTransactions> {
         // The map is consistent between any two statements, so a panic elsewhere leaves it usable.
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn runs(&self, transaction: TransactionId) -> bool {
+    pub(in crate::driver) fn runs(&self, transaction: TransactionId) -> bool {
         self.running().contains_key(&transaction)
     }
 }

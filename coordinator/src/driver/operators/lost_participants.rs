@@ -3,7 +3,7 @@
 use unanimo_core::table::{Command, Registration};
 use unanimo_core::{ParticipantId, TransactionId, coordinator};
 
-use super::{Driver, DriverError, SettingError};
+use crate::driver::{Driver, DriverError, SettingError};
 
 impl Driver {
     /// Removes a participant whose data is lost. The tasks and the sweep that deliver decisions to it then treat them as acknowledged.

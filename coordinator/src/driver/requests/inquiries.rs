@@ -1,13 +1,19 @@
 //! Inquiries of branches in doubt (R5, R6).
 
+use tokio::time::Instant;
 use unanimo_core::coordinator::{self, Freshness, InquiryStep};
 use unanimo_core::{Decision, ParticipantId, Transaction};
 use unanimo_proto::{Inquiry, InquiryAnswer};
 
-use super::transaction::{NewRun, StartResult};
-use super::{Driver, DriverError};
+use crate::driver::transaction::{NewRun, StartResult};
+use crate::driver::{Driver, DriverError};
 
 impl Driver {
+    /// Notes that a participant has inquired about a transaction that is undecided.
+    pub(crate) fn note_doubt(&self, inquirer: &ParticipantId, inquiry: &Inquiry) {
+        self.requests.doubts.add(inquirer, inquiry, Instant::now());
+    }
+
     /// The decision for a branch in doubt, if this node has applied one.
     pub(crate) fn known_decision(&self, inquiry: &Inquiry) -> Result<Option<Decision>, DriverError> {
         coordinator::known_decision(&*self.shared, inquiry.transaction, inquiry.request_hash)

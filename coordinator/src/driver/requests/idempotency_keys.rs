@@ -6,8 +6,8 @@ use unanimo_core::coordinator::{CommitRequest, Freshness, KeyStep, bind_key, res
 use unanimo_core::table::{Binding, Command, CommandResult};
 use unanimo_core::{ClientId, Decision, IdempotencyKey, Request, TransactionId};
 
-use super::transaction_usage::InFlightSlot;
-use super::{Driver, DriverError};
+use crate::driver::transaction_usage::InFlightSlot;
+use crate::driver::{Driver, DriverError};
 
 impl Driver {
     /// Runs a one-shot request under an idempotency key of this client. The first request binds the key to its transaction, and later ones

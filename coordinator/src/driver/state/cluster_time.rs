@@ -12,7 +12,7 @@ use unanimo_proto::transport::Clock;
 use crate::config::RetentionConfig;
 
 /// The clocks of this node: its wall clock, and its [`ClusterClock`] with its monotonic clock and its configuration.
-pub(super) struct ClusterTime {
+pub(in crate::driver) struct ClusterTime {
     retention: RetentionConfig,
     wall_clock: Arc<dyn Clock>,
     started: Instant,
@@ -20,7 +20,7 @@ pub(super) struct ClusterTime {
 }
 
 impl ClusterTime {
-    pub(super) fn new(retention: RetentionConfig, wall_clock: Arc<dyn Clock>) -> Self {
+    pub(in crate::driver) fn new(retention: RetentionConfig, wall_clock: Arc<dyn Clock>) -> Self {
         Self {
             retention,
             wall_clock,
@@ -30,31 +30,31 @@ impl ClusterTime {
     }
 
     /// The time by this node's wall clock.
-    pub(super) fn wall_clock(&self) -> Timestamp {
+    pub(in crate::driver) fn wall_clock(&self) -> Timestamp {
         self.wall_clock.now()
     }
 
     /// The retention window of this node's configuration.
-    pub(super) fn configured_window(&self) -> Duration {
+    pub(in crate::driver) fn configured_window(&self) -> Duration {
         self.retention.window()
     }
 
     /// How far the timestamp of an id may be ahead.
-    pub(super) fn tolerance(&self) -> Duration {
+    pub(in crate::driver) fn tolerance(&self) -> Duration {
         Duration::from_millis(self.retention.future_tolerance_ms)
     }
 
-    pub(super) fn lead(&self, term: u64) {
+    pub(in crate::driver) fn lead(&self, term: u64) {
         self.clock().lead(term, self.started.elapsed());
     }
 
     /// Updates the time by a majority's clocks, without a horizon to propose.
-    pub(super) fn read(&self, clocks: &WallClocks) {
+    pub(in crate::driver) fn read(&self, clocks: &WallClocks) {
         self.clock().read(clocks, self.started.elapsed());
     }
 
     /// The next horizon to propose, under the settings and the retention window in force; none without the clocks of a majority.
-    pub(super) fn next_horizon(
+    pub(in crate::driver) fn next_horizon(
         &self,
         clocks: &WallClocks,
         known: Horizon,
@@ -65,11 +65,11 @@ impl ClusterTime {
     }
 
     /// The time by a majority's clocks; none before this node has read them.
-    pub(super) fn majority_time(&self) -> Option<Timestamp> {
+    pub(in crate::driver) fn majority_time(&self) -> Option<Timestamp> {
         self.clock().majority_time(self.started.elapsed())
     }
 
-    pub(super) fn of_new_id(&self, horizon: Horizon) -> Timestamp {
+    pub(in crate::driver) fn of_new_id(&self, horizon: Horizon) -> Timestamp {
         time_of_new_id(self.wall_clock(), horizon, self.tolerance())
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::Driver;
+use crate::driver::Driver;
 
 /// Ages of the oldest active transactions on this leader.
 pub(crate) struct Ages {

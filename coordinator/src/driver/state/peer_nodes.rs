@@ -26,7 +26,7 @@ const FIRST_TIMEOUT: Duration = Duration::from_millis(50);
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The result of an attempt to record a command in the audit trail.
-pub(super) enum RecordOutcome {
+pub(in crate::driver) enum RecordOutcome {
     Done,
     /// The cluster is at the level of an earlier version, or the leader refuses the entry.
     NoTrail,
@@ -35,18 +35,23 @@ pub(super) enum RecordOutcome {
 }
 
 /// The other nodes, to be called at their addresses.
-pub(super) struct PeerNodes {
+pub(in crate::driver) struct PeerNodes {
     cluster: ClusterId,
     connector: Arc<dyn Connector>,
 }
 
 impl PeerNodes {
-    pub(super) fn new(cluster: ClusterId, connector: Arc<dyn Connector>) -> Self {
+    pub(in crate::driver) fn new(cluster: ClusterId, connector: Arc<dyn Connector>) -> Self {
         Self { cluster, connector }
     }
 
     /// Reads the clocks of the voters. With `is_first` it waits only briefly for further voters once a majority has replied.
-    pub(super) async fn clocks(&self, replica: &Replica, own: Timestamp, is_first: bool) -> WallClocks {
+    pub(in crate::driver) async fn clocks(
+        &self,
+        replica: &Replica,
+        own: Timestamp,
+        is_first: bool,
+    ) -> WallClocks {
         let status = replica.status();
         let voters = status.nodes.iter().filter(|node| node.voter);
         let others = voters
@@ -71,7 +76,7 @@ impl PeerNodes {
     }
 
     /// The status of the node at this address, if it replies in time.
-    pub(super) async fn status(&self, address: &str) -> Option<GetStatusReply> {
+    pub(in crate::driver) async fn status(&self, address: &str) -> Option<GetStatusReply> {
         let channel = self.connector.channel(address).ok()?;
         let request = GetStatusRequest {
             cluster: self.cluster.as_str().into(),
@@ -84,7 +89,7 @@ impl PeerNodes {
     }
 
     /// Has the leader at this address record a command in the audit trail.
-    pub(super) async fn record_command(&self, address: &str, entry: &AuditEntry) -> RecordOutcome {
+    pub(in crate::driver) async fn record_command(&self, address: &str, entry: &AuditEntry) -> RecordOutcome {
         let Ok(channel) = self.connector.channel(address) else {
             return RecordOutcome::Unknown;
         };

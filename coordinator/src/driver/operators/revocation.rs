@@ -6,7 +6,7 @@ use unanimo_core::Timestamp;
 use unanimo_core::access::SerialNumber;
 use unanimo_core::table::{Command, CommandResult, Revocation, may_revoke, revoked_until};
 
-use super::{Driver, SettingError};
+use crate::driver::{Driver, SettingError};
 
 impl Driver {
     /// Revokes a certificate until it expires. Each node refuses new calls with it as soon as it has applied the revocation, and ends its

@@ -12,10 +12,11 @@ use unanimo_core::table::DecisionRecord;
 use unanimo_core::{Decision, Members, ParticipantId, TransactionId, TransactionPhase, Vote};
 use unanimo_proto::v1;
 
-use super::active_transactions::TransactionProgress;
-use super::in_doubt::InDoubtTransaction;
-use super::participant_calls::FailedCalls;
-use super::{Driver, DriverError, DriverState};
+use crate::driver::participant_calls::FailedCalls;
+use crate::driver::state::DriverState;
+use crate::driver::state::active_transactions::TransactionProgress;
+use crate::driver::state::in_doubt::InDoubtTransaction;
+use crate::driver::{Driver, DriverError};
 
 /// Timeout for the reply of a transaction's task. A task that ends meanwhile does not reply.
 const TASK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -99,7 +100,7 @@ impl Driver {
     }
 
     /// What this node knows about a transaction, without the descriptions of its members. Takes [`TASK_TIMEOUT`] at most.
-    pub(super) async fn known(
+    pub(in crate::driver) async fn known(
         &self,
         transaction: TransactionId,
     ) -> Result<Option<KnownTransaction>, DriverError> {
@@ -135,7 +136,7 @@ impl Driver {
 
 impl DriverState {
     /// The start time and the progress of an active transaction. None if no task replies within [`TASK_TIMEOUT`].
-    pub(super) async fn progress(
+    pub(in crate::driver) async fn progress(
         &self,
         transaction: TransactionId,
     ) -> Option<(Instant, TransactionProgress)> {
@@ -165,7 +166,7 @@ impl DriverState {
     }
 
     /// Combines a record with the progress of the task that delivers its decision, if there is one.
-    pub(super) fn decided(
+    pub(in crate::driver) fn decided(
         &self,
         transaction: TransactionId,
         record: DecisionRecord,

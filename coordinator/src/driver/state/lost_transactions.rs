@@ -1,5 +1,4 @@
-//! Transactions that may have been decided by the lost cluster that this one replaces: the members in doubt, and the decisions of
-//! operators.
+//! Transactions that may have been decided by the lost cluster that this one replaces, and their members in doubt.
 //!
 //! In memory only: members in doubt inquire again, so a new leader knows them within seconds.
 
@@ -7,18 +6,15 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use thiserror::Error;
 use tokio::time::Instant;
-use unanimo_core::coordinator::{self, InquiredRequest, ResolveStep, check_decision, may_have_lost};
+use unanimo_core::coordinator::{InquiredRequest, check_decision, may_have_lost};
 use unanimo_core::table::Proposal;
-use unanimo_core::{
-    AbortReason, Decision, Members, ParticipantId, PromiseReports, RequestHash, TransactionId,
-};
+use unanimo_core::{Members, ParticipantId, PromiseReports, RequestHash, TransactionId};
 use unanimo_proto::Inquiry;
 
+use super::DriverState;
 use super::in_doubt::{PRUNE_EVERY, SILENCE};
-use super::table::ProposalOutcome;
-use super::{Driver, DriverError, DriverState};
+use crate::driver::DriverError;
 
 /// Maximum number of requests (R14). Further requests are noted once members have stopped inquiring about some of these.
 const MAX_REQUESTS: usize = 16_384;
@@ -29,7 +25,7 @@ const REPORT_AFTER: Duration = Duration::from_secs(60);
 /// The requests about which members have inquired. Several requests may share an id (R12), and the lost cluster has committed at most one
 /// of them.
 #[derive(Default)]
-pub(super) struct LostTransactions(Mutex<LostRequests>);
+pub(in crate::driver) struct LostTransactions(Mutex<LostRequests>);
 
 #[derive(Default)]
 struct LostRequests {
@@ -46,27 +42,6 @@ struct LostRequest {
     since: Instant,
     inquired: Instant,
     is_reported: bool,
-}
-
-/// Why a transaction was not resolved.
-#[derive(Debug, Error)]
-pub(crate) enum ResolveError {
-    #[error(transparent)]
-    Driver(#[from] DriverError),
-    #[error(
-        "transaction {0} did not begin in a lost cluster that this one replaces, so its members decide; nothing was changed"
-    )]
-    NotLost(TransactionId),
-    #[error(
-        "no member has inquired about transaction {0} since this node became the leader, so none waits for the decision; if one is down, \
-         start it first. Nothing was changed"
-    )]
-    NotInDoubt(TransactionId),
-    #[error(
-        "members are in doubt about different requests under the id of transaction {0}, and at most one of them was committed. If none was, \
-         abort the transaction. Otherwise end each branch in the service's data; nothing was changed"
-    )]
-    SeveralRequests(TransactionId),
 }
 
 impl LostRequests {
@@ -111,7 +86,7 @@ impl LostTransactions {
     }
 
     /// All requests under this id.
-    fn requests(&self, transaction: TransactionId) -> Vec<InquiredRequest> {
+    pub(in crate::driver) fn requests(&self, transaction: TransactionId) -> Vec<InquiredRequest> {
         let first = (transaction, RequestHash::NONE);
         let known = self.lock();
         let known = known.requests.range(first..);
@@ -132,7 +107,7 @@ impl LostTransactions {
 
 impl DriverState {
     /// Notes that a member is in doubt about a transaction that the lost cluster may have decided.
-    pub(super) fn note_doubt_about_lost(
+    pub(in crate::driver) fn note_doubt_about_lost(
         &self,
         inquirer: &ParticipantId,
         inquiry: &Inquiry,
@@ -155,60 +130,13 @@ impl DriverState {
     }
 
     /// Refuses a decision that could contradict one of the lost cluster.
-    pub(super) fn check_decision(
+    pub(in crate::driver) fn check_decision(
         &self,
         proposal: &Proposal,
         reports: &PromiseReports,
     ) -> Result<(), DriverError> {
         let inquired = || self.lost.in_doubt(proposal.transaction, proposal.request_hash);
         check_decision(self, proposal, reports, inquired)
-    }
-}
-
-impl Driver {
-    /// Whether the lost cluster that this one replaces may have decided a transaction without a record here.
-    pub(crate) fn may_have_lost(&self, transaction: TransactionId) -> Result<bool, DriverError> {
-        may_have_lost(&*self.shared, transaction)
-    }
-
-    /// Records an operator's decision for a transaction that the lost cluster may have decided. Returns the recorded decision, which may be
-    /// an earlier one.
-    pub(crate) async fn resolve(
-        &self,
-        transaction: TransactionId,
-        commits: bool,
-    ) -> Result<Decision, ResolveError> {
-        let shared = &self.shared;
-        let term = shared.leading()?;
-        shared.barrier().await?;
-        let decision = match commits {
-            true => Decision::Commit,
-            false => Decision::Abort(AbortReason::Requested),
-        };
-        let (requests, now) = (shared.lost.requests(transaction), shared.time.wall_clock());
-        let proposal = match coordinator::resolve(&**shared, transaction, decision, &requests, now)? {
-            ResolveStep::Answer(decision) => return Ok(decision),
-            ResolveStep::NotLost => return Err(ResolveError::NotLost(transaction)),
-            ResolveStep::NotInDoubt => return Err(ResolveError::NotInDoubt(transaction)),
-            ResolveStep::SeveralRequests => return Err(ResolveError::SeveralRequests(transaction)),
-            ResolveStep::Decide(proposal) => proposal,
-        };
-        match shared.record_decision(proposal, Duration::ZERO).await? {
-            ProposalOutcome::Record(record) => {
-                shared.resume(transaction, record.clone(), term);
-                Ok(record.decision)
-            }
-            ProposalOutcome::Superseded(participants) => {
-                unreachable!(
-                    "an operator's decision uses no votes, but the table reports superseded votes of {participants:?}"
-                )
-            }
-            ProposalOutcome::Expired { watermark } => Err(DriverError::Expired {
-                transaction,
-                watermark,
-            }
-            .into()),
-        }
     }
 }
 

@@ -8,8 +8,9 @@ use unanimo_core::table::{Command, Witness};
 use unanimo_core::{Decision, Members, ParticipantId, TransactionId, TransactionInput};
 use unanimo_trace::Span;
 
-use super::participant_calls::{MemberCall, Messages, is_without_reply, one_line};
-use super::{Driver, DriverError, DriverState};
+use crate::driver::participant_calls::{MemberCall, Messages, is_without_reply, one_line};
+use crate::driver::state::DriverState;
+use crate::driver::{Driver, DriverError};
 
 /// Why a branch was not settled.
 #[derive(Debug, Error)]

@@ -11,18 +11,16 @@ use tokio::time::Instant;
 use unanimo_core::{Members, ParticipantId, TransactionId};
 use unanimo_proto::Inquiry;
 
-use super::Driver;
-
 /// How long a participant may be silent before its branch no longer counts as in doubt. Refused inquiries are repeated every 30 seconds,
 /// others much sooner.
-pub(super) const SILENCE: Duration = Duration::from_secs(90);
+pub(in crate::driver) const SILENCE: Duration = Duration::from_secs(90);
 /// Maximum number of transactions (R14). Beyond it the ones with the smallest ids are kept, because they are the oldest.
 const MAX_DOUBTS: usize = 4096;
 /// Minimum time between two scans for expired entries while the map is full.
-pub(super) const PRUNE_EVERY: Duration = Duration::from_secs(10);
+pub(in crate::driver) const PRUNE_EVERY: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
-pub(super) struct InDoubtTransactions(Mutex<KnownDoubts>);
+pub(in crate::driver) struct InDoubtTransactions(Mutex<KnownDoubts>);
 
 #[derive(Default)]
 struct KnownDoubts {
@@ -31,12 +29,12 @@ struct KnownDoubts {
 }
 
 #[derive(Clone)]
-pub(super) struct InDoubtTransaction {
-    pub(super) members: Members,
+pub(in crate::driver) struct InDoubtTransaction {
+    pub(in crate::driver) members: Members,
     /// The time of the first inquiry.
-    pub(super) since: Instant,
+    pub(in crate::driver) since: Instant,
     /// The time of the last inquiry of each prepared member.
-    pub(super) inquired: BTreeMap<ParticipantId, Instant>,
+    pub(in crate::driver) inquired: BTreeMap<ParticipantId, Instant>,
 }
 
 impl InDoubtTransaction {
@@ -70,7 +68,7 @@ impl KnownDoubts {
 }
 
 impl InDoubtTransactions {
-    fn add(&self, inquirer: &ParticipantId, inquiry: &Inquiry, now: Instant) {
+    pub(in crate::driver) fn add(&self, inquirer: &ParticipantId, inquiry: &Inquiry, now: Instant) {
         let mut known = self.lock();
         if !known.make_room(inquiry.transaction, now) {
             return;
@@ -87,7 +85,7 @@ impl InDoubtTransactions {
     }
 
     /// The first `limit` transactions after `after`.
-    pub(super) fn after(
+    pub(in crate::driver) fn after(
         &self,
         after: Option<TransactionId>,
         limit: usize,
@@ -101,25 +99,18 @@ impl InDoubtTransactions {
             .collect()
     }
 
-    pub(super) fn get(&self, transaction: TransactionId) -> Option<InDoubtTransaction> {
+    pub(in crate::driver) fn get(&self, transaction: TransactionId) -> Option<InDoubtTransaction> {
         let known = self.lock().doubts.get(&transaction).cloned();
         known.filter(|doubt| doubt.is_current(Instant::now()))
     }
 
     /// To be called when the transaction is decided.
-    pub(super) fn remove(&self, transaction: TransactionId) {
+    pub(in crate::driver) fn remove(&self, transaction: TransactionId) {
         self.lock().doubts.remove(&transaction);
     }
 
     fn lock(&self) -> MutexGuard<'_, KnownDoubts> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Driver {
-    /// Notes that a participant has inquired about a transaction that is undecided.
-    pub(crate) fn note_doubt(&self, inquirer: &ParticipantId, inquiry: &Inquiry) {
-        self.requests.doubts.add(inquirer, inquiry, Instant::now());
     }
 }
 

@@ -1,0 +1,15 @@
+//! What operators see of transactions, and their commands for transactions, participants and certificates.
+
+mod ages;
+mod decided_transactions;
+mod known_transactions;
+mod lost_participants;
+mod resolve;
+mod revocation;
+mod transaction_commands;
+mod transaction_pages;
+
+pub(crate) use known_transactions::{KnownMember, KnownTransaction, MemberProgress, TransactionState};
+pub(crate) use resolve::ResolveError;
+pub(crate) use transaction_commands::SettleError;
+pub(crate) use transaction_pages::TransactionFilter;
