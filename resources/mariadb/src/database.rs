@@ -255,8 +255,12 @@ impl Database {
 
     /// Counts a repeated commit, and returns when the first commit is durable. False if there was no commit.
     pub(crate) async fn keep_mark(&self, transaction: TransactionId) -> Result<bool, ResourceError> {
-        let count = table::count_commit(&self.names, transaction);
-        Ok(self.change(&count).await? > 0)
+        let session = self.begin_finishing(BEGIN).await?;
+        let key = table::key(&self.names, transaction);
+        let changed = answer(session.change_with(table::COUNT_COMMIT, key)).await?;
+        answer(session.run("commit")).await?;
+        session.end();
+        Ok(changed > 0)
     }
 
     /// Deletes the marks of these transactions, because no repeated commit can need them. The first call also deletes the marks of

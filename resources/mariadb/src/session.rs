@@ -118,6 +118,14 @@ impl Session {
         Ok(connection.affected_rows())
     }
 
+    /// Like [`change`](Self::change), with a prepared statement.
+    pub(crate) async fn change_with(&self, statement: &str, values: Params) -> Result<u64, Failure> {
+        let mut connection = self.connection()?;
+        let done = connection.exec_drop(statement, values).await;
+        done.map_err(Failure::of_guard)?;
+        Ok(connection.affected_rows())
+    }
+
     /// The rows of the only query among these statements of this library.
     pub(crate) async fn rows<R: FromRow + Send + 'static>(
         &self,

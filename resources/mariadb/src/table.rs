@@ -71,7 +71,8 @@ pub(crate) fn insert_mark(names: &Names, transaction: TransactionId) -> String {
 pub(crate) const LOCK: &str =
     "select operation, commits from unanimo_branches where participant = ? and transaction = ? for update";
 
-/// Like [`count_commit`], with the values of [`key`].
+/// Counts a commit, with the values of [`key`]. A repeated commit also changes the row, so that it returns only when the first one is
+/// durable, whose reply may have been lost.
 pub(crate) const COUNT_COMMIT: &str =
     "update unanimo_branches set commits = commits + 1 where participant = ? and transaction = ?";
 
@@ -103,15 +104,6 @@ pub(crate) fn lock_mark(names: &Names, transaction: TransactionId) -> String {
 pub(crate) fn insert_placeholder(names: &Names) -> String {
     let (participant, incarnation) = (names.owner(), names.incarnation);
     format!("insert ignore into {TABLE} values ('{participant}', '{incarnation}', '{incarnation}', null, 1)")
-}
-
-/// Counts a commit. A repeated commit also changes the row, so that it returns only when the first one is durable, whose reply may have
-/// been lost.
-pub(crate) fn count_commit(names: &Names, transaction: TransactionId) -> String {
-    format!(
-        "update {TABLE} set commits = commits + 1 where {}",
-        is(names, transaction)
-    )
 }
 
 fn is(names: &Names, transaction: TransactionId) -> String {
