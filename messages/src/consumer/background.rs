@@ -25,6 +25,11 @@ const CLEAN_UP_EVERY: Duration = Duration::from_secs(3600);
 /// Retries blocked keys until the consumer stops.
 pub(super) async fn keep_retrying<D: Database>(work: Arc<Work<D>>) {
     let mut keys = JoinSet::new();
+    // Separate from `work.database`, whose calls may succeed meanwhile.
+    let outage = Arc::new(Outage::new(
+        work.inbox.consumer(),
+        "cannot settle a message that was set aside; its key waits, and the message is retried",
+    ));
     while work.pause(RETRY_EVERY).await {
         while keys.try_join_next().is_some() {}
         if let Some(blocked) = work.database.note(work.queue.count().await) {
@@ -34,7 +39,8 @@ pub(super) async fn keep_retrying<D: Database>(work: Arc<Work<D>>) {
         if room > 0 {
             let claimed = work.queue.claim(room).await;
             for claim in work.database.note(claimed).unwrap_or_default() {
-                keys.spawn(retry(Arc::clone(&work), claim));
+                let (work, outage) = (Arc::clone(&work), Arc::clone(&outage));
+                keys.spawn(async move { outage.note(retry(&work, claim).await) });
             }
         }
     }
@@ -42,29 +48,29 @@ pub(super) async fn keep_retrying<D: Database>(work: Arc<Work<D>>) {
 }
 
 /// Handles the messages of a key in order, until one fails. If the database fails, the claim expires, and any process can claim
-/// the key again.
-async fn retry<D: Database>(work: Arc<Work<D>>, mut claim: Claim) {
-    while let Ok(Some((number, Ok(message)))) = work.queue.first(&claim).await {
-        match attempt(&work, &mut claim, &message).await {
-            Ok(Attempt::Done) => match work.queue.finish(&mut claim, number).await {
-                Ok(true) => {}
-                Ok(false) | Err(_) => return,
-            },
-            Ok(Attempt::Failed(error)) => {
+/// the key again. The message is not given up then, because its effects may be committed: the next attempt finds its mark.
+async fn retry<D: Database>(work: &Work<D>, mut claim: Claim) -> Result<(), BoxError> {
+    while let Some((number, Ok(message))) = work.queue.first(&claim).await? {
+        match attempt(work, &mut claim, &message).await? {
+            Attempt::Done => {
+                if !work.queue.finish(&mut claim, number).await? {
+                    break;
+                }
+            }
+            Attempt::Failed(error) => {
                 let reason = work.reason(&error, claim.attempts.saturating_add(1));
                 work.log_failure(&message, &reason);
-                let _ = work.queue.postpone(&claim, &reason).await;
-                return;
+                work.queue.postpone(&claim, &reason).await?;
+                break;
             }
-            Ok(Attempt::Stopped) => {
+            Attempt::Stopped => {
                 // Releases the claim, so that another process can continue immediately.
-                let _ = work.queue.renew(&mut claim, Duration::ZERO).await;
-                return;
+                work.queue.renew(&mut claim, Duration::ZERO).await?;
+                break;
             }
-            // The effects may be committed, so the message is not given up. The next attempt finds its mark.
-            Err(_) => return,
         }
     }
+    Ok(())
 }
 
 /// Runs the handler, and renews the claim until it has ended.

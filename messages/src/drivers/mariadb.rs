@@ -27,10 +27,10 @@ impl Sql for Branch {
     }
 }
 
-/// Lets the server end the transaction of a client whose machine or network has failed. Otherwise the transaction would keep its locks
-/// until a TCP timeout, for hours.
-const LIMIT: &str =
-    "set idle_transaction_timeout = if(@@idle_transaction_timeout = 0, 300, @@idle_transaction_timeout)";
+/// Commits statements outside of transactions, whatever the server's default is. Lets the server end the transaction of a client whose
+/// machine or network has failed, which would otherwise keep its locks until a TCP timeout, for hours.
+const SETTINGS: &str = "set autocommit = 1, \
+     idle_transaction_timeout = if(@@idle_transaction_timeout = 0, 300, @@idle_transaction_timeout)";
 
 /// A service's MariaDB database, for a [`Consumer`](crate::Consumer) and its handler.
 ///
@@ -60,7 +60,7 @@ impl Database for MariaDbConnector {
 
     async fn connect(&self) -> Result<MariaDbConnection, BoxError> {
         let mut connection = self.0.connect().await?;
-        connection.query_drop(LIMIT).await?;
+        connection.query_drop(SETTINGS).await?;
         Ok(MariaDbConnection {
             connection,
             has_failed: false,

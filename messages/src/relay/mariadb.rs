@@ -35,7 +35,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between a standby relay's attempts to take over.
 const STANDBY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Interval of checks for rare changes: keys that an operator has released, and gaps of rolled back transactions.
+/// Interval of checks for rare changes: keys that an operator has released, a truncated outbox, and gaps of rolled back transactions.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
 
 /// Maximum bytes of payloads in one read. A larger message is returned alone.
@@ -86,7 +86,9 @@ const TRIALS: [(&str, &str); 4] = [
     ),
 ];
 
-const IS_RELEASED: &str = "select exists (select 1 from unanimo_outbox_refused where is_released)";
+/// Reads whether an operator has released a key, and the position of the next message.
+const LOOK: &str = "select exists (select 1 from unanimo_outbox_refused where is_released), \
+     (select auto_increment from information_schema.tables where table_schema = database() and table_name = 'unanimo_outbox')";
 const DELETE_RELEASED: &str = "delete from unanimo_outbox_refused where is_released";
 const COUNT_STOPPED: &str = "select count(*) from unanimo_outbox_refused";
 
@@ -115,10 +117,13 @@ impl MariaDbDatabase {
     }
 
     pub(crate) async fn connect(&self) -> Result<MariaDbOutbox, BoxError> {
-        Ok(MariaDbOutbox {
+        let mut outbox = MariaDbOutbox {
             connection: self.connector.connect().await?,
             source: self.source.clone(),
-        })
+        };
+        // The server's default may be 0.
+        outbox.run("set autocommit = 1").await?;
+        Ok(outbox)
     }
 }
 
@@ -173,7 +178,12 @@ impl Store for MariaDbStore {
         let mut must_look = self.look_at <= Instant::now();
         if must_look {
             self.look_at = Instant::now() + LOOK_PAUSE;
-            if self.outbox.value::<bool>(IS_RELEASED).await? {
+            let (is_released, next): (bool, Option<i64>) = self.outbox.value(LOOK).await?;
+            // An error, because the positions of the messages in memory have to be dropped, too.
+            if next.is_some_and(|next| next <= self.gaps.after()) {
+                return Err("the positions of the outbox have started again, as after TRUNCATE; use DELETE while a relay runs".into());
+            }
+            if is_released {
                 self.outbox.run(DELETE_RELEASED).await?;
                 self.read_again().await?;
             }
@@ -206,12 +216,16 @@ impl Store for MariaDbStore {
         }
         let has_more = found.len() == most || taken.len() < found.len();
         let rows = self.outbox.messages(&wanted).await?;
-        let gaps = self.gaps.clone();
+        let newest = self.gaps.after() + 1;
+        // Only a page with messages may have to be read again.
+        let before = (!rows.is_empty()).then(|| self.gaps.clone());
         must_look |= self.gaps.close(&taken) || !rows.is_empty();
         if must_look {
-            let passed_over = self.read_gaps(gaps.after() + 1).await?;
-            if must_repeat(&mut self.missed, &rows, &passed_over) {
-                self.gaps = gaps;
+            let passed_over = self.read_gaps(newest).await?;
+            if must_repeat(&mut self.missed, &rows, &passed_over)
+                && let Some(before) = before
+            {
+                self.gaps = before;
                 return Ok(Page {
                     rows: Vec::new(),
                     has_more: true,

@@ -16,7 +16,7 @@ use unanimo_core::participant::Backoff;
 use crate::message::Message;
 use crate::publisher::PublishError;
 
-/// Maximum messages in memory, and maximum bytes.
+/// Maximum messages in memory, and maximum bytes without those of [`RETRIED_BYTES`].
 const MESSAGES: usize = 2048;
 const BYTES: usize = 32 << 20;
 
@@ -26,8 +26,9 @@ const OVERHEAD: usize = 512;
 /// Maximum characters of the reason that is stored with a refused message.
 const REASON: usize = 2000;
 
-/// With this many unavailable topics the whole broker counts as unavailable.
+/// With this many unavailable topics, or this many bytes in their retried messages, the whole broker counts as unavailable.
 const UNAVAILABLE_TOPICS: usize = 512;
+const RETRIED_BYTES: usize = 128 << 20;
 
 /// The first and the longest pause before a retry.
 const FIRST_RETRY: Duration = Duration::from_millis(50);
@@ -124,7 +125,13 @@ impl Queues {
 
     /// The number of messages that may be added.
     pub(crate) fn room(&self) -> usize {
-        match self.bytes < BYTES && self.outages.len() < UNAVAILABLE_TOPICS {
+        let retried = self
+            .outages
+            .values()
+            .filter_map(|outage| self.held.get(&outage.position));
+        let retried: usize = retried.sum();
+        let is_available = self.outages.len() < UNAVAILABLE_TOPICS && retried < RETRIED_BYTES;
+        match is_available && self.bytes - retried < BYTES {
             true => MESSAGES.saturating_sub(self.held.len()),
             false => 0,
         }
@@ -444,6 +451,21 @@ pub(crate) mod tests {
             held.sort_unstable();
             held
         }
+    }
+
+    #[test]
+    fn large_messages_of_unavailable_topics_leave_room_for_other_topics() {
+        let (mut world, payload) = (World::new(8), Bytes::from(vec![0; 8 << 20]));
+        for number in 1..=16 {
+            assert!(world.queues.room() > MESSAGES / 2, "before topic {number}");
+            let text = format!("t{number}/a{number}");
+            let mut large = row(&text);
+            large.message.payload = payload.clone();
+            world.queues.add(vec![large]);
+            assert_eq!(world.sent(), text);
+            world.fail(&text);
+        }
+        assert_eq!(world.queues.room(), 0);
     }
 
     #[test]

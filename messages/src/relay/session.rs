@@ -143,11 +143,11 @@ impl<P: Publisher> RelaySession<P> {
         if self.queues.must_read_again() {
             self.meanwhile(store.read_again()).await?;
         }
+        self.metrics.show_unavailable(self.queues.unavailable());
         if self.queues.room() < PAGE {
             self.queues.end_pass();
             return Ok(true);
         }
-        self.metrics.show_unavailable(self.queues.unavailable());
         let except = self.queues.left_out();
         let page = self.meanwhile(store.read(&except, PAGE)).await?;
         if !page.rows.is_empty() {

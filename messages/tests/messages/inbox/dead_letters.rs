@@ -9,7 +9,7 @@ use tokio::sync::{Barrier, oneshot};
 use tokio::task::JoinHandle;
 use unanimo_messages::{
     BoxError, Bytes, Connection as _, Consumer, ConsumerOptions, Database as _, DeadLetter, DeadLetterError,
-    DeadLetters, Inbox, Message, Unreadable,
+    DeadLetters, Dialect, Inbox, Message, Unreadable,
 };
 
 use super::broker::Broker;
@@ -139,6 +139,27 @@ async fn a_message_that_fails_blocks_only_its_key() {
         assert!(matches!(error, DeadLetterError::Unknown { .. }), "{error}");
         billing.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_that_cannot_be_settled_is_logged() {
+    log::start();
+    let world = World::new(Dialect::Postgres, "unsettled").await;
+    world.expect_keys(0..1).await;
+    let (broker, is_repaired) = (Broker::default(), Arc::new(AtomicBool::new(false)));
+    let letters = DeadLetters::new(world.database.clone());
+    broker.send([message(1, 0)]);
+    let billing = Billing::start(&world, &broker, &is_repaired);
+    let letter = wait_for_letter(&letters, 0).await;
+    let refuse = "create function refuse() returns trigger language plpgsql as 'begin raise ''letters stay''; end'; \
+         create trigger refuse before delete on unanimo_dead_letters for each row execute function refuse()";
+    world.run(refuse).await;
+    is_repaired.store(true, Ordering::Relaxed);
+    letters.retry(letter.number).await.unwrap();
+    let line = ["cannot settle a message that was set aside", "letters stay"];
+    wait_until("the log line", async || log::lines(&line) == 1).await;
+    assert_eq!(world.integers("select handled from effects").await, [1]);
+    billing.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,7 +6,7 @@ use local_processes::MariaDbServer;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
-use unanimo_messages::{Message, PublishError, Publisher, Relay};
+use unanimo_messages::{Database as _, MariaDbConnector, Message, PublishError, Publisher, Relay, Sql as _};
 
 use super::broker::RefusingBroker;
 use super::support::{TestOutbox, wait_for_log};
@@ -31,6 +31,39 @@ impl Publisher for ServerKillingBroker {
         self.has_message.notify_one();
         Ok(())
     }
+}
+
+#[tokio::test]
+async fn statements_commit_on_a_server_without_autocommit() {
+    let server = start("autocommit", &[("autocommit", "0")]).await;
+    let world = TestOutbox::in_database("manual", server.url("")).await;
+    let broker = RefusingBroker::default();
+    let _relay = world.relay(&broker).await;
+    let consumers = MariaDbConnector::new(&world.url, None, None).unwrap();
+    let mut consumer = connected(|| consumers.connect()).await.unwrap();
+    for statement in ["create table notes (number int)", "insert into notes values (1)"] {
+        consumer.execute(statement, &[]).await.unwrap();
+    }
+    assert_eq!(
+        world.connect().await.number("select count(*) from notes").await,
+        1
+    );
+    world.commit("a1").await;
+    assert_eq!(broker.texts(1).await, ["a1"]);
+    // For the test's own connections, which would otherwise keep their first snapshot.
+    world.connect().await.run("set global autocommit = 1").await;
+    world.wait_for("select count(*) from unanimo_outbox", 0).await;
+}
+
+#[tokio::test]
+async fn messages_are_sent_after_the_outbox_was_truncated() {
+    let (world, broker) = (TestOutbox::mariadb("truncated").await, RefusingBroker::default());
+    let _relay = world.relay(&broker).await;
+    world.commit("a1 a2 a3").await;
+    world.wait_for("select count(*) from unanimo_outbox", 0).await;
+    world.connect().await.run("truncate unanimo_outbox").await;
+    world.commit("a4").await;
+    assert_eq!(broker.texts(4).await, ["a1", "a2", "a3", "a4"]);
 }
 
 #[tokio::test]
