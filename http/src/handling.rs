@@ -20,8 +20,9 @@ use unanimo_messages::border::Lease;
 use unanimo_messages::{BoxError, Database};
 
 use crate::caller::Caller;
+use crate::cipher::CipherError;
 use crate::early_timer::EarlyTimer;
-use crate::identity::{CallerKey, Hash, Identity};
+use crate::identity::{CallerKey, Identity};
 use crate::options::IdempotencyOptions;
 use crate::refusal::Refusal;
 use crate::request_locks::RequestLocks;
@@ -134,7 +135,7 @@ impl<D: Database> RequestHandler<D> {
         if let Some(stored) = &*outcome {
             return Ok(stored.repeat(&identity)?);
         }
-        let lease = match self.claim(&identity.id, deadline).await? {
+        let lease = match self.claim(&identity, deadline).await? {
             Claim::Granted(lease) => lease,
             Claim::Answered(stored) => {
                 let stored = outcome.insert(Arc::new(stored));
@@ -169,11 +170,11 @@ impl<D: Database> RequestHandler<D> {
     }
 
     /// Claims the key, or waits for the response of another process.
-    async fn claim(&self, id: &Hash, deadline: Instant) -> Result<Claim<D::Connection>, Refusal> {
+    async fn claim(&self, identity: &Identity, deadline: Instant) -> Result<Claim<D::Connection>, Refusal> {
         let connected_by = deadline.max(Instant::now() + CONNECTION_WAIT);
         let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
         loop {
-            let claim = self.store.claim(id, connected_by).await;
+            let claim = self.store.claim(identity, connected_by).await;
             let claim = claim.map_err(unavailable)?;
             let pause = backoff.next_pause();
             if !matches!(claim, Claim::Held) || Instant::now() + pause > deadline {
@@ -244,7 +245,7 @@ impl<D: Database> RequestHandler<D> {
         identity: &Identity,
         stored: &StoredResponse,
     ) -> Result<Option<StoredResponse>, Refusal> {
-        let Err(error) = self.store.commit(lease, &identity.id, stored).await else {
+        let Err(error) = self.store.commit(lease, identity, stored).await else {
             return Ok(None);
         };
         // Another process may have stored a response, or the commit may have succeeded and its reply been lost.
@@ -260,7 +261,7 @@ impl<D: Database> RequestHandler<D> {
 
     /// Claims a key that this request has lost.
     async fn claim_again(&self, identity: &Identity) -> Result<Claim<D::Connection>, Refusal> {
-        self.claim(&identity.id, self.deadline()).await
+        self.claim(identity, self.deadline()).await
     }
 
     /// The deadline of a request that waits for an equal one.
@@ -293,6 +294,17 @@ fn unavailable(error: BoxError) -> Refusal {
                 "a request has no response; change the handler: start_transaction and DDL end its transaction, too"
             );
             Refusal::LostResponse
+        }
+        Some(ClaimError::Unreadable { source, .. }) => {
+            tracing::error!(
+                error = error_chain(&*error),
+                "a stored response cannot be repeated"
+            );
+            match source {
+                // During a rolling upgrade a retry may reach a process that reads it.
+                CipherError::Format(_) => Refusal::Unavailable,
+                CipherError::Damaged | CipherError::Encryption => Refusal::LostResponse,
+            }
         }
         Some(ClaimError::NoConnection) => Refusal::Busy,
         None => {

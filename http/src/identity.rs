@@ -9,6 +9,7 @@ use unanimo_core::IdempotencyKey;
 use uuid::Uuid;
 
 use crate::caller::Caller;
+use crate::cipher::Cipher;
 use crate::refusal::Refusal;
 
 const HEADER: &str = "idempotency-key";
@@ -16,16 +17,20 @@ const HEADER: &str = "idempotency-key";
 /// A SHA-256 hash.
 pub(crate) type Hash = [u8; 32];
 
+/// The first half of the hash of a caller and its key, both of which may be long.
+pub(crate) type KeyId = [u8; 16];
+
 /// A caller's key, from the request's header, or generated.
 pub(crate) struct CallerKey {
-    /// Hash of the caller and its key, both of which may be long.
-    id: Hash,
+    id: KeyId,
+    cipher: Cipher,
     key: IdempotencyKey,
 }
 
 pub(crate) struct Identity {
-    /// The id of the [`CallerKey`].
-    pub(crate) id: Hash,
+    pub(crate) id: KeyId,
+    /// Encrypts the stored response.
+    pub(crate) cipher: Cipher,
     /// Hash of all parts that have to be equal in a repeated request.
     pub(crate) fingerprint: Hash,
     /// The idempotency key for distributed transactions. It does not depend on the content, because the coordinator compares the
@@ -43,10 +48,12 @@ impl CallerKey {
             }
             None => IdempotencyKey::new(&Uuid::now_v7().to_string())?,
         };
-        let id: Hash = hash([caller.as_bytes(), key.as_str().as_bytes()]).into();
+        let (caller, key) = (caller.as_bytes(), key.as_str().as_bytes());
+        let digest = hash([caller, key]);
         Ok(Self {
-            key: IdempotencyKey::new(&format!("{:x}", hash([&id])))?,
-            id,
+            id: std::array::from_fn(|index| digest[index]),
+            cipher: Cipher::new(hash([b"response", caller, key]).into()),
+            key: IdempotencyKey::new(&format!("{:x}", hash([&digest])))?,
         })
     }
 }
@@ -60,6 +67,7 @@ impl Identity {
         let query = uri.query().unwrap_or_default().as_bytes();
         Self {
             id: key.id,
+            cipher: key.cipher,
             fingerprint: hash([method, uri.path().as_bytes(), query, content]).into(),
             key: key.key,
         }
@@ -156,6 +164,8 @@ mod tests {
             assert_eq!(first.id == other.id, is_same_id);
             assert_eq!(first.fingerprint == other.fingerprint, is_same_request);
             assert_eq!(first.key == other.key, is_same_id);
+            let record = first.cipher.encrypt(&[b"response"]).unwrap();
+            assert_eq!(other.cipher.decrypt(&record).is_ok(), is_same_id);
         }
     }
 }

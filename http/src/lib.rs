@@ -8,6 +8,7 @@
 struct Page;
 
 mod caller;
+mod cipher;
 mod early_timer;
 mod handling;
 mod identity;

@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Mutex as AsyncMutex;
 
-use crate::identity::Hash;
+use crate::identity::KeyId;
 use crate::response::StoredResponse;
 
 /// A lock for each key with requests in progress.
 #[derive(Default)]
-pub(crate) struct RequestLocks(Mutex<HashMap<Hash, Key>>);
+pub(crate) struct RequestLocks(Mutex<HashMap<KeyId, Key>>);
 
 /// The committed response of a key. Locked by the request that is being handled.
 type Outcome = AsyncMutex<Option<Arc<StoredResponse>>>;
@@ -26,12 +26,12 @@ struct Key {
 /// A request's reference to the lock of its key, and to the outcome that it protects.
 pub(crate) struct RequestLock<'a> {
     locks: &'a RequestLocks,
-    id: Hash,
+    id: KeyId,
     pub(crate) outcome: Arc<Outcome>,
 }
 
 impl RequestLocks {
-    pub(crate) fn of_key(&self, id: Hash) -> RequestLock<'_> {
+    pub(crate) fn of_key(&self, id: KeyId) -> RequestLock<'_> {
         let mut keys = self.keys();
         let key = keys.entry(id).or_default();
         key.requests += 1;
@@ -42,7 +42,7 @@ impl RequestLocks {
         }
     }
 
-    fn keys(&self) -> MutexGuard<'_, HashMap<Hash, Key>> {
+    fn keys(&self) -> MutexGuard<'_, HashMap<KeyId, Key>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn a_key_is_forgotten_with_its_last_request() {
         let locks = RequestLocks::default();
-        let (first, second) = (locks.of_key([1; 32]), locks.of_key([1; 32]));
+        let (first, second) = (locks.of_key([1; 16]), locks.of_key([1; 16]));
         assert!(Arc::ptr_eq(&first.outcome, &second.outcome));
         let held = first.outcome.try_lock().unwrap();
         assert!(second.outcome.try_lock().is_err());

@@ -1,4 +1,4 @@
-//! Stores responses in the database.
+//! A response as the database stores it: the fingerprint of its request, its status, headers and content in one encrypted record.
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -8,8 +8,9 @@ use http::header::{
 };
 use http::response::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
-use unanimo_messages::{BoxError, Row};
+use unanimo_messages::BoxError;
 
+use crate::cipher::{Cipher, CipherError};
 use crate::identity::{Hash, Identity};
 use crate::refusal::Refusal;
 
@@ -30,11 +31,11 @@ static NOT_STORED: [HeaderName; 11] = [
 
 /// A response, with the fingerprint of its request.
 pub(crate) struct StoredResponse {
-    pub(crate) fingerprint: Hash,
-    pub(crate) status: StatusCode,
+    fingerprint: Hash,
+    status: StatusCode,
     /// One header in each line. Their values cannot contain line breaks.
-    pub(crate) headers: Bytes,
-    pub(crate) content: Bytes,
+    headers: Bytes,
+    content: Bytes,
 }
 
 impl StoredResponse {
@@ -55,17 +56,29 @@ impl StoredResponse {
         }
     }
 
-    /// Reads a row. None if it has no response.
-    pub(crate) fn read(row: &Row) -> Result<Option<Self>, BoxError> {
-        let Some(fingerprint) = row.bytes(0) else {
-            return Ok(None);
-        };
-        Ok(Some(Self {
-            fingerprint: fingerprint[..].try_into()?,
-            status: StatusCode::from_u16(row.integer(1).try_into()?)?,
-            headers: row.bytes(2).unwrap_or_default(),
-            content: row.bytes(3).unwrap_or_default(),
-        }))
+    /// The record for the database.
+    pub(crate) fn encrypt(&self, cipher: &Cipher) -> Result<Vec<u8>, CipherError> {
+        let status = self.status.as_u16().to_be_bytes();
+        let length = (self.headers.len() as u64).to_be_bytes();
+        cipher.encrypt(&[&self.fingerprint, &status, &length, &self.headers, &self.content])
+    }
+
+    /// Reads a record of [`encrypt`](Self::encrypt).
+    pub(crate) fn decrypt(record: &[u8], cipher: &Cipher) -> Result<Self, CipherError> {
+        Self::parse(&cipher.decrypt(record)?.into()).ok_or(CipherError::Damaged)
+    }
+
+    fn parse(text: &Bytes) -> Option<Self> {
+        let (fingerprint, rest) = text.split_first_chunk()?;
+        let (status, rest) = rest.split_first_chunk()?;
+        let (length, rest) = rest.split_first_chunk()?;
+        let (headers, content) = rest.split_at_checked(u64::from_be_bytes(*length).try_into().ok()?)?;
+        Some(Self {
+            fingerprint: *fingerprint,
+            status: StatusCode::from_u16(u16::from_be_bytes(*status)).ok()?,
+            headers: text.slice_ref(headers),
+            content: text.slice_ref(content),
+        })
     }
 
     /// The response for a repetition of its request.
@@ -97,9 +110,39 @@ impl StoredResponse {
 
 #[cfg(test)]
 mod tests {
-    use unanimo_messages::Column;
+    use http::Request;
 
     use super::*;
+    use crate::caller::Caller;
+    use crate::identity::CallerKey;
+
+    /// A request may be repeated after an upgrade, so ids, keys and records never change.
+    #[test]
+    fn a_response_of_format_1_is_found_and_repeated() {
+        const RECORD: &str = "01000102030405060708090a0b9b7a223d966173599dc0015b465dd031e89f459738fcc6d717850478f4ad6422aa\
+             5426593126af911efe2880183a6061e57403233dfd634f58c75da4ae332e2a681caa415ce3ad441ac90ad02a01ea";
+        let request = Request::post("/orders?a=1").header("idempotency-key", "\"4711\"");
+        let (request, ()) = request.body(()).unwrap().into_parts();
+        let key = CallerKey::of(&request, &Caller::new(|_| Some("ann".to_owned())), true).unwrap();
+        let identity = Identity::new(key, &request, b"x");
+        assert_eq!(
+            u128::from_be_bytes(identity.id),
+            0xeab8_f3e8_8ed4_f00e_d2da_cb2d_43f8_c760
+        );
+        assert_eq!(
+            identity.key.as_str(),
+            "fd5b3fc9422f35ea1923bf30289971a1c97123a248289d7a8757877401736a02"
+        );
+        let byte = |index| u8::from_str_radix(&RECORD[index..index + 2], 16).unwrap();
+        let record: Vec<u8> = (0..RECORD.len()).step_by(2).map(byte).collect();
+        let stored = StoredResponse::decrypt(&record, &identity.cipher).unwrap();
+        let repeated = stored.repeat(&identity).unwrap();
+        assert_eq!(
+            (repeated.status(), &*stored.content),
+            (StatusCode::CREATED, &b"{}"[..])
+        );
+        assert_eq!(repeated.headers()["location"], "/orders/1");
+    }
 
     #[test]
     fn a_stored_response_has_the_headers_that_may_be_repeated() {
@@ -111,13 +154,8 @@ mod tests {
             .header("set-cookie", "session=secret");
         let (parts, content) = response.body(Bytes::from_static(b"{}")).unwrap().into_parts();
         let stored = StoredResponse::new([7; 32], &parts, content);
-        let row = Row(vec![
-            Column::Bytes(stored.fingerprint.to_vec().into()),
-            Column::Integer(201),
-            Column::Bytes(stored.headers.clone()),
-            Column::Bytes(stored.content.clone()),
-        ]);
-        let read = StoredResponse::read(&row).unwrap().unwrap();
+        let cipher = Cipher::new([1; 32]);
+        let read = StoredResponse::decrypt(&stored.encrypt(&cipher).unwrap(), &cipher).unwrap();
         assert_eq!(read.fingerprint, stored.fingerprint);
         assert_eq!((read.status, &*read.content), (StatusCode::CREATED, &b"{}"[..]));
         let headers = read.read_headers().unwrap();

@@ -6,30 +6,23 @@ use unanimo_messages::{BoxError, Dialect, Sql};
 const POSTGRES: [&str; 2] = [
     "create table if not exists unanimo_http_responses (
     id bytea primary key,
-    fingerprint bytea not null,
-    status int not null,
-    headers bytea not null,
-    content bytea not null,
+    response bytea not null,
     created timestamptz not null default now()
 )",
     "create index if not exists unanimo_http_responses_created on unanimo_http_responses (created)",
 ];
 
 /// A request in progress has an uncommitted row in the first table. The second one refuses a response whose key is missing there, and so
-/// detects that the server has rolled back the request's transaction. The error contains the name of the constraint. Headers and content
-/// may be null, because some modes of the server store an empty text as null.
+/// detects that the server has rolled back the request's transaction. The error contains the name of the constraint.
 const MARIADB: [&str; 2] = [
     "create table if not exists unanimo_http_keys (
-    id binary(32) primary key,
+    id binary(16) primary key,
     created timestamp(6) not null default current_timestamp(6),
     key (created)
 ) engine = InnoDB",
     "create table if not exists unanimo_http_responses (
-    id binary(32) primary key,
-    fingerprint binary(32) not null,
-    status int not null,
-    headers longblob,
-    content longblob,
+    id binary(16) primary key,
+    response longblob not null,
     constraint unanimo_http_transaction_ended_before_handler foreign key (id) references unanimo_http_keys (id) on delete cascade
 ) engine = InnoDB",
 ];

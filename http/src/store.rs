@@ -6,12 +6,14 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use bytes::Bytes;
 use thiserror::Error;
 use tokio::time::Instant;
 use unanimo_messages::border::{Lease, Pool, in_time};
 use unanimo_messages::{BoxError, Connection, Database, Dialect, Sql as _, Value};
 
-use crate::identity::Hash;
+use crate::cipher::CipherError;
+use crate::identity::{Identity, KeyId};
 use crate::response::StoredResponse;
 
 /// The server's limits exceed the layer's timeout by this margin, so that the layer times out first, and can still reply.
@@ -47,12 +49,10 @@ const POSTGRES_LIMITED_LOCK: &str = "select \
 /// A separate statement from the lock, because its snapshot has to include the commit of the lock's last owner.
 const POSTGRES_FIND: &str = "select from unanimo_http_responses where id = $1";
 
-const POSTGRES_READ: &str =
-    "select fingerprint, status, headers, content from unanimo_http_responses where id = $1";
+const POSTGRES_READ: &str = "select response from unanimo_http_responses where id = $1";
 
 /// Stores a response. Fails if the key has one.
-const POSTGRES_STORE: &str = "insert into unanimo_http_responses (id, fingerprint, status, headers, content) \
-     values ($1, $2, $3, $4, $5)";
+const POSTGRES_STORE: &str = "insert into unanimo_http_responses (id, response) values ($1, $2)";
 
 /// Inserts the key, and thereby locks it. Returns an error immediately if another transaction holds the lock, and changes nothing if the
 /// key is committed.
@@ -65,8 +65,8 @@ const MARIADB_TRY_CLAIM: &str = "begin not atomic \
      set statement innodb_lock_wait_timeout = 0 for insert ignore into unanimo_http_keys (id) values (?); \
      end";
 
-const MARIADB_READ: &str = "select fingerprint, status, headers, content \
-     from unanimo_http_keys left join unanimo_http_responses using (id) where id = ?";
+const MARIADB_READ: &str =
+    "select response from unanimo_http_keys left join unanimo_http_responses using (id) where id = ?";
 
 /// Ends the transaction of a repeated request, and waits until the response that it has found is durable. For this it commits a change of
 /// its own, because a commit returns only when all earlier ones are durable. The rollback first releases the shared lock of the row,
@@ -82,7 +82,7 @@ const MARIADB_CONFIRM: &str = "begin not atomic \
 /// key, or if another request has stored a response since. A handler may have switched the check off for its session.
 const MARIADB_STORE: &str = "begin not atomic \
      set statement foreign_key_checks = 1 for \
-     insert into unanimo_http_responses (id, fingerprint, status, headers, content) values (?, ?, ?, ?, ?); \
+     insert into unanimo_http_responses (id, response) values (?, ?); \
      commit; \
      end";
 
@@ -119,6 +119,8 @@ pub(crate) enum ClaimError {
         "a handler has ended its SQL transaction by itself, and with it committed a key that has no response"
     )]
     EndedByHandler,
+    #[error("the row with the id {id:032x} in unanimo_http_responses cannot be read")]
+    Unreadable { id: u128, source: CipherError },
     #[error("all connections are in use")]
     NoConnection,
 }
@@ -143,17 +145,24 @@ impl<D: Database> Store<D> {
     }
 
     /// Begins a transaction that holds the key, if the key is free and has no response. Waits for a connection until the deadline.
-    pub(crate) async fn claim(&self, id: &Hash, deadline: Instant) -> Result<Claim<D::Connection>, BoxError> {
+    pub(crate) async fn claim(
+        &self,
+        request: &Identity,
+        deadline: Instant,
+    ) -> Result<Claim<D::Connection>, BoxError> {
         // Pinned, because a moved future is copied whole, and a driver's are large.
         let claimed = pin!(async {
             loop {
                 let lease = self.pool.take_until(deadline).await?;
                 let mut lease = self.set_limits(lease.ok_or(ClaimError::NoConnection)?).await?;
-                let claim = match self.take(&mut lease.connection, id).await {
+                let claim = match self.take(&mut lease.connection, &request.id).await {
                     Ok(KeyState::Taken) => return Ok(Claim::Granted(lease)),
-                    Ok(KeyState::Answered(response)) => {
-                        confirm(lease, id).await?;
-                        return Ok(Claim::Answered(response));
+                    Ok(KeyState::Answered(record)) => {
+                        confirm(lease, &request.id).await?;
+                        let response = StoredResponse::decrypt(&record, &request.cipher);
+                        let id = u128::from_be_bytes(request.id);
+                        let response = response.map_err(|source| ClaimError::Unreadable { id, source });
+                        return Ok(Claim::Answered(response?));
                     }
                     Ok(KeyState::Held) => Ok(Claim::Held),
                     Ok(KeyState::Unanswered) => Err(ClaimError::EndedByHandler.into()),
@@ -189,7 +198,7 @@ impl<D: Database> Store<D> {
         Ok(lease)
     }
 
-    async fn take(&self, sql: &mut D::Connection, id: &Hash) -> Result<KeyState, BoxError> {
+    async fn take(&self, sql: &mut D::Connection, id: &KeyId) -> Result<KeyState, BoxError> {
         let key = [Value::Bytes(id)];
         let (is_taken, read) = match sql.dialect() {
             Dialect::Postgres => {
@@ -225,8 +234,8 @@ impl<D: Database> Store<D> {
             }
         };
         let rows = sql.query(read, &key).await?;
-        Ok(match rows.first().map(StoredResponse::read).transpose()? {
-            Some(Some(response)) => KeyState::Answered(response),
+        Ok(match rows.first().map(|row| row.bytes(0)) {
+            Some(Some(record)) => KeyState::Answered(record),
             Some(None) => KeyState::Unanswered,
             // The clean-up has deleted the response since the first statement.
             None if is_taken => KeyState::Taken,
@@ -238,17 +247,15 @@ impl<D: Database> Store<D> {
     pub(crate) async fn commit(
         &self,
         mut lease: Lease<D::Connection>,
-        id: &Hash,
+        request: &Identity,
         response: &StoredResponse,
     ) -> Result<(), BoxError> {
         let committed = pin!(async {
             let sql = &mut lease.connection;
-            let (id, fingerprint) = (Value::Bytes(id), Value::Bytes(&response.fingerprint));
-            let status = Value::Integer(response.status.as_u16().into());
-            let (headers, content) = (Value::Bytes(&response.headers), Value::Bytes(&response.content));
-            let values = [id, fingerprint, status, headers, content];
+            let record = response.encrypt(&request.cipher)?;
+            let values = [Value::Bytes(&request.id), Value::Bytes(&record)];
             match sql.dialect() {
-                Dialect::Postgres => sql.commit_with(POSTGRES_STORE, &values).await?,
+                Dialect::Postgres => sql.commit_with_literals(POSTGRES_STORE, &values).await?,
                 Dialect::MariaDb => sql.execute(MARIADB_STORE, &values).await?,
             };
             lease.give_back();
@@ -289,7 +296,7 @@ impl<D: Database> Store<D> {
 
 /// Ends the transaction of a repeated request. On MariaDB the response may be visible before it is durable. This waits until it is,
 /// because a crash could otherwise undo a response that the client has received.
-async fn confirm<C: Connection>(mut lease: Lease<C>, id: &Hash) -> Result<(), BoxError> {
+async fn confirm<C: Connection>(mut lease: Lease<C>, id: &KeyId) -> Result<(), BoxError> {
     match lease.connection.dialect() {
         Dialect::Postgres => roll_back(lease).await,
         Dialect::MariaDb => {
@@ -312,7 +319,8 @@ pub(crate) async fn roll_back<C: Connection>(mut lease: Lease<C>) {
 /// The state of a key, as a claiming transaction finds it.
 enum KeyState {
     Taken,
-    Answered(StoredResponse),
+    /// The key has a response, with this record.
+    Answered(Bytes),
     /// The key is committed, and has no response.
     Unanswered,
     Held,

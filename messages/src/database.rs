@@ -42,7 +42,7 @@ pub trait Connection: Sql + 'static {
     fn commit(&mut self) -> impl Future<Output = Result<(), BoxError>> + Send;
 
     /// Begins an SQL transaction with some statements, and returns what [`Sql::execute`] would for each. Some drivers send all in one
-    /// message. Drop the connection after an error.
+    /// message, with the values as literals, which the server may log. Drop the connection after an error.
     fn begin_with(
         &mut self,
         statements: &[(&'static str, &[Value<'_>])],
@@ -62,6 +62,16 @@ pub trait Connection: Sql + 'static {
             self.commit().await?;
             Ok(changed)
         }
+    }
+
+    /// Like [`commit_with`](Self::commit_with), for values that are not secret: a driver may send them as literals, which the server may
+    /// log. That saves PostgreSQL a reply.
+    fn commit_with_literals(
+        &mut self,
+        statement: &'static str,
+        values: &[Value<'_>],
+    ) -> impl Future<Output = Result<u64, BoxError>> + Send {
+        self.commit_with(statement, values)
     }
 }
 

@@ -17,6 +17,8 @@ mod client;
 mod killed;
 #[path = "../../tests/idempotency/promises.rs"]
 mod promises;
+#[path = "../../../messages/examples/rates/quartiles.rs"]
+mod quartiles;
 mod rates;
 #[path = "../../../messages/tests/messages/servers.rs"]
 mod servers;

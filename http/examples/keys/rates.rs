@@ -16,6 +16,7 @@ use unanimo_messages::{Sql as _, Value};
 
 use crate::TrialResult;
 use crate::client::Client;
+use crate::quartiles::quartiles;
 use crate::session::{Service, Session};
 use crate::shop::Shop;
 
@@ -99,12 +100,6 @@ async fn order(address: &str, way: &'static str, clients: i64, next: &mut i64, l
     let seconds = begun.elapsed().as_secs_f64();
     *next += orders.iter().max().unwrap() * clients;
     orders.iter().sum::<i64>() as f64 / seconds
-}
-
-/// The lower quartile, the median and the upper quartile.
-fn quartiles(mut values: Vec<f64>) -> [f64; 3] {
-    values.sort_by(f64::total_cmp);
-    [1, 2, 3].map(|quarter| values[(values.len() - 1) * quarter / 4])
 }
 
 async fn with_key(mut sql: Transaction<Session>, Path(number): Path<i64>) -> Answer {

@@ -67,6 +67,20 @@ async fn a_refusal_by_a_handler_that_has_begun_is_final() {
     }
 }
 
+/// The response is stored, and then the commit in the same message fails.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_whose_commit_fails_is_not_answered_as_a_success() {
+    let shop = Shop::new(World::new(Dialect::Postgres, "deferred").await).await;
+    let taken =
+        "alter table orders add unique (number) deferrable initially deferred; insert into orders values (1)";
+    shop.world.run(taken).await;
+    let process = shop.start(long_timeouts());
+    assert_eq!(send(&process, order(1, "succeed")).await.status, 503);
+    shop.world.run("delete from orders").await;
+    assert_eq!(send(&process, order(1, "succeed")).await.status, 201);
+    assert_eq!(shop.orders().await, [1, 1]);
+}
+
 /// If the future of a statement is dropped, `mysql_async` returns its reply to the next statement, which here is one of the layer's.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_answer_to_a_dropped_statement_is_not_given_to_the_next() {

@@ -54,6 +54,43 @@ async fn a_response_is_not_in_the_text_of_a_statement() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn short_and_long_responses_are_stored_encrypted() {
+    for shop in Shop::both("encrypted").await {
+        for (number, plan) in [(1, "succeed"), (2, "grow")] {
+            let first = send(&shop.start(long_timeouts()), order(number, plan)).await;
+            assert!(first.status < 300, "{first:?}");
+            assert_eq!(
+                send(&shop.start(long_timeouts()), order(number, plan)).await,
+                first
+            );
+        }
+        let readable = "select count(*), count(case when position('content-type' in response) > 0 then 1 end) \
+             from unanimo_http_responses";
+        assert_eq!(shop.world.integers(readable).await, [2, 0]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_response_is_not_repeated_and_neither_is_its_request() {
+    for shop in Shop::both("damaged").await {
+        let process = shop.start(long_timeouts());
+        assert_eq!(send(&process, order(1, "succeed")).await.status, 201);
+        // The first byte of a record is its format.
+        for (record, status, reason) in [
+            ("substring(response from 1 for 100)", 500, "may have succeeded"),
+            ("'2'", 503, "unknown"),
+        ] {
+            let damage = format!("update unanimo_http_responses set response = {record}");
+            shop.world.run(&damage).await;
+            let again = send(&process, order(1, "succeed")).await;
+            let content = String::from_utf8_lossy(&again.content);
+            assert!(again.status == status && content.contains(reason), "{again:?}");
+        }
+        assert_eq!(shop.orders().await, [1, 1]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn responses_outlive_the_process_for_their_retention() {
     for shop in Shop::both("retention").await {
         let first = send(&shop.start(long_timeouts()), order(1, "succeed")).await;

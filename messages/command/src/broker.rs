@@ -39,7 +39,7 @@ pub(crate) struct BrokerArguments {
     /// sqs://REGION, and the credentials come from where AWS's own tools find them, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
     #[arg(long, value_name = "URL")]
     broker: Option<String>,
-    /// A file with the broker's password. It is read for each connection.
+    /// A file with the broker's password, for SQS with ACCESS_KEY_ID:SECRET_ACCESS_KEY. It is read for each connection.
     #[arg(long, value_name = "FILE")]
     broker_password_file: Option<PathBuf>,
     /// A folder with the trusted issuers in ca.crt, and the relay's own certificate in tls.crt and tls.key if the broker asks for one.
@@ -91,10 +91,9 @@ impl BrokerArguments {
         if feature != "rabbitmq" && self.exchange.is_some() {
             return Err("--exchange is for RabbitMQ only".into());
         }
-        if feature == "sqs" && (password_file.is_some() || certificates.is_some()) {
+        if feature == "sqs" && certificates.is_some() {
             return Err(
-                "--broker-password-file and --broker-certificates are not for SQS: set AWS_ACCESS_KEY_ID and \
-                 AWS_SECRET_ACCESS_KEY, for example"
+                "--broker-certificates is not for SQS, whose issuers are those of the operating system"
                     .into(),
             );
         }
@@ -123,7 +122,7 @@ impl BrokerArguments {
                 ..RedisOptions::new(url)
             }))),
             #[cfg(feature = "sqs")]
-            "sqs" => Ok(Broker::Sqs(SqsPublisher::new(sqs::options(&url).await?))),
+            "sqs" => Ok(Broker::Sqs(SqsPublisher::new(sqs::options(&url, password_file).await?))),
             _ => Err(format!(
                 "this program has no client for {scheme}: compile unanimo-messages-command with the feature `{feature}`"
             )

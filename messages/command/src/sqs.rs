@@ -1,5 +1,7 @@
 //! The client of SQS. The URL has the region; all other settings come from the environment variables and files that AWS's own tools read.
 
+use std::path::PathBuf;
+
 use aws_config::{BehaviorVersion, Region};
 use aws_sdk_sqs::Client;
 use aws_smithy_http_client::Builder;
@@ -9,7 +11,7 @@ use unanimo_messages::BoxError;
 use unanimo_messages_sqs::SqsOptions;
 
 /// Reads `sqs://REGION`. The error does not quote the URL, which may contain a key.
-pub(crate) async fn options(url: &str) -> Result<SqsOptions, BoxError> {
+pub(crate) async fn options(url: &str, key_file: Option<PathBuf>) -> Result<SqsOptions, BoxError> {
     let region = url
         .strip_prefix("sqs://")
         .unwrap_or_default()
@@ -23,5 +25,9 @@ pub(crate) async fn options(url: &str) -> Result<SqsOptions, BoxError> {
     let config = aws_config::defaults(BehaviorVersion::latest())
         .region(Region::new(region.to_owned()))
         .http_client(Builder::new().tls_provider(tls).build_https());
-    Ok(SqsOptions::new(Client::new(&config.load().await)))
+    let options = SqsOptions::new(Client::new(&config.load().await));
+    Ok(match key_file {
+        Some(file) => options.key_file(file),
+        None => options,
+    })
 }

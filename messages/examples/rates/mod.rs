@@ -2,6 +2,7 @@
 //! delay from the commit to the broker's confirmation, the rate and the memory with which a backlog is sent, and the queries of an idle
 //! relay.
 
+mod quartiles;
 mod writers;
 
 use std::collections::HashMap;

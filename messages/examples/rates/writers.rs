@@ -10,6 +10,7 @@ use unanimo_messages::{
     Value,
 };
 
+use super::quartiles::quartiles;
 use super::{ACCOUNTS, TIMED, TOPIC};
 
 /// The length of a turn. Short, so that the turns of a round meet the same speed of disk and processors.
@@ -78,12 +79,6 @@ pub(super) async fn compare(url: &str, duration: Duration) -> Result<Vec<serde_j
         }));
     }
     Ok(figures)
-}
-
-/// The lower quartile, the median and the upper quartile.
-fn quartiles(mut values: Vec<f64>) -> [f64; 3] {
-    values.sort_by(f64::total_cmp);
-    [1, 2, 3].map(|quarter| values[(values.len() - 1) * quarter / 4])
 }
 
 impl Writers {

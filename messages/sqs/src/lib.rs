@@ -22,6 +22,7 @@
 //! Left out: the creation of queues, which is the operator's task, queues of other accounts, and standard queues, which keep no order.
 
 mod entry;
+mod key_file;
 mod options;
 mod publisher;
 mod queue;

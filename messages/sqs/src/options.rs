@@ -1,9 +1,13 @@
 //! The options of a connection.
 
 use std::fmt;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use aws_sdk_sqs::Client;
+use aws_sdk_sqs::config::IdentityCache;
+
+use crate::key_file::KeyFile;
 
 /// SQS's maximum visibility timeout.
 const MAX_SECONDS: u64 = 12 * 60 * 60;
@@ -31,6 +35,18 @@ impl SqsOptions {
             prefetch: 256,
             redeliver_after: Duration::from_secs(30),
         }
+    }
+
+    /// Replaces the client's credentials by the access key in a file: `ACCESS_KEY_ID:SECRET_ACCESS_KEY`, and `:SESSION_TOKEN` for a
+    /// temporary one. The file is read for each request, so that a changed key needs no restart.
+    #[must_use]
+    pub fn key_file(self, file: impl Into<PathBuf>) -> Self {
+        let config = self.client.config().to_builder();
+        let config = config
+            .credentials_provider(KeyFile(file.into()))
+            .identity_cache(IdentityCache::no_cache());
+        let client = Client::from_conf(config.build());
+        Self { client, ..self }
     }
 
     /// The visibility timeout of a delivered message, in seconds.

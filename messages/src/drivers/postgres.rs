@@ -155,7 +155,8 @@ impl Connection for PostgresConnection {
         if self.statements.is_none() {
             return begin_in_steps(self, statements).await;
         }
-        let mut script = Script::new("begin");
+        let mut script = Script::default();
+        script.push("begin");
         for &(statement, values) in statements {
             script.call(self.named(statement, values).await?, values);
         }
@@ -177,6 +178,21 @@ impl Connection for PostgresConnection {
         // commit is not polled. After a failed statement the server rolls back instead of committing.
         let (changed, ()) = try_join(changed, client.batch_execute("commit")).await?;
         Ok(changed)
+    }
+
+    async fn commit_with_literals(
+        &mut self,
+        statement: &'static str,
+        values: &[Value<'_>],
+    ) -> Result<u64, BoxError> {
+        if self.statements.is_none() || !script::are_short(values) {
+            return self.commit_with(statement, values).await;
+        }
+        let mut script = Script::default();
+        script.call(self.named(statement, values).await?, values);
+        script.push("commit");
+        let changed = self.run(&script).await?.first().copied();
+        Ok(changed.ok_or("the server did not answer each statement")?)
     }
 }
 

@@ -7,7 +7,13 @@ use postgres_protocol::escape::escape_literal;
 
 use crate::sql::Value;
 
+/// Maximum total size of a statement's values. The server reads longer ones faster as parameters.
+const MAX_BYTES: usize = 2048;
+
+const HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";
+
 /// Statements that the server runs in order, up to the first that fails.
+#[derive(Default)]
 pub(super) struct Script(String);
 
 /// The statement that prepares another one for the scripts of a session.
@@ -21,15 +27,30 @@ pub(super) fn prepare(number: usize, statement: &str, values: &[Value<'_>]) -> S
     format!("prepare unanimo_{number} ({}) as {statement}", types.join(", "))
 }
 
+/// Whether these values are short enough for a script.
+pub(super) fn are_short(values: &[Value<'_>]) -> bool {
+    let sizes = values.iter().map(|value| match value {
+        Value::Text(text) | Value::OptionalText(Some(text)) => text.len(),
+        Value::Bytes(bytes) => bytes.len(),
+        Value::OptionalText(None) | Value::Integer(_) => 0,
+    });
+    sizes.sum::<usize>() <= MAX_BYTES
+}
+
 impl Script {
-    pub(super) fn new(statement: &str) -> Self {
-        Self(statement.to_owned())
+    /// Adds a statement without parameters.
+    pub(super) fn push(&mut self, statement: &str) {
+        if !self.0.is_empty() {
+            self.0.push_str("; ");
+        }
+        self.0.push_str(statement);
     }
 
     /// Adds a call of the statement that was prepared under this number.
     pub(super) fn call(&mut self, number: usize, values: &[Value<'_>]) {
+        self.push("execute unanimo_");
         // Writing to a string does not fail.
-        let _ = write!(self.0, "; execute unanimo_{number}");
+        let _ = write!(self.0, "{number}");
         let mut separator = '(';
         for value in values {
             self.0.push(separator);
@@ -52,9 +73,9 @@ impl Script {
             Value::Bytes(bytes) => {
                 // An `E''` literal does not depend on the server's `standard_conforming_strings`.
                 self.0.push_str(r"E'\\x");
-                for byte in *bytes {
-                    let _ = write!(self.0, "{byte:02x}");
-                }
+                let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
+                self.0
+                    .extend(digits.map(|digit| char::from(HEX_DIGITS[usize::from(digit)])));
                 self.0.push('\'');
             }
             // Quoted, so that the server also accepts `i64::MIN`.
@@ -80,7 +101,8 @@ mod tests {
             prepare(3, "select $1", &values[2..]),
             "prepare unanimo_3 (text, bytea, bigint) as select $1"
         );
-        let mut script = Script::new("begin");
+        let mut script = Script::default();
+        script.push("begin");
         script.call(3, &values);
         script.call(4, &[]);
         assert_eq!(

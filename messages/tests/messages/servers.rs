@@ -28,6 +28,8 @@ static MARIADB: LazyLock<Mutex<MariaDbServer>> = LazyLock::new(|| {
     let (certificate, key) = (file("server.crt"), file("server.key"));
     let settings = [
         ("max-connections", "600"),
+        // The server's default, for measurements. `MariaDbServer` would set a smaller size.
+        ("innodb-log-file-size", "96M"),
         ("ssl-cert", certificate.as_str()),
         ("ssl-key", key.as_str()),
     ];

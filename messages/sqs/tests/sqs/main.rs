@@ -5,6 +5,7 @@
 mod client;
 mod delivery;
 mod failures;
+mod keys;
 #[path = "../../../tests/brokers/network.rs"]
 mod network;
 #[path = "../../../tests/brokers/outcomes.rs"]

@@ -112,4 +112,15 @@ impl Connection for Session {
             Self::MariaDb(connection) => connection.commit_with(statement, values).await,
         }
     }
+
+    async fn commit_with_literals(
+        &mut self,
+        statement: &'static str,
+        values: &[Value<'_>],
+    ) -> Result<u64, BoxError> {
+        match self {
+            Self::Postgres(connection) => connection.commit_with_literals(statement, values).await,
+            Self::MariaDb(connection) => connection.commit_with_literals(statement, values).await,
+        }
+    }
 }

@@ -1,0 +1,67 @@
+//! Access keys in a file. The test server accepts every key, so the tests read the key in the signature of each request.
+
+use std::fs;
+use std::sync::{Arc, Mutex};
+
+use aws_sdk_sqs::Client;
+use aws_sdk_sqs::config::interceptors::BeforeTransmitInterceptorContextRef;
+use aws_sdk_sqs::config::{ConfigBag, Intercept, RuntimeComponents};
+use unanimo_messages::{BoxError, PublishError, Publisher as _};
+use unanimo_messages_sqs::{SqsOptions, SqsPublisher};
+
+use crate::server::{SERVER, client, queue};
+use crate::support::message;
+
+/// The signature and the session token of the last request.
+#[derive(Clone, Debug, Default)]
+struct LastSignature(Arc<Mutex<(String, Option<String>)>>);
+
+impl Intercept for LastSignature {
+    fn name(&self) -> &'static str {
+        "last signature"
+    }
+
+    fn read_before_transmit(
+        &self,
+        context: &BeforeTransmitInterceptorContextRef<'_>,
+        _: &RuntimeComponents,
+        _: &mut ConfigBag,
+    ) -> Result<(), BoxError> {
+        let header = |name| context.request().headers().get(name).map(str::to_owned);
+        *self.0.lock().unwrap() = (header("authorization").unwrap(), header("x-amz-security-token"));
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_changed_access_key_needs_no_restart() {
+    let (topic, last) = ("keys", LastSignature::default());
+    queue(topic, &[]).await;
+    let config = client(&SERVER.address()).config().to_builder();
+    let client = Client::from_conf(config.interceptor(last.clone()).build());
+    let file = SERVER.folder().join("access-key");
+    let publisher = SqsPublisher::new(SqsOptions::new(client).key_file(&file));
+    for (number, (text, expected)) in (0..).zip([
+        ("FIRST:hidden\n", Some(("FIRST", None))),
+        ("hidden", None),
+        ("FIRST:hidden\nSECOND:hidden", None),
+        (
+            "\u{feff}SECOND : hidden : to/ken=\r\n",
+            Some(("SECOND", Some("to/ken="))),
+        ),
+    ]) {
+        fs::write(&file, text).unwrap();
+        match (publisher.publish(&message(topic, "a", number)).await, expected) {
+            (Ok(()), Some((id, token))) => {
+                let (signature, sent_token) = last.0.lock().unwrap().clone();
+                assert!(signature.contains(&format!("Credential={id}/")), "{signature}");
+                assert_eq!(sent_token.as_deref(), token);
+            }
+            (Err(PublishError::Unavailable { reason }), None) => {
+                let has_remedy = reason.contains("write ACCESS_KEY_ID:SECRET_ACCESS_KEY");
+                assert!(has_remedy && !reason.contains("hidden"), "{reason}");
+            }
+            (published, _) => panic!("{text}: {published:?}"),
+        }
+    }
+}
