@@ -100,7 +100,7 @@ impl End {
 impl<D: Database> RequestHandler<D> {
     pub(crate) fn new(database: D, caller: Caller, options: IdempotencyOptions) -> Self {
         Self {
-            store: Store::new(database, options.connections, options.time_limit),
+            store: Store::new(database, &options),
             in_flight: Semaphore::new(options.in_flight.min(Semaphore::MAX_PERMITS)),
             options,
             caller,
@@ -278,7 +278,7 @@ impl<D: Database> RequestHandler<D> {
         *last = SystemInstant::now();
         let handling = Arc::clone(self);
         tokio::spawn(async move {
-            if let Err(error) = handling.store.clean_up(handling.options.retention).await {
+            if let Err(error) = handling.store.clean_up().await {
                 let error = error_chain(&*error);
                 tracing::warn!(error, "old responses not deleted; retrying in a minute");
             }

@@ -1,5 +1,7 @@
 //! What identifies a request: its caller, its key and its content.
 
+use std::time::SystemTime;
+
 use axum::extract::OriginalUri;
 use http::request::Parts;
 use http::{HeaderMap, Method};
@@ -29,6 +31,8 @@ pub(crate) struct CallerKey {
 
 pub(crate) struct Identity {
     pub(crate) id: KeyId,
+    /// When the request arrived, by [`now_in_microseconds`].
+    pub(crate) received: i64,
     /// Encrypts the stored response.
     pub(crate) cipher: Cipher,
     /// Hash of all parts that have to be equal in a repeated request.
@@ -67,11 +71,18 @@ impl Identity {
         let query = uri.query().unwrap_or_default().as_bytes();
         Self {
             id: key.id,
+            received: now_in_microseconds(),
             cipher: key.cipher,
             fingerprint: hash([method, uri.path().as_bytes(), query, content]).into(),
             key: key.key,
         }
     }
+}
+
+/// Unix time by this machine's clock.
+pub(crate) fn now_in_microseconds() -> i64 {
+    let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    i64::try_from(since.as_micros()).unwrap_or(i64::MAX)
 }
 
 fn read_key(headers: &HeaderMap) -> Result<Option<IdempotencyKey>, Refusal> {

@@ -45,7 +45,7 @@ impl<D: Database> Idempotency<D> {
     ///
     /// The database failed. Some responses may be removed.
     pub async fn clean_up(&self) -> Result<u64, BoxError> {
-        self.0.store.clean_up(self.0.options.retention).await
+        self.0.store.clean_up().await
     }
 }
 

@@ -12,18 +12,22 @@ const POSTGRES: [&str; 2] = [
     "create index if not exists unanimo_http_responses_created on unanimo_http_responses (created)",
 ];
 
-/// A request in progress has an uncommitted row in the first table. The second one refuses a response whose key is missing there, and so
-/// detects that the server has rolled back the request's transaction. The error contains the name of the constraint.
+/// A request in progress has an uncommitted row in the first table. `received` is its Unix time in microseconds.
 const MARIADB: [&str; 2] = [
     "create table if not exists unanimo_http_keys (
-    id binary(16) primary key,
-    created timestamp(6) not null default current_timestamp(6),
-    key (created)
+    id_high bigint not null,
+    id_low bigint not null,
+    received bigint not null,
+    repetitions bigint not null default 0,
+    primary key (id_high, id_low)
 ) engine = InnoDB",
     "create table if not exists unanimo_http_responses (
-    id binary(16) primary key,
+    received bigint not null,
+    id_high bigint not null,
+    id_low bigint not null,
+    created timestamp(6) not null default current_timestamp(6),
     response longblob not null,
-    constraint unanimo_http_transaction_ended_before_handler foreign key (id) references unanimo_http_keys (id) on delete cascade
+    primary key (received, id_high, id_low)
 ) engine = InnoDB",
 ];
 

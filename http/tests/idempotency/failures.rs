@@ -108,6 +108,39 @@ async fn a_key_that_its_handler_has_committed_is_no_request_in_progress() {
         );
     }
     assert_eq!(shop.orders().await, [1, 1]);
+
+    let without_retention = shop.start(IdempotencyOptions {
+        retention: Duration::ZERO,
+        ..long_timeouts()
+    });
+    // The first handler might still run.
+    assert_eq!(send(&without_retention, order(1, "begin")).await.status, 500);
+    let an_hour_ago = "update unanimo_http_keys set received = received - 3600000000";
+    shop.world.run(an_hour_ago).await;
+    assert_eq!(send(&without_retention, order(1, "begin")).await.status, 201);
+    assert_eq!(shop.orders().await, [2, 1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_handler_that_switches_autocommit_on_does_not_affect_the_next_request() {
+    let shop = Shop::new(World::new(Dialect::MariaDb, "autocommit").await).await;
+    let process = shop.start(long_timeouts());
+    assert_eq!(send(&process, order(1, "autocommit")).await.status, 201);
+    assert_eq!(send(&process, order(2, "fail")).await.status, 500);
+    assert_eq!(shop.orders().await, [1, 1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_response_of_a_handler_that_has_committed_is_stored() {
+    for shop in Shop::both("committed").await {
+        let first = send(&shop.start(long_timeouts()), order(1, "commit")).await;
+        assert_eq!(first.status, 201, "{first:?}");
+        assert_eq!(
+            send(&shop.start(long_timeouts()), order(1, "commit")).await,
+            first
+        );
+        assert_eq!(shop.orders().await, [1, 1]);
+    }
 }
 
 /// Sends orders until one exceeds the time limit while its handler waits, and returns its number. On a busy machine an order may exceed

@@ -121,20 +121,21 @@ async fn responses_outlive_the_process_for_their_retention() {
     }
 }
 
-/// A handler may switch off the checks of foreign keys in its session, which the clean-up uses, too.
+/// The rows are those of other processes, some of them with wrong clocks.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_clean_up_deletes_keys_and_responses_in_any_session() {
+async fn the_clean_up_deletes_old_keys_and_responses_behind_those_of_a_slow_clock() {
     let shop = Shop::new(World::new(Dialect::MariaDb, "clean_up").await).await;
-    let layer = shop.layer(IdempotencyOptions {
-        retention: Duration::ZERO,
-        ..long_timeouts()
-    });
-    let answer = send(&shop.start_with(layer.clone()), order(1, "load")).await;
+    let rows = "insert into unanimo_http_keys select -seq, seq, seq, 0 from seq_1_to_4000; \
+         insert into unanimo_http_responses select seq, -seq, seq, now() - interval if(seq > 1500, 2, 0) day, '' from seq_1_to_4000";
+    shop.world.run(rows).await;
+    let layer = shop.layer(long_timeouts());
+    let (one, other) = tokio::join!(layer.clean_up(), layer.clean_up());
+    assert_eq!(one.unwrap() + other.unwrap(), 2500);
+    let left = "select (select max(received) from unanimo_http_keys), (select max(received) from unanimo_http_responses)";
+    assert_eq!(shop.world.integers(left).await, [1500, 1500]);
+    // The next request gets the connection of the clean-up.
+    let answer = send(&shop.start_with(layer), order(1, "succeed")).await;
     assert_eq!(answer.status, 201, "{answer:?}");
-    assert_eq!(layer.clean_up().await.unwrap(), 1);
-    let left =
-        "select (select count(*) from unanimo_http_keys), (select count(*) from unanimo_http_responses)";
-    assert_eq!(shop.world.integers(left).await, [0, 0]);
 }
 
 /// A handler may change the character set of its connection, which later requests use.

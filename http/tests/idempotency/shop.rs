@@ -129,7 +129,6 @@ async fn place(
         match shop.world.dialect {
             Dialect::Postgres => assert!(sql.run("select nothing").await.is_err()),
             Dialect::MariaDb => {
-                sql.run("set foreign_key_checks = 0").await.unwrap();
                 sql.run("rollback").await.unwrap();
                 sql.run(&insert).await.unwrap();
             }
@@ -142,13 +141,14 @@ async fn place(
             sql.run("start transaction").await.unwrap();
             return StatusCode::INTERNAL_SERVER_ERROR.into_response();
         }
+        "autocommit" => sql.run("set autocommit = 1").await.unwrap(),
+        "commit" => sql.run("commit").await.unwrap(),
         "refuse" => return (StatusCode::CONFLICT, "sold out").into_response(),
         "grow" => return "x".repeat(5000).into_response(),
         "convert" => sql
             .run("set collation_connection = latin1_swedish_ci")
             .await
             .unwrap(),
-        "load" => sql.run("set foreign_key_checks = 0").await.unwrap(),
         "hang" => {
             let an_hour = match shop.world.dialect {
                 Dialect::Postgres => "select pg_sleep(3600)",

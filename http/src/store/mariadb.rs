@@ -1,0 +1,174 @@
+//! Keys and responses in MariaDB. An uncommitted row holds a key.
+//!
+//! Keys are random, so their rows are short. Responses are clustered by the time of their request, so they are appended, and deleted from
+//! the other end. This time is that of a service's clock: a wrong one may delay the deletion of a response, but never hastens it.
+//!
+//! After a deadlock the server has rolled back the transaction with its key, but the handler may continue. A savepoint detects this,
+//! because it ends with its transaction. The statement that ends a transaction sets the next one's, which saves a round trip.
+
+use std::time::Duration;
+
+use unanimo_messages::{BoxError, Connection, Value};
+
+use super::KeyState;
+use crate::identity::{Identity, KeyId, now_in_microseconds};
+
+/// Without autocommit a handler's statements after a rollback by the server are not committed.
+pub(super) const SESSION: &str = "set autocommit = 0";
+
+/// Limits the idle time within a transaction, and the time of each statement, unless the service sets its own limit.
+const LIMITS: &str = "set idle_transaction_timeout = ?, \
+     max_statement_time = if(@@max_statement_time = 0, ?, @@max_statement_time)";
+
+/// Also undoes a handler's change of `autocommit`.
+const ROLL_BACK: &str =
+    "begin not atomic rollback; set autocommit = 0; savepoint unanimo_http_transaction_of_request; end";
+
+/// Inserts the key, and thereby locks it. Returns an error immediately if another transaction holds the lock, and changes nothing if the
+/// key is committed.
+const CLAIM: &str = "set statement innodb_lock_wait_timeout = 0 for \
+     insert ignore into unanimo_http_keys (id_high, id_low, received) values (?, ?, ?)";
+
+/// Like [`CLAIM`], but slower, and without the error if another transaction holds the lock (1205): then it changes nothing.
+const TRY_CLAIM: &str = "begin not atomic \
+     declare continue handler for 1205 begin end; \
+     set statement innodb_lock_wait_timeout = 0 for \
+     insert ignore into unanimo_http_keys (id_high, id_low, received) values (?, ?, ?); \
+     end";
+
+const READ: &str = "select response, received from unanimo_http_keys \
+     left join unanimo_http_responses using (received, id_high, id_low) where id_high = ? and id_low = ?";
+
+/// Ends the transaction of a repeated request, and waits until the response that it has found is durable. For this it commits a change of
+/// its own, because a commit returns only when all earlier ones are durable. The rollback first releases the shared lock of the row,
+/// which other repetitions may hold, too: otherwise their updates would deadlock.
+const CONFIRM: &str = "begin not atomic \
+     rollback; \
+     update unanimo_http_keys set repetitions = repetitions + 1 where id_high = ? and id_low = ?; \
+     commit; savepoint unanimo_http_transaction_of_request; \
+     end";
+
+/// Stores a response and commits, in one round trip. Returns an error if the transaction of the claim has ended.
+const STORE: &str = "begin not atomic \
+     release savepoint unanimo_http_transaction_of_request; \
+     insert into unanimo_http_responses (response, id_high, id_low, received) values (?, ?, ?, ?); \
+     commit; savepoint unanimo_http_transaction_of_request; \
+     end";
+
+/// Like [`STORE`], but slower, and also if the handler has committed the claim. Returns an error if the claim was rolled back.
+const STORE_IF_CLAIMED: &str = "begin not atomic \
+     insert into unanimo_http_responses (response, id_high, id_low, received) \
+     select ?, id_high, id_low, received from unanimo_http_keys where id_high = ? and id_low = ? and received = ?; \
+     if row_count() <> 1 then signal sqlstate '45000'; end if; \
+     commit; set autocommit = 0; savepoint unanimo_http_transaction_of_request; \
+     end";
+
+/// Deletes a key that a handler has committed, and that has got no response.
+const REMOVE_UNANSWERED: &str = "begin not atomic \
+     rollback; \
+     delete from unanimo_http_keys where id_high = ? and id_low = ? and received = ? and not exists (\
+         select 1 from unanimo_http_responses where id_high = ? and id_low = ? and received = ?); \
+     commit; savepoint unanimo_http_transaction_of_request; \
+     end";
+
+/// Deletes responses that are old by the clocks of both service and server, and their keys. MariaDB subtracts intervals from local time,
+/// which is wrong by an hour across a change to or from summer time.
+const REMOVE: &str = "set statement time_zone = '+00:00' for \
+     delete response, claim from (\
+         select received, id_high, id_low from unanimo_http_responses \
+         where received <= ? and created < current_timestamp(6) - interval ? second order by received limit 1000 \
+         for update skip locked) old \
+     straight_join unanimo_http_responses response \
+         on (response.received, response.id_high, response.id_low) = (old.received, old.id_high, old.id_low) \
+     left join unanimo_http_keys claim on (claim.id_high, claim.id_low, claim.received) = (old.id_high, old.id_low, old.received)";
+
+/// With the default isolation level the clean-up would lock the gaps between rows, and block new keys.
+const READ_COMMITTED: &str = "set transaction isolation level read committed";
+
+/// Sets the limits of a new session, and its first savepoint.
+pub(super) async fn set_limits(sql: &mut impl Connection, limit: Duration) -> Result<(), BoxError> {
+    let seconds = Value::Integer(limit.as_secs_f64().ceil() as i64);
+    sql.execute(LIMITS, &[seconds, seconds]).await?;
+    roll_back(sql).await
+}
+
+/// Inserts the key if it is free. A key without a response is free again after `expiry` seconds.
+pub(super) async fn take(
+    sql: &mut impl Connection,
+    request: &Identity,
+    expiry: i64,
+) -> Result<KeyState, BoxError> {
+    let [high, low] = halves(&request.id);
+    let claim = [high, low, Value::Integer(request.received)];
+    loop {
+        let claimed = match sql.execute(CLAIM, &claim).await {
+            Ok(claimed) => claimed,
+            // Uses a second statement to learn whether another transaction holds the key, because the error's type depends on the driver.
+            Err(error) => sql.execute(TRY_CLAIM, &claim).await.map_err(|_| error)?,
+        };
+        if claimed == 1 {
+            return Ok(KeyState::Taken);
+        }
+        let Some(row) = sql.query(READ, &[high, low]).await?.pop() else {
+            return Ok(KeyState::Held);
+        };
+        match (row.bytes(0), row.integer(1)) {
+            (Some(record), _) => return Ok(KeyState::Answered(record)),
+            (None, received) if received > expired_until(expiry) => return Ok(KeyState::Unanswered),
+            // The clean-up finds keys only by their responses.
+            (None, received) => {
+                let key = [high, low, Value::Integer(received)];
+                sql.execute(REMOVE_UNANSWERED, &[key, key].concat()).await?
+            }
+        };
+    }
+}
+
+/// Ends the transaction of a repeated request. A response may be visible before it is durable. This waits until it is, because a crash
+/// could otherwise undo a response that the client has received.
+pub(super) async fn confirm(sql: &mut impl Connection, id: &KeyId) -> Result<(), BoxError> {
+    sql.execute(CONFIRM, &halves(id)).await.map(drop)
+}
+
+/// Stores a record, and commits.
+pub(super) async fn commit(
+    sql: &mut impl Connection,
+    request: &Identity,
+    record: &[u8],
+) -> Result<(), BoxError> {
+    let [high, low] = halves(&request.id);
+    let values = [Value::Bytes(record), high, low, Value::Integer(request.received)];
+    if let Err(error) = sql.execute(STORE, &values).await {
+        sql.execute(STORE_IF_CLAIMED, &values).await.map_err(|_| error)?;
+    }
+    Ok(())
+}
+
+pub(super) async fn roll_back(sql: &mut impl Connection) -> Result<(), BoxError> {
+    sql.execute(ROLL_BACK, &[]).await.map(drop)
+}
+
+/// Deletes up to [`STEP`](super::STEP) responses that are older than this many seconds, and returns their number.
+pub(super) async fn remove_old(sql: &mut impl Connection, seconds: i64) -> Result<u64, BoxError> {
+    // The isolation level cannot be set within a transaction.
+    sql.execute("rollback", &[]).await?;
+    sql.execute(READ_COMMITTED, &[]).await?;
+    sql.begin().await?;
+    let values = [expired_until(seconds), seconds].map(Value::Integer);
+    let rows = sql.execute(REMOVE, &values).await?;
+    sql.commit().await?;
+    roll_back(sql).await?;
+    // Each response has a row in both tables.
+    Ok(rows.div_ceil(2))
+}
+
+/// The latest time of a request that is older than this many seconds.
+fn expired_until(seconds: i64) -> i64 {
+    now_in_microseconds().saturating_sub(seconds.saturating_mul(1_000_000))
+}
+
+/// The id as integers, which no character set of a session changes.
+fn halves(id: &KeyId) -> [Value<'static>; 2] {
+    let id = i128::from_be_bytes(*id);
+    [(id >> 64) as i64, id as i64].map(Value::Integer)
+}

@@ -1,0 +1,210 @@
+//! Keys and responses in the service's database.
+//!
+//! A request claims its key with a lock in its SQL transaction. The lock ends with the transaction or its connection, so nothing has to
+//! be cleaned up after a crash.
+
+mod mariadb;
+mod postgres;
+
+use std::pin::pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use thiserror::Error;
+use tokio::time::Instant;
+use unanimo_messages::border::{Lease, Pool, in_time};
+use unanimo_messages::{BoxError, Connection, Database, Dialect, Sql as _};
+
+use crate::cipher::CipherError;
+use crate::identity::Identity;
+use crate::options::IdempotencyOptions;
+use crate::response::StoredResponse;
+
+/// The server's limits exceed the layer's timeout by this margin, so that the layer times out first, and can still reply.
+const MARGIN: Duration = Duration::from_secs(1);
+
+/// The maximum limit that both servers accept.
+const LONGEST: Duration = Duration::from_secs(20 * 24 * 60 * 60);
+
+/// Maximum retention in seconds, because the servers cannot subtract a much longer interval from a timestamp.
+const CENTURY: i64 = 100 * 365 * 24 * 60 * 60;
+
+/// Maximum rows that one statement of a clean-up deletes.
+const STEP: u64 = 1000;
+
+pub(crate) struct Store<D: Database> {
+    pool: Pool<D>,
+    /// Limit of each statement and of the idle time in a transaction. After it the server releases the keys of a crashed process.
+    limit: Duration,
+    /// How long responses are kept, in seconds.
+    retention: i64,
+}
+
+/// Why a key cannot be claimed although the database works.
+#[derive(Debug, Error)]
+pub(crate) enum ClaimError {
+    /// The handler has ended its transaction, which committed the claimed row on MariaDB, and has then failed. Some of the handler's
+    /// changes may be committed, too.
+    #[error(
+        "a handler has ended its SQL transaction by itself, and with it committed a key that has no response"
+    )]
+    EndedByHandler,
+    #[error("the response with the id {id:032x} cannot be read")]
+    Unreadable { id: u128, source: CipherError },
+    #[error("all connections are in use")]
+    NoConnection,
+}
+
+/// The result of a claim.
+pub(crate) enum Claim<C> {
+    /// This connection's transaction has claimed the key.
+    Granted(Lease<C>),
+    /// The key has a response.
+    Answered(StoredResponse),
+    /// Another transaction holds the key.
+    Held,
+}
+
+impl<D: Database> Store<D> {
+    pub(crate) fn new(database: D, options: &IdempotencyOptions) -> Self {
+        let retention = i64::try_from(options.retention.as_secs());
+        Self {
+            pool: Pool::new(database, options.connections, mariadb::SESSION),
+            limit: options.time_limit.saturating_add(MARGIN).min(LONGEST),
+            retention: retention.map_or(CENTURY, |seconds| seconds.min(CENTURY)),
+        }
+    }
+
+    /// Begins a transaction that holds the key, if the key is free and has no response. Waits for a connection until the deadline.
+    pub(crate) async fn claim(
+        &self,
+        request: &Identity,
+        deadline: Instant,
+    ) -> Result<Claim<D::Connection>, BoxError> {
+        // Pinned, because a moved future is copied whole, and a driver's are large.
+        let claimed = pin!(async {
+            loop {
+                let lease = self.pool.take_until(deadline).await?;
+                let mut lease = self.set_limits(lease.ok_or(ClaimError::NoConnection)?).await?;
+                let sql = &mut lease.connection;
+                let state = match sql.dialect() {
+                    Dialect::Postgres => postgres::take(sql, &request.id, self.limit).await,
+                    Dialect::MariaDb => mariadb::take(sql, request, self.expiry()).await,
+                };
+                let claim = match state {
+                    Ok(KeyState::Taken) => return Ok(Claim::Granted(lease)),
+                    Ok(KeyState::Answered(record)) => {
+                        confirm(lease, request).await?;
+                        let response = StoredResponse::decrypt(&record, &request.cipher);
+                        let id = u128::from_be_bytes(request.id);
+                        let response = response.map_err(|source| ClaimError::Unreadable { id, source });
+                        return Ok(Claim::Answered(response?));
+                    }
+                    Ok(KeyState::Held) => Ok(Claim::Held),
+                    Ok(KeyState::Unanswered) => Err(ClaimError::EndedByHandler.into()),
+                    // The server may have closed this connection while it was idle. Others in the pool may be closed as well, so this
+                    // repeats until a connection works.
+                    Err(_) if lease.was_idle => continue,
+                    Err(error) => return Err(error),
+                };
+                roll_back(lease).await;
+                return claim;
+            }
+        });
+        in_time(claimed).await
+    }
+
+    /// Seconds after which a committed key without a response is free again. Until the limit its handler may still run.
+    fn expiry(&self) -> i64 {
+        self.retention.max(self.limit.as_secs_f64().ceil() as i64)
+    }
+
+    /// Sets the limits of a new session.
+    async fn set_limits(&self, mut lease: Lease<D::Connection>) -> Result<Lease<D::Connection>, BoxError> {
+        if lease.was_idle {
+            return Ok(lease);
+        }
+        let sql = &mut lease.connection;
+        match sql.dialect() {
+            Dialect::Postgres => postgres::set_limits(sql, self.limit).await?,
+            Dialect::MariaDb => mariadb::set_limits(sql, self.limit).await?,
+        }
+        Ok(lease)
+    }
+
+    /// Stores a response, and commits it with the handler's changes.
+    pub(crate) async fn commit(
+        &self,
+        mut lease: Lease<D::Connection>,
+        request: &Identity,
+        response: &StoredResponse,
+    ) -> Result<(), BoxError> {
+        let committed = pin!(async {
+            let sql = &mut lease.connection;
+            let record = response.encrypt(&request.cipher)?;
+            match sql.dialect() {
+                Dialect::Postgres => postgres::commit(sql, &request.id, &record).await?,
+                Dialect::MariaDb => mariadb::commit(sql, request, &record).await?,
+            }
+            lease.give_back();
+            Ok(())
+        });
+        in_time(committed).await
+    }
+
+    /// Deletes the responses that are older than their retention, in steps. Returns their number.
+    pub(crate) async fn clean_up(&self) -> Result<u64, BoxError> {
+        let mut removed = 0;
+        loop {
+            let step = in_time(async {
+                let mut lease = self.set_limits(self.pool.take().await?).await?;
+                let sql = &mut lease.connection;
+                let removed = match sql.dialect() {
+                    Dialect::Postgres => postgres::remove_old(sql, self.retention).await?,
+                    Dialect::MariaDb => mariadb::remove_old(sql, self.retention).await?,
+                };
+                lease.give_back();
+                Ok(removed)
+            });
+            let step = step.await?;
+            removed += step;
+            if step < STEP {
+                return Ok(removed);
+            }
+        }
+    }
+}
+
+/// Ends the transaction of a repeated request, when its response is durable.
+async fn confirm<C: Connection>(mut lease: Lease<C>, request: &Identity) -> Result<(), BoxError> {
+    match lease.connection.dialect() {
+        Dialect::Postgres => roll_back(lease).await,
+        Dialect::MariaDb => {
+            mariadb::confirm(&mut lease.connection, &request.id).await?;
+            lease.give_back();
+        }
+    }
+    Ok(())
+}
+
+/// Rolls back, and keeps the connection if it still works.
+pub(crate) async fn roll_back<C: Connection>(mut lease: Lease<C>) {
+    let sql = &mut lease.connection;
+    let done = match sql.dialect() {
+        Dialect::Postgres => in_time(postgres::roll_back(sql)).await,
+        Dialect::MariaDb => in_time(mariadb::roll_back(sql)).await,
+    };
+    if done.is_ok() {
+        lease.give_back();
+    }
+}
+
+/// The state of a key, as a claiming transaction finds it.
+enum KeyState {
+    Taken,
+    /// The key has a response, with this record.
+    Answered(Bytes),
+    /// The key is committed, and has no response.
+    Unanswered,
+    Held,
+}

@@ -1,0 +1,94 @@
+//! Keys and responses in PostgreSQL. An advisory lock holds a key, and the primary key refuses a second response, even if a lock is lost.
+
+use std::time::Duration;
+
+use unanimo_messages::{BoxError, Connection, Value};
+
+use super::KeyState;
+use crate::identity::KeyId;
+
+const LIMITS: &str = "select \
+     set_config('idle_in_transaction_session_timeout', $1, false), \
+     set_config('statement_timeout', \
+         case current_setting('statement_timeout') when '0' then $1 else current_setting('statement_timeout') end, false)";
+
+/// Takes the key's lock, and returns a row if it is free.
+const LOCK: &str =
+    "select where pg_try_advisory_xact_lock($1 # 'unanimo_http_responses'::regclass::oid::bigint)";
+
+/// Takes the key's lock in a session that a pooler shares, and sets the limits for this transaction only.
+const LIMITED_LOCK: &str = "select \
+     set_config('idle_in_transaction_session_timeout', $2, true), \
+     set_config('statement_timeout', \
+         case current_setting('statement_timeout') when '0' then $2 else current_setting('statement_timeout') end, true) \
+     where pg_try_advisory_xact_lock($1 # 'unanimo_http_responses'::regclass::oid::bigint)";
+
+/// A separate statement from the lock, because its snapshot has to include the commit of the lock's last owner.
+const FIND: &str = "select from unanimo_http_responses where id = $1";
+
+const READ: &str = "select response from unanimo_http_responses where id = $1";
+
+/// Stores a response. Fails if the key has one.
+const STORE: &str = "insert into unanimo_http_responses (id, response) values ($1, $2)";
+
+const REMOVE: &str = "delete from unanimo_http_responses where id = any(array(\
+     select id from unanimo_http_responses where created < now() - $1 * interval '1 second' \
+     order by created limit 1000 for update skip locked))";
+
+/// Sets the limits of a new session. Behind a pooler, where clients share sessions, each claim sets them for its transaction.
+pub(super) async fn set_limits(sql: &mut impl Connection, limit: Duration) -> Result<(), BoxError> {
+    if sql.owns_session() {
+        let limit = limit.as_millis().to_string();
+        sql.execute(LIMITS, &[Value::Text(&limit)]).await?;
+    }
+    Ok(())
+}
+
+/// Begins a transaction, and locks the key if it is free.
+pub(super) async fn take(
+    sql: &mut impl Connection,
+    id: &KeyId,
+    limit: Duration,
+) -> Result<KeyState, BoxError> {
+    let key = [Value::Bytes(id)];
+    let [a, b, c, d, e, f, g, h, ..] = *id;
+    let lock = Value::Integer(i64::from_be_bytes([a, b, c, d, e, f, g, h]));
+    let limit = limit.as_millis().to_string();
+    let values = [lock, Value::Text(&limit)];
+    let lock = match sql.owns_session() {
+        true => (LOCK, &values[..1]),
+        false => (LIMITED_LOCK, &values[..]),
+    };
+    let [locked, found] = sql.begin_with(&[lock, (FIND, &key[..])]).await?[..] else {
+        return Err("the server did not answer each statement".into());
+    };
+    // The clean-up may delete the response between both statements.
+    if found > 0
+        && let Some(record) = sql.query(READ, &key).await?.first().and_then(|row| row.bytes(0))
+    {
+        return Ok(KeyState::Answered(record));
+    }
+    Ok(if locked > 0 {
+        KeyState::Taken
+    } else {
+        KeyState::Held
+    })
+}
+
+/// Stores a record, and commits.
+pub(super) async fn commit(sql: &mut impl Connection, id: &KeyId, record: &[u8]) -> Result<(), BoxError> {
+    let values = [Value::Bytes(id), Value::Bytes(record)];
+    sql.commit_with_literals(STORE, &values).await.map(drop)
+}
+
+pub(super) async fn roll_back(sql: &mut impl Connection) -> Result<(), BoxError> {
+    sql.execute("rollback", &[]).await.map(drop)
+}
+
+/// Deletes up to [`STEP`](super::STEP) responses that are older than this many seconds, and returns their number.
+pub(super) async fn remove_old(sql: &mut impl Connection, seconds: i64) -> Result<u64, BoxError> {
+    sql.begin().await?;
+    let removed = sql.execute(REMOVE, &[Value::Integer(seconds)]).await?;
+    sql.commit().await?;
+    Ok(removed)
+}
