@@ -8,6 +8,7 @@ use http::{HeaderMap, Method};
 use sha2::digest::Output;
 use sha2::{Digest as _, Sha256};
 use unanimo_core::IdempotencyKey;
+use unanimo_messages::border::to_micros;
 use uuid::Uuid;
 
 use crate::caller::Caller;
@@ -31,7 +32,7 @@ pub(crate) struct CallerKey {
 
 pub(crate) struct Identity {
     pub(crate) id: KeyId,
-    /// When the request arrived, by [`now_in_microseconds`].
+    /// When the request arrived: Unix time in microseconds, by this machine's clock.
     pub(crate) received: i64,
     /// Encrypts the stored response.
     pub(crate) cipher: Cipher,
@@ -71,18 +72,12 @@ impl Identity {
         let query = uri.query().unwrap_or_default().as_bytes();
         Self {
             id: key.id,
-            received: now_in_microseconds(),
+            received: to_micros(SystemTime::now()),
             cipher: key.cipher,
             fingerprint: hash([method, uri.path().as_bytes(), query, content]).into(),
             key: key.key,
         }
     }
-}
-
-/// Unix time by this machine's clock.
-pub(crate) fn now_in_microseconds() -> i64 {
-    let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    i64::try_from(since.as_micros()).unwrap_or(i64::MAX)
 }
 
 fn read_key(headers: &HeaderMap) -> Result<Option<IdempotencyKey>, Refusal> {

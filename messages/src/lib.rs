@@ -42,6 +42,7 @@ mod subscriber;
 /// For the project's other crates that use a service's database.
 #[doc(hidden)]
 pub mod border {
+    pub use crate::dead_letters::to_micros;
     pub use crate::pool::{Lease, Pool, in_time};
     pub use crate::schema::Schema;
 }

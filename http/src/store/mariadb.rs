@@ -6,12 +6,13 @@
 //! After a deadlock the server has rolled back the transaction with its key, but the handler may continue. A savepoint detects this,
 //! because it ends with its transaction. The statement that ends a transaction sets the next one's, which saves a round trip.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use unanimo_messages::border::to_micros;
 use unanimo_messages::{BoxError, Connection, Value};
 
 use super::KeyState;
-use crate::identity::{Identity, KeyId, now_in_microseconds};
+use crate::identity::{Identity, KeyId};
 
 /// Without autocommit a handler's statements after a rollback by the server are not committed.
 pub(super) const SESSION: &str = "set autocommit = 0";
@@ -164,7 +165,7 @@ pub(super) async fn remove_old(sql: &mut impl Connection, seconds: i64) -> Resul
 
 /// The latest time of a request that is older than this many seconds.
 fn expired_until(seconds: i64) -> i64 {
-    now_in_microseconds().saturating_sub(seconds.saturating_mul(1_000_000))
+    to_micros(SystemTime::now()).saturating_sub(seconds.saturating_mul(1_000_000))
 }
 
 /// The id as integers, which no character set of a session changes.

@@ -190,7 +190,8 @@ pub(super) fn read(row: &Row) -> (i64, MessageResult) {
     (row.integer(0), message)
 }
 
-pub(crate) fn to_micros(time: SystemTime) -> i64 {
+/// Unix time in microseconds, as the tables store it.
+pub fn to_micros(time: SystemTime) -> i64 {
     let micros = |duration: Duration| i64::try_from(duration.as_micros()).unwrap_or(i64::MAX);
     match time.duration_since(UNIX_EPOCH) {
         Ok(since) => micros(since),

@@ -14,10 +14,10 @@ use crate::inbox::{Inbox, Mark};
 use crate::pool::{Pool, in_time};
 use crate::sql::{BoxError, Sql, Value};
 pub(crate) use connections::connections;
-pub use letter::DeadLetter;
+pub use letter::{DeadLetter, to_micros};
 pub(crate) use letter::{MessageResult, ordering_key};
 #[cfg(feature = "sagas")]
-pub(crate) use letter::{command_ordering_key, excerpt, from_micros, message_ordering_key, to_micros};
+pub(crate) use letter::{command_ordering_key, excerpt, from_micros, message_ordering_key};
 pub(crate) use queue::{Claim, LEASE, Queue, Reason};
 use queue::{remove, within};
 pub(crate) use tables::{NEVER, create};

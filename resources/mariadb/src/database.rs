@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use mysql_async::Params;
 use mysql_async::Row;
 use mysql_async::prelude::{FromRow, FromValue};
 use tokio::sync::OnceCell;
@@ -255,12 +256,8 @@ impl Database {
 
     /// Counts a repeated commit, and returns when the first commit is durable. False if there was no commit.
     pub(crate) async fn keep_mark(&self, transaction: TransactionId) -> Result<bool, ResourceError> {
-        let session = self.begin_finishing(BEGIN).await?;
         let key = table::key(&self.names, transaction);
-        let changed = answer(session.change_with(table::COUNT_COMMIT, key)).await?;
-        answer(session.run("commit")).await?;
-        session.end();
-        Ok(changed > 0)
+        Ok(self.change(table::COUNT_COMMIT, key).await? > 0)
     }
 
     /// Deletes the marks of these transactions, because no repeated commit can need them. The first call also deletes the marks of
@@ -270,7 +267,7 @@ impl Database {
             .get_or_try_init(|| self.delete_old_marks())
             .await?;
         if !transactions.is_empty() {
-            self.change(&table::delete_marks(&self.names, transactions))
+            self.change(&table::delete_marks(&self.names, transactions), Params::Empty)
                 .await?;
         }
         Ok(())
@@ -283,7 +280,7 @@ impl Database {
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
         let delete = table::delete_old_marks(&self.names, &unfinished, BATCH);
-        while self.change(&delete).await? == BATCH {}
+        while self.change(&delete, Params::Empty).await? == BATCH {}
         Ok(())
     }
 
@@ -300,9 +297,9 @@ impl Database {
     }
 
     /// Runs a statement, and returns the number of rows that it changed.
-    pub(crate) async fn change(&self, statement: &str) -> Result<u64, ResourceError> {
+    pub(crate) async fn change(&self, statement: &str, values: Params) -> Result<u64, ResourceError> {
         let session = self.begin_finishing(BEGIN).await?;
-        let changed = answer(session.change(statement)).await?;
+        let changed = answer(session.change(statement, values)).await?;
         answer(session.run("commit")).await?;
         session.end();
         Ok(changed)

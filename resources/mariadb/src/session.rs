@@ -110,18 +110,13 @@ impl Session {
         Ok(rows)
     }
 
-    /// Runs a statement of this library, and returns the number of rows that it changed.
-    pub(crate) async fn change(&self, statement: &str) -> Result<u64, Failure> {
+    /// Runs a statement of this library, and returns the number of rows that it changed. A statement with values is prepared.
+    pub(crate) async fn change(&self, statement: &str, values: Params) -> Result<u64, Failure> {
         let mut connection = self.connection()?;
-        let done = connection.query_drop(statement).await;
-        done.map_err(Failure::of_guard)?;
-        Ok(connection.affected_rows())
-    }
-
-    /// Like [`change`](Self::change), with a prepared statement.
-    pub(crate) async fn change_with(&self, statement: &str, values: Params) -> Result<u64, Failure> {
-        let mut connection = self.connection()?;
-        let done = connection.exec_drop(statement, values).await;
+        let done = match values {
+            Params::Empty => connection.query_drop(statement).await,
+            values => connection.exec_drop(statement, values).await,
+        };
         done.map_err(Failure::of_guard)?;
         Ok(connection.affected_rows())
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mysql_async::Params;
 use mysql_async::Row;
 use tokio::time::{Instant, sleep, timeout};
 use unanimo_core::table::{ClusterIdentity, Witness};
@@ -133,7 +134,7 @@ impl SharedJournal for Database {
             // Stores a higher position first, because the rows to delete may have the highest one.
             self.sync().await?;
             let delete = tables::delete_closed(&self.names, below, BATCH);
-            while self.change(&delete).await? == BATCH {}
+            while self.change(&delete, Params::Empty).await? == BATCH {}
             Ok(())
         })
     }

@@ -6,7 +6,6 @@ use thiserror::Error;
 use unanimo_core::coordinator::{self, ResolveStep, may_have_lost};
 use unanimo_core::{AbortReason, Decision, TransactionId};
 
-use crate::driver::state::table::ProposalOutcome;
 use crate::driver::{Driver, DriverError};
 
 /// Why a transaction was not resolved.
@@ -58,21 +57,7 @@ impl Driver {
             ResolveStep::SeveralRequests => return Err(ResolveError::SeveralRequests(transaction)),
             ResolveStep::Decide(proposal) => proposal,
         };
-        match shared.record_decision(proposal, Duration::ZERO).await? {
-            ProposalOutcome::Record(record) => {
-                shared.resume(transaction, record.clone(), term);
-                Ok(record.decision)
-            }
-            ProposalOutcome::Superseded(participants) => {
-                unreachable!(
-                    "an operator's decision uses no votes, but the table reports superseded votes of {participants:?}"
-                )
-            }
-            ProposalOutcome::Expired { watermark } => Err(DriverError::Expired {
-                transaction,
-                watermark,
-            }
-            .into()),
-        }
+        let outcome = shared.record_decision(proposal, Duration::ZERO).await?;
+        Ok(shared.deliver_without_votes(transaction, outcome, term)?)
     }
 }

@@ -8,7 +8,6 @@ use unanimo_core::table::Proposal;
 use unanimo_core::{Decision, Members, PromiseReports, Request, RequestHash, TransactionId};
 
 use crate::driver::state::active_transactions::TransactionResult;
-use crate::driver::state::table::ProposalOutcome;
 use crate::driver::transaction::{NewRun, StartResult};
 use crate::driver::transaction_usage::InFlightSlot;
 use crate::driver::{Driver, DriverError};
@@ -78,21 +77,8 @@ impl Driver {
         self.shared.running().check_not_handing_over()?;
         let transaction = proposal.transaction;
         let no_votes = PromiseReports::default();
-        match self.shared.decide(proposal, &no_votes, Duration::ZERO).await? {
-            ProposalOutcome::Record(record) => {
-                self.shared.resume(transaction, record.clone(), term);
-                Ok(record.decision)
-            }
-            ProposalOutcome::Superseded(participants) => {
-                unreachable!(
-                    "an Abort uses no votes, but the table reports superseded votes of {participants:?}"
-                )
-            }
-            ProposalOutcome::Expired { watermark } => Err(DriverError::Expired {
-                transaction,
-                watermark,
-            }),
-        }
+        let outcome = self.shared.decide(proposal, &no_votes, Duration::ZERO).await?;
+        self.shared.deliver_without_votes(transaction, outcome, term)
     }
 
     /// The decision in this node's table, read again after a read barrier if it is missing. None if the transaction is undecided.

@@ -5,13 +5,16 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use unanimo_core::coordinator::may_have_lost;
 use unanimo_core::table::DecisionRecord;
-use unanimo_core::{Members, RequestHash, Timestamp, Transaction, TransactionEffect, TransactionId};
+use unanimo_core::{
+    Decision, Members, RequestHash, Timestamp, Transaction, TransactionEffect, TransactionId,
+};
 
 use super::new_run::NewRun;
 use super::task::TransactionTask;
 use crate::driver::DriverError;
 use crate::driver::state::DriverState;
 use crate::driver::state::active_transactions::TransactionResult;
+use crate::driver::state::table::ProposalOutcome;
 use crate::driver::transaction_usage::InFlightSlot;
 
 /// A transaction that was started, or was active.
@@ -52,6 +55,30 @@ impl DriverState {
         drop(active);
         self.tasks.spawn(Box::pin(task.run(effects)));
         Ok(StartResult::New(answer))
+    }
+
+    /// Delivers the decision that the table has after a proposal that uses no votes, and returns it.
+    pub(in crate::driver) fn deliver_without_votes(
+        self: &Arc<Self>,
+        transaction: TransactionId,
+        outcome: ProposalOutcome,
+        term: u64,
+    ) -> Result<Decision, DriverError> {
+        match outcome {
+            ProposalOutcome::Record(record) => {
+                self.resume(transaction, record.clone(), term);
+                Ok(record.decision)
+            }
+            ProposalOutcome::Superseded(participants) => {
+                unreachable!(
+                    "the proposal uses no votes, but the table reports superseded votes of {participants:?}"
+                )
+            }
+            ProposalOutcome::Expired { watermark } => Err(DriverError::Expired {
+                transaction,
+                watermark,
+            }),
+        }
     }
 
     /// Delivers a recorded decision, unless the transaction is active.

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use mysql_async::Params;
 use mysql_async::prelude::Queryable as _;
 use tokio::time::{sleep, timeout};
 use unanimo_core::{BUSY, Hold, HoldId, Vote};
@@ -107,7 +108,7 @@ impl<R: Reservation> Holds<R> {
         let voted = in_time(async {
             // Locks the hold's row before the service's rows, in the same order as `give_back`, so that the two cannot deadlock.
             let insert = hold_table::insert(names, hold, bytes, time);
-            let vote = match session.change(&insert).await? {
+            let vote = match session.change(&insert, Params::Empty).await? {
                 hold_table::ADDED => {
                     let mut sql = session.sql(hold.stand_in())?;
                     let reserved = service.reserve(&mut sql, operation).await;
