@@ -29,8 +29,10 @@ impl Network {
                 tokio::spawn(async move {
                     let mut far = TcpStream::connect(server).await.unwrap();
                     tokio::select! {
-                        _ = copy_bidirectional(&mut near, &mut far) => {}
+                        // The cut comes first, so that no later data passes.
+                        biased;
                         _ = is_up.changed() => {}
+                        _ = copy_bidirectional(&mut near, &mut far) => {}
                     }
                 });
             }

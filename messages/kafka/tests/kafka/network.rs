@@ -69,9 +69,11 @@ impl Network {
                 let (route, mut cut) = (Arc::clone(&route), cuts.subscribe());
                 tokio::spawn(async move {
                     tokio::select! {
+                        // The cut comes first, so that no later data passes.
+                        biased;
+                        _ = cut.changed() => {}
                         // Ends with an error when one side closes the connection.
                         _ = route.carry(client) => {}
-                        _ = cut.changed() => {}
                     }
                 });
             }
