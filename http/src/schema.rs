@@ -5,9 +5,11 @@ use unanimo_messages::{BoxError, Dialect, Sql};
 
 const POSTGRES: [&str; 2] = [
     "create table if not exists unanimo_http_responses (
-    id bytea primary key,
+    id_high bigint not null,
+    id_low bigint not null,
+    created timestamptz not null default now(),
     response bytea not null,
-    created timestamptz not null default now()
+    primary key (id_high, id_low)
 )",
     "create index if not exists unanimo_http_responses_created on unanimo_http_responses (created)",
 ];

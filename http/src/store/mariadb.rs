@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use unanimo_messages::border::to_micros;
 use unanimo_messages::{BoxError, Connection, Value};
 
-use super::KeyState;
+use super::{KeyState, halves};
 use crate::identity::{Identity, KeyId};
 
 /// Without autocommit a handler's statements after a rollback by the server are not committed.
@@ -166,10 +166,4 @@ pub(super) async fn remove_old(sql: &mut impl Connection, seconds: i64) -> Resul
 /// The latest time of a request that is older than this many seconds.
 fn expired_until(seconds: i64) -> i64 {
     to_micros(SystemTime::now()).saturating_sub(seconds.saturating_mul(1_000_000))
-}
-
-/// The id as integers, which no character set of a session changes.
-fn halves(id: &KeyId) -> [Value<'static>; 2] {
-    let id = i128::from_be_bytes(*id);
-    [(id >> 64) as i64, id as i64].map(Value::Integer)
 }

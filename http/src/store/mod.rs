@@ -13,10 +13,10 @@ use bytes::Bytes;
 use thiserror::Error;
 use tokio::time::Instant;
 use unanimo_messages::border::{Lease, Pool, in_time};
-use unanimo_messages::{BoxError, Connection, Database, Dialect, Sql as _};
+use unanimo_messages::{BoxError, Connection, Database, Dialect, Sql as _, Value};
 
 use crate::cipher::CipherError;
-use crate::identity::Identity;
+use crate::identity::{Identity, KeyId};
 use crate::options::IdempotencyOptions;
 use crate::response::StoredResponse;
 
@@ -197,6 +197,12 @@ pub(crate) async fn roll_back<C: Connection>(mut lease: Lease<C>) {
     if done.is_ok() {
         lease.give_back();
     }
+}
+
+/// The id as integers, which the servers compare faster than bytes, and which no character set of a session changes.
+fn halves(id: &KeyId) -> [Value<'static>; 2] {
+    let id = i128::from_be_bytes(*id);
+    [(id >> 64) as i64, id as i64].map(Value::Integer)
 }
 
 /// The state of a key, as a claiming transaction finds it.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use unanimo_messages::{BoxError, Connection, Value};
 
-use super::KeyState;
+use super::{KeyState, halves};
 use crate::identity::KeyId;
 
 const LIMITS: &str = "select \
@@ -24,15 +24,15 @@ const LIMITED_LOCK: &str = "select \
      where pg_try_advisory_xact_lock($1 # 'unanimo_http_responses'::regclass::oid::bigint)";
 
 /// A separate statement from the lock, because its snapshot has to include the commit of the lock's last owner.
-const FIND: &str = "select from unanimo_http_responses where id = $1";
+const FIND: &str = "select from unanimo_http_responses where id_high = $1 and id_low = $2";
 
-const READ: &str = "select response from unanimo_http_responses where id = $1";
+const READ: &str = "select response from unanimo_http_responses where id_high = $1 and id_low = $2";
 
 /// Stores a response. Fails if the key has one.
-const STORE: &str = "insert into unanimo_http_responses (id, response) values ($1, $2)";
+const STORE: &str = "insert into unanimo_http_responses (id_high, id_low, response) values ($1, $2, $3)";
 
-const REMOVE: &str = "delete from unanimo_http_responses where id = any(array(\
-     select id from unanimo_http_responses where created < now() - $1 * interval '1 second' \
+const REMOVE: &str = "delete from unanimo_http_responses where ctid = any(array(\
+     select ctid from unanimo_http_responses where created < now() - $1 * interval '1 second' \
      order by created limit 1000 for update skip locked))";
 
 /// Sets the limits of a new session. Behind a pooler, where clients share sessions, each claim sets them for its transaction.
@@ -50,9 +50,7 @@ pub(super) async fn take(
     id: &KeyId,
     limit: Duration,
 ) -> Result<KeyState, BoxError> {
-    let key = [Value::Bytes(id)];
-    let [a, b, c, d, e, f, g, h, ..] = *id;
-    let lock = Value::Integer(i64::from_be_bytes([a, b, c, d, e, f, g, h]));
+    let key @ [lock, _] = halves(id);
     let limit = limit.as_millis().to_string();
     let values = [lock, Value::Text(&limit)];
     let lock = match sql.owns_session() {
@@ -77,7 +75,8 @@ pub(super) async fn take(
 
 /// Stores a record, and commits.
 pub(super) async fn commit(sql: &mut impl Connection, id: &KeyId, record: &[u8]) -> Result<(), BoxError> {
-    let values = [Value::Bytes(id), Value::Bytes(record)];
+    let [high, low] = halves(id);
+    let values = [high, low, Value::Bytes(record)];
     sql.commit_with_literals(STORE, &values).await.map(drop)
 }
 
