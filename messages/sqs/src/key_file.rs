@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use aws_credential_types::provider::error::CredentialsError;
 use aws_credential_types::provider::{ProvideCredentials, future};
 use aws_sdk_sqs::config::Credentials;
+use unanimo_core::trim_secret;
 
 #[derive(Debug)]
 pub(crate) struct KeyFile(pub(crate) PathBuf);
@@ -31,7 +32,7 @@ impl ProvideCredentials for KeyFile {
 }
 
 fn parse(text: &str) -> Option<Credentials> {
-    let mut parts = text.trim_start_matches('\u{feff}').split(':').map(str::trim);
+    let mut parts = trim_secret(text).split(':').map(str::trim);
     let (id, secret, token) = (parts.next()?, parts.next()?, parts.next());
     let is_value = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_graphic());
     let is_valid = is_value(id) && is_value(secret) && token.is_none_or(is_value) && parts.next().is_none();

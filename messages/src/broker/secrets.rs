@@ -9,6 +9,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
+use unanimo_core::trim_secret;
 
 use super::Failure;
 
@@ -33,7 +34,7 @@ pub async fn password(file: Option<&Path>) -> Result<Option<String>, Failure> {
             file.display()
         ))
     })?;
-    Ok(Some(password.trim_ascii_end().to_owned()))
+    Ok(Some(trim_secret(&password).to_owned()))
 }
 
 /// Whether a host is this machine. Other machines cannot read the traffic of its loopback interface.

@@ -27,11 +27,6 @@ impl Sql for Branch {
     }
 }
 
-/// Commits statements outside of transactions, whatever the server's default is. Lets the server end the transaction of a client whose
-/// machine or network has failed, which would otherwise keep its locks until a TCP timeout, for hours.
-const SETTINGS: &str = "set autocommit = 1, \
-     idle_transaction_timeout = if(@@idle_transaction_timeout = 0, 300, @@idle_transaction_timeout)";
-
 /// A service's MariaDB database, for a [`Consumer`](crate::Consumer) and its handler.
 ///
 /// The server ends a transaction that is idle for five minutes, or for the server's `idle_transaction_timeout` if that is set.
@@ -59,10 +54,8 @@ impl Database for MariaDbConnector {
     type Connection = MariaDbConnection;
 
     async fn connect(&self) -> Result<MariaDbConnection, BoxError> {
-        let mut connection = self.0.connect().await?;
-        connection.query_drop(SETTINGS).await?;
         Ok(MariaDbConnection {
-            connection,
+            connection: self.0.connect().await?,
             has_failed: false,
         })
     }

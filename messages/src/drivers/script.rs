@@ -10,8 +10,6 @@ use crate::sql::Value;
 /// Maximum total size of a statement's values. The server reads longer ones faster as parameters.
 const MAX_BYTES: usize = 2048;
 
-const HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";
-
 /// Statements that the server runs in order, up to the first that fails.
 #[derive(Default)]
 pub(super) struct Script(String);
@@ -70,14 +68,8 @@ impl Script {
         match value {
             Value::Text(text) | Value::OptionalText(Some(text)) => self.0.push_str(&escape_literal(text)),
             Value::OptionalText(None) => self.0.push_str("null"),
-            Value::Bytes(bytes) => {
-                // An `E''` literal does not depend on the server's `standard_conforming_strings`.
-                self.0.push_str(r"E'\\x");
-                let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
-                self.0
-                    .extend(digits.map(|digit| char::from(HEX_DIGITS[usize::from(digit)])));
-                self.0.push('\'');
-            }
+            // An `E''` literal does not depend on the server's `standard_conforming_strings`.
+            Value::Bytes(bytes) => _ = write!(self.0, r"E'\\x{}'", hex::encode(bytes)),
             // Quoted, so that the server also accepts `i64::MIN`.
             Value::Integer(integer) => _ = write!(self.0, "'{integer}'"),
         }

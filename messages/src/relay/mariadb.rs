@@ -117,13 +117,10 @@ impl MariaDbDatabase {
     }
 
     pub(crate) async fn connect(&self) -> Result<MariaDbOutbox, BoxError> {
-        let mut outbox = MariaDbOutbox {
+        Ok(MariaDbOutbox {
             connection: self.connector.connect().await?,
             source: self.source.clone(),
-        };
-        // The server's default may be 0.
-        outbox.run("set autocommit = 1").await?;
-        Ok(outbox)
+        })
     }
 }
 
@@ -476,8 +473,7 @@ fn must_repeat(missed: &mut HashSet<i64>, rows: &[OutboxRow], gap_rows: &[GapRow
 
 /// A text as an SQL literal, in hexadecimal digits, so that nothing in it needs escaping.
 fn literal(text: &str) -> String {
-    let bytes: String = text.bytes().map(|byte| format!("{byte:02x}")).collect();
-    format!("_utf8mb4 x'{bytes}'")
+    format!("_utf8mb4 x'{}'", hex::encode(text))
 }
 
 fn list(positions: &[i64]) -> String {

@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
+use unanimo_core::trim_secret;
+
 use crate::signature::Keys;
 
 /// The file, read for each request that no other secret verifies, so that a change needs no restart.
@@ -25,7 +27,7 @@ impl SecretFile {
     pub(crate) async fn keys(&self) -> Option<Keys> {
         let keys = match tokio::fs::read_to_string(&self.path).await {
             Ok(text) => {
-                let secrets = text.lines().filter(|line| !line.trim().is_empty());
+                let secrets = trim_secret(&text).lines().filter(|line| !line.trim().is_empty());
                 Keys::read(secrets).map_err(|error| error.to_string())
             }
             Err(error) => Err(error.to_string()),

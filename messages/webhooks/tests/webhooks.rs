@@ -220,7 +220,11 @@ async fn a_changed_secret_needs_no_restart() {
     assert_eq!(log::lines(&["secrets of webhooks not read", path]), 2);
     fs::write(&file, secret(b"old")).unwrap();
     assert_eq!(send(address, &request).await.0, 401);
-    fs::write(&file, format!("{}\n{}\n", secret(b"old"), secret(KEY))).unwrap();
+    fs::write(
+        &file,
+        format!("\u{feff}{}\r\n{}\r\n", secret(b"old"), secret(KEY)),
+    )
+    .unwrap();
     let (answer, _) = tokio::join!(send(address, &request), settle(&mut subscriber));
     assert_eq!(answer.0, 204);
 }

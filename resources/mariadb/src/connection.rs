@@ -8,7 +8,7 @@ use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Opts, OptsBuilder, SslOpts};
 use thiserror::Error;
 use tokio::time::timeout;
-use unanimo_core::error_chain;
+use unanimo_core::{error_chain, trim_secret};
 
 use crate::names::{LOCKS, Names};
 
@@ -84,7 +84,7 @@ impl Target {
                 file: file.clone(),
                 source,
             })?;
-            opts = opts.pass(Some(password.trim_ascii_end()));
+            opts = opts.pass(Some(trim_secret(&password)));
         }
         if self.has_issuers_file {
             // The driver caches the certificates with its TLS settings. A new copy of the settings has an empty cache.
@@ -94,10 +94,17 @@ impl Target {
         Ok(connected.map_err(|_| ConnectionError::TimedOut)??)
     }
 
+    /// Opens a connection, and runs the statement that sets its session's variables.
+    pub(crate) async fn connect_with(&self, settings: &str) -> Result<Conn, ConnectionError> {
+        let mut connection = self.connect().await?;
+        let set = timeout(TIMEOUT, connection.query_drop(settings)).await;
+        set.map_err(|_| ConnectionError::TimedOut)??;
+        Ok(connection)
+    }
+
     /// Opens a connection that may change data. It holds a named lock, so that the next run can find and kill it.
     pub(crate) async fn connect_named(&self, names: &Names, settings: &str) -> Result<Conn, ConnectionError> {
-        let mut connection = self.connect().await?;
-        connection.query_drop(settings).await?;
+        let mut connection = self.connect_with(settings).await?;
         for _ in 0..DRAWS {
             let name = format!("{}{}", names.locks(), rand::random_range(0..LOCKS));
             let lock = format!("select get_lock('{name}', 0)");

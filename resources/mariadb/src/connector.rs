@@ -7,6 +7,11 @@ use mysql_async::Conn;
 use crate::connection::{ConnectionError, Target};
 use crate::manager::{ConnectError, parse};
 
+/// Commits statements outside of transactions, whatever the server's default is. Lets the server end the transaction of a client whose
+/// machine or network has failed, which would otherwise keep its locks until a TCP timeout, for hours.
+const SETTINGS: &str = "set autocommit = 1, \
+     idle_transaction_timeout = if(@@idle_transaction_timeout = 0, 300, @@idle_transaction_timeout)";
+
 /// Connects like a participant: with TLS to remote servers, and with the current password.
 #[doc(hidden)]
 pub struct Connector {
@@ -24,8 +29,8 @@ impl Connector {
         Ok(Self { target })
     }
 
-    /// A new connection, without a transaction.
+    /// A new connection with autocommit.
     pub async fn connect(&self) -> Result<Conn, ConnectionError> {
-        self.target.connect().await
+        self.target.connect_with(SETTINGS).await
     }
 }

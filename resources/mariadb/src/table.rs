@@ -3,8 +3,6 @@
 //! A reservation has a row from its promise on. After the commit of a reservation or an XA branch the row is a *mark*: it shows that a
 //! missing promise was committed, and not removed by hand.
 
-use std::fmt::Write as _;
-
 use mysql_async::Params;
 use unanimo_participant::TransactionId;
 
@@ -29,7 +27,7 @@ pub(crate) const RESERVE: &str = "insert into unanimo_branches values (?, ?, ?, 
 /// The values of [`RESERVE`].
 pub(crate) fn reservation(names: &Names, transaction: TransactionId, operation: &[u8]) -> Params {
     let (participant, incarnation) = (names.owner(), names.incarnation.to_string());
-    let (transaction, operation) = (transaction.to_string(), digits(operation));
+    let (transaction, operation) = (transaction.to_string(), hex::encode(operation));
     (participant, transaction, incarnation, operation).into()
 }
 
@@ -47,18 +45,8 @@ pub(crate) fn mark(names: &Names, transaction: TransactionId) -> Params {
 }
 
 /// Bytes as a literal of SQL.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    format!("x'{}'", digits(bytes))
-}
-
-/// Bytes as hexadecimal digits.
-pub(crate) fn digits(bytes: &[u8]) -> String {
-    let mut digits = String::with_capacity(2 * bytes.len());
-    for byte in bytes {
-        // Writing to a string cannot fail.
-        let _ = write!(digits, "{byte:02x}");
-    }
-    digits
+pub(crate) fn bytes_literal(bytes: &[u8]) -> String {
+    format!("x'{}'", hex::encode(bytes))
 }
 
 /// Adds a mark.

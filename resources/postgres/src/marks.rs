@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use unanimo_core::RequestHash;
 use unanimo_participant::TransactionId;
 
-use crate::names::{Incarnation, Names, hex, literal};
+use crate::names::{Incarnation, Names, literal};
 use crate::statements::Statement;
 
 /// The name of the table. The server finds it by the connection's `search_path`.
@@ -68,7 +68,7 @@ pub(crate) fn keep(names: &Names, transaction: TransactionId) -> String {
 
 /// Inserts the mark of a transaction that an operator has committed by hand.
 pub(crate) fn settle(names: &Names, transaction: TransactionId, request: RequestHash) -> String {
-    let (participant, request) = (literal(&names.owner()), hex(request.as_bytes()));
+    let (participant, request) = (literal(&names.owner()), hex::encode(request.as_bytes()));
     format!(
         "insert into {TABLE} values ({participant}, '{transaction}', '{}', '{request}') on conflict do nothing",
         Incarnation::SHARED

@@ -159,27 +159,6 @@ pub(crate) fn identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-/// Bytes in hexadecimal.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    let digit = |value: u8| char::from_digit(u32::from(value), 16).unwrap_or_default();
-    bytes
-        .iter()
-        .flat_map(|byte| [digit(byte >> 4), digit(byte & 15)])
-        .collect()
-}
-
-/// The bytes of a hexadecimal text; none if it is not one.
-pub(crate) fn of_hex(text: &str) -> Option<Vec<u8>> {
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    let pairs = text.as_bytes().chunks(2);
-    pairs
-        .map(|pair| match *pair {
-            [high, low] => u8::try_from(digit(high)? << 4 | digit(low)?).ok(),
-            _ => None,
-        })
-        .collect()
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
@@ -224,15 +203,6 @@ mod tests {
             names("orders").session(1),
             "unanimo/shop/orders/000000ab/00000001"
         );
-    }
-
-    #[test]
-    fn bytes_are_read_back() {
-        let bytes = [0, 0x7f, 0xff];
-        assert_eq!(hex(&bytes), "007fff");
-        assert_eq!(of_hex("007fff"), Some(bytes.to_vec()));
-        assert_eq!(of_hex("0x"), None);
-        assert_eq!(of_hex("007"), None);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use crate::driver::{Answer, BoxError, Cause, Driver};
 use crate::failure::Failure;
 use crate::journal::tables;
 use crate::marks::{self, SETTING};
-use crate::names::{Incarnation, Names, hex, identifier, literal};
+use crate::names::{Incarnation, Names, identifier, literal};
 use crate::pool::Lease;
 use crate::settings::{Scope, SessionSettings};
 
@@ -170,7 +170,7 @@ impl<D: Driver> Session<D> {
         // After a failed statement, and outside of a transaction, `PREPARE TRANSACTION` reports success but prepares nothing. The mark
         // detects both cases, because its insert fails.
         let (participant, incarnation) = (names.owner(), incarnation.to_string());
-        let request = request.map_or_else(String::new, |request| hex(request.as_bytes()));
+        let request = request.map_or_else(String::new, |request| hex::encode(request.as_bytes()));
         let parameters = [participant.as_str(), &incarnation, &request];
         // Only the role that prepares a transaction can commit it.
         let own_role = self.own_role();

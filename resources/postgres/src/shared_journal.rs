@@ -18,7 +18,7 @@ use crate::driver::Driver;
 use crate::failure::Failure;
 use crate::journal::{RecordResult, tables};
 use crate::marks;
-use crate::names::{Incarnation, of_hex};
+use crate::names::Incarnation;
 use crate::server::TIMEOUT;
 use crate::session::{PrepareResult, Session};
 
@@ -271,7 +271,7 @@ impl<D: Driver> Database<D> {
                 generation: Generation(generation),
                 position: Position(column(Some(promise), 1).parse().unwrap_or_default()),
             };
-            let record = of_hex(column(Some(promise), 2)).unwrap_or_default();
+            let record = hex::decode(column(Some(promise), 2)).unwrap_or_default();
             (witness, Bytes::from(record))
         });
         if let (Some(_), Some((witness, record))) = (row("prepared"), &promise) {
@@ -283,7 +283,9 @@ impl<D: Driver> Database<D> {
             });
         }
         if let Some(mark) = row("mark") {
-            let request = of_hex(column(Some(mark), 1)).and_then(|hash| hash.try_into().ok());
+            let request = hex::decode(column(Some(mark), 1))
+                .ok()
+                .and_then(|hash| hash.try_into().ok());
             return Ok(Lookup::Committed {
                 request: request.map_or(RequestHash::NONE, RequestHash::from_bytes),
             });

@@ -8,7 +8,7 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio_postgres::Config;
 use tokio_postgres::error::SqlState;
-use unanimo_core::error_chain;
+use unanimo_core::{error_chain, trim_secret};
 
 use crate::connection_string::urls;
 use crate::driver::{BoxError, Cause, Driver};
@@ -219,12 +219,12 @@ impl Target {
     async fn with_password(&self, config: &Config) -> Result<Config, ConnectionError> {
         let mut config = config.clone();
         if let Some(file) = &self.password_file {
-            let password = tokio::fs::read(file).await;
+            let password = tokio::fs::read_to_string(file).await;
             let password = password.map_err(|source| ConnectionError::PasswordFile {
                 file: file.clone(),
                 source,
             })?;
-            config.password(password.trim_ascii_end());
+            config.password(trim_secret(&password));
         }
         Ok(config)
     }

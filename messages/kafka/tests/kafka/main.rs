@@ -13,6 +13,8 @@ mod log;
 mod network;
 #[path = "../../../tests/brokers/outcomes.rs"]
 mod outcomes;
+#[path = "../../../tests/brokers/passwords.rs"]
+mod passwords;
 // Only some of these tests apply, because the others expect that a single process reads a topic, and Kafka distributes partitions among
 // processes.
 #[allow(dead_code)]
@@ -22,3 +24,5 @@ mod secrets;
 mod server;
 #[path = "../../../tests/brokers/support.rs"]
 mod support;
+#[path = "../../../tests/brokers/tls.rs"]
+mod tls;

@@ -1,25 +1,19 @@
 //! Passwords and certificates.
 
 use std::fs;
-use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use krafka::testing::FakeBroker;
 use local_processes::make_certificates;
-use rustls::ServerConfig;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::WebPkiClientVerifier;
-use tokio_rustls::TlsAcceptor;
-use unanimo_messages::broker::file_roots;
 use unanimo_messages::{PublishError, Publisher as _};
-use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, SaslMechanism};
+use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, SaslMechanism, Start};
 
 use crate::network::Network;
 use crate::outcomes::publish_until;
-use crate::server::{SERVER, topic};
+use crate::passwords::{wait_for_delivery, wait_for_error};
+use crate::server::{SERVER, subscribe, topic};
 use crate::support::message;
+use crate::tls::acceptor;
 
 #[tokio::test]
 async fn a_changed_password_needs_no_restart() {
@@ -34,16 +28,21 @@ async fn a_changed_password_needs_no_restart() {
     options.mechanism = SaslMechanism::Plain;
     // The client retries with the old password until this timeout.
     options.confirm_timeout = Duration::from_secs(10);
-    let publisher = KafkaPublisher::new(options);
+    options.start = Some(Start::First);
+    let publisher = KafkaPublisher::new(options.clone());
     publish_until(&publisher, Result::is_ok).await;
+    let mut subscriber = subscribe(options, "orders");
+    wait_for_delivery(&mut subscriber).await;
 
     broker.require_sasl_plain("ann", "second");
     broker.crash(0);
     broker.restart(0);
     let is_refused = |outcome: &Result<(), PublishError>| matches!(outcome, Err(PublishError::Unavailable { reason }) if reason.contains("check the name and the password"));
     publish_until(&publisher, is_refused).await;
+    wait_for_error(&mut subscriber, "check the name and the password").await;
     fs::write(&file, "second").unwrap();
     publish_until(&publisher, Result::is_ok).await;
+    wait_for_delivery(&mut subscriber).await;
 }
 
 #[tokio::test]
@@ -85,23 +84,4 @@ async fn brokers_and_clients_authenticate_with_certificates() {
             assert!(is_expected, "{host} {folder}: {error}");
         }
     }
-}
-
-/// The proxy's side of TLS, which may demand a certificate of the client.
-fn acceptor(folder: &Path, asks_clients: bool) -> TlsAcceptor {
-    #[allow(deprecated, reason = "the feature `broker` enables only this provider")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = ServerConfig::builder_with_provider(Arc::clone(&provider));
-    let config = config.with_safe_default_protocol_versions().unwrap();
-    let config = if asks_clients {
-        let roots = Arc::new(file_roots(&folder.join("root.crt")).unwrap());
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider);
-        config.with_client_cert_verifier(verifier.build().unwrap())
-    } else {
-        config.with_no_client_auth()
-    };
-    let chain = CertificateDer::pem_file_iter(folder.join("server.crt")).unwrap();
-    let key = PrivateKeyDer::from_pem_file(folder.join("server.key")).unwrap();
-    let config = config.with_single_cert(chain.map(Result::unwrap).collect(), key);
-    TlsAcceptor::from(Arc::new(config.unwrap()))
 }

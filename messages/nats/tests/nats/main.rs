@@ -11,6 +11,8 @@ mod log;
 mod network;
 #[path = "../../../tests/brokers/outcomes.rs"]
 mod outcomes;
+#[path = "../../../tests/brokers/passwords.rs"]
+mod passwords;
 #[path = "../../../tests/brokers/promises.rs"]
 mod promises;
 mod restarts;

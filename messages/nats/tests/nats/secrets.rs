@@ -5,9 +5,10 @@ use std::fs;
 use async_nats::jetstream::stream::Config;
 use local_processes::{NatsServer, make_certificates};
 use unanimo_messages::{PublishError, Publisher as _};
-use unanimo_messages_nats::{NatsOptions, NatsPublisher};
+use unanimo_messages_nats::{NatsOptions, NatsPublisher, NatsSubscriber};
 
 use crate::outcomes::{publish, publish_until};
+use crate::passwords::{wait_for_delivery, wait_for_error};
 use crate::server::{options, stream};
 use crate::support::{fresh_folder, message};
 
@@ -21,18 +22,23 @@ async fn a_changed_password_needs_no_restart() {
     let url = format!("nats://shop@{}", server.address());
     let file = server.folder().join("password");
     fs::write(&file, "first one\n").unwrap();
-    let publisher = NatsPublisher::new(NatsOptions {
+    let options = NatsOptions {
         password_file: Some(file.clone()),
         ..options(&url)
-    });
+    };
+    let publisher = NatsPublisher::new(options.clone());
     publish(&publisher, &message("orders", "a", 1)).await;
+    let mut subscriber = NatsSubscriber::new(options, "orders", "billing");
+    wait_for_delivery(&mut subscriber).await;
 
     server.set(&[("authorization", authorization("second").as_str())]);
     server.start_again().unwrap();
     let is_refused = |outcome: &Result<(), PublishError>| matches!(outcome, Err(PublishError::Unavailable { reason }) if reason.contains("refuses the user"));
     publish_until(&publisher, is_refused).await;
-    fs::write(&file, "second").unwrap();
+    wait_for_error(&mut subscriber, "refuses the user").await;
+    fs::write(&file, "\u{feff}second\r\n").unwrap();
     publish_until(&publisher, Result::is_ok).await;
+    wait_for_delivery(&mut subscriber).await;
 }
 
 #[tokio::test]

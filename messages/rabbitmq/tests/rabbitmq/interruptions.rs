@@ -9,8 +9,9 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use unanimo_messages::{Message, PublishError, Publisher, SubscribeError, Subscriber as _};
-use unanimo_messages_rabbitmq::RabbitMqPublisher;
+use unanimo_messages_rabbitmq::{RabbitMqPublisher, RabbitMqSubscriber};
 
+use crate::passwords::{wait_for_delivery, wait_for_error};
 use crate::server::{Admin, SERVER, options, publisher, subscriber};
 use crate::support::{message, number};
 
@@ -143,8 +144,10 @@ async fn a_changed_password_needs_no_restart() {
     let mut options = options(&server);
     options.url = options.url.replace("guest:guest", "ann");
     options.password_file = Some(file.clone());
-    let publisher = RabbitMqPublisher::new(options).unwrap();
+    let publisher = RabbitMqPublisher::new(options.clone()).unwrap();
     publisher.publish(&message("password", "a", 1)).await.unwrap();
+    let mut subscriber = RabbitMqSubscriber::new(options, "password").unwrap();
+    wait_for_delivery(&mut subscriber).await;
 
     server.control(&["change_password", "ann", "second"]).unwrap();
     server
@@ -159,6 +162,8 @@ async fn a_changed_password_needs_no_restart() {
         }
     };
     timeout(TIMEOUT, refused).await.unwrap();
+    wait_for_error(&mut subscriber, "refuses the user ann").await;
     fs::write(&file, "second\n").unwrap();
     publisher.publish(&message("password", "a", 2)).await.unwrap();
+    wait_for_delivery(&mut subscriber).await;
 }

@@ -4,6 +4,8 @@
 
 mod interruptions;
 mod messages;
+#[path = "../../../tests/brokers/passwords.rs"]
+mod passwords;
 mod refusals;
 mod server;
 #[path = "../../../tests/brokers/support.rs"]

@@ -8,6 +8,8 @@ mod failures;
 mod log;
 #[path = "../../../tests/brokers/outcomes.rs"]
 mod outcomes;
+#[path = "../../../tests/brokers/passwords.rs"]
+mod passwords;
 #[path = "../../../tests/brokers/promises.rs"]
 mod promises;
 mod restarts;

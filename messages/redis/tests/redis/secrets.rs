@@ -4,9 +4,10 @@ use std::fs;
 
 use local_processes::{RedisServer, make_certificates};
 use unanimo_messages::{PublishError, Publisher as _};
-use unanimo_messages_redis::{RedisOptions, RedisPublisher};
+use unanimo_messages_redis::{RedisOptions, RedisPublisher, RedisSubscriber};
 
 use crate::outcomes::{publish, publish_until};
+use crate::passwords::{wait_for_delivery, wait_for_error};
 use crate::server::options;
 use crate::support::{fresh_folder, message};
 
@@ -15,18 +16,23 @@ async fn a_changed_password_needs_no_restart() {
     let mut server = RedisServer::start(&fresh_folder(), &[("requirepass", "first")]).unwrap();
     let file = server.folder().join("password");
     fs::write(&file, "first\n").unwrap();
-    let publisher = RedisPublisher::new(RedisOptions {
+    let options = RedisOptions {
         password_file: Some(file.clone()),
         ..options(&server.url())
-    });
+    };
+    let publisher = RedisPublisher::new(options.clone());
     publish(&publisher, &message("orders", "a", 1)).await;
+    let mut subscriber = RedisSubscriber::new(options, "orders", "billing");
+    wait_for_delivery(&mut subscriber).await;
 
     server.set(&[("requirepass", "second")]);
     server.start_again().unwrap();
     let is_refused = |outcome: &Result<(), PublishError>| matches!(outcome, Err(PublishError::Unavailable { reason }) if reason.contains("refuses the user"));
     publish_until(&publisher, is_refused).await;
-    fs::write(&file, "second").unwrap();
+    wait_for_error(&mut subscriber, "refuses the user").await;
+    fs::write(&file, "\u{feff}second\r\n").unwrap();
     publish_until(&publisher, Result::is_ok).await;
+    wait_for_delivery(&mut subscriber).await;
 }
 
 #[tokio::test]

@@ -7,9 +7,11 @@ use aws_sdk_sqs::Client;
 use aws_sdk_sqs::config::interceptors::BeforeTransmitInterceptorContextRef;
 use aws_sdk_sqs::config::{ConfigBag, Intercept, RuntimeComponents};
 use unanimo_messages::{BoxError, PublishError, Publisher as _};
-use unanimo_messages_sqs::{SqsOptions, SqsPublisher};
+use unanimo_messages_sqs::{SqsOptions, SqsPublisher, SqsSubscriber};
 
-use crate::server::{SERVER, client, queue};
+use crate::outcomes::publish;
+use crate::passwords::{wait_for_delivery, wait_for_error};
+use crate::server::{SERVER, client, options, queue};
 use crate::support::message;
 
 /// The signature and the session token of the last request.
@@ -64,4 +66,17 @@ async fn a_changed_access_key_needs_no_restart() {
             (published, _) => panic!("{text}: {published:?}"),
         }
     }
+}
+
+#[tokio::test]
+async fn a_subscriber_reads_a_changed_access_key() {
+    let (topic, options) = ("subscribers-keys", options(&SERVER.address()));
+    queue(topic, &[]).await;
+    publish(&SqsPublisher::new(options.clone()), &message(topic, "a", 1)).await;
+    let file = SERVER.folder().join("subscribers-key");
+    fs::write(&file, "hidden").unwrap();
+    let mut subscriber = SqsSubscriber::new(options.key_file(&file), topic);
+    wait_for_error(&mut subscriber, "has no access key").await;
+    fs::write(&file, "FIRST:hidden").unwrap();
+    wait_for_delivery(&mut subscriber).await;
 }

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, missing_docs)]
 
+mod certificates;
 mod client;
 mod delivery;
 mod failures;
@@ -10,6 +11,8 @@ mod keys;
 mod network;
 #[path = "../../../tests/brokers/outcomes.rs"]
 mod outcomes;
+#[path = "../../../tests/brokers/passwords.rs"]
+mod passwords;
 // Only some of these tests apply, because the others expect a single reading process, and the processes of a service share a queue of
 // SQS.
 #[allow(dead_code)]
@@ -18,3 +21,5 @@ mod promises;
 mod server;
 #[path = "../../../tests/brokers/support.rs"]
 mod support;
+#[path = "../../../tests/brokers/tls.rs"]
+mod tls;

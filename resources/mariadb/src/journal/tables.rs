@@ -7,7 +7,7 @@ use unanimo_participant::TransactionId;
 
 use super::LivenessLock;
 use crate::names::Names;
-use crate::table::{digits, hex};
+use crate::table::bytes_literal;
 
 /// A row for each participant. `position` is the highest position when the generation began.
 const PARTICIPANTS: &str = "create table if not exists unanimo_participants (
@@ -173,7 +173,7 @@ pub(crate) fn promise_values(
     request: RequestHash,
     [record, operation]: [&[u8]; 2],
 ) -> Params {
-    let [request, record, operation] = [request.as_bytes(), record, operation].map(digits);
+    let [request, record, operation] = [request.as_bytes(), record, operation].map(hex::encode);
     let (id, lock) = (transaction.to_string(), names.branch_lock(transaction));
     (&id, &id, request, record, operation, lock).into()
 }
@@ -260,7 +260,7 @@ pub(crate) const CANCEL: &str = "update unanimo_promises set waiting_since = nul
 
 /// Marks a transaction as committed by hand.
 pub(crate) fn settle(names: &Names, transaction: TransactionId, request: RequestHash) -> String {
-    let (participant, request) = (names.owner(), hex(request.as_bytes()));
+    let (participant, request) = (names.owner(), bytes_literal(request.as_bytes()));
     format!(
         "insert into unanimo_promises (transaction, participant, is_committed, request) \
          values ('{transaction}', '{participant}', true, {request}) \

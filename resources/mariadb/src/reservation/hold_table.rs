@@ -7,7 +7,7 @@ use unanimo_core::{Hold, HoldId};
 use unanimo_participant::TransactionId;
 
 use crate::names::Names;
-use crate::table::hex;
+use crate::table::bytes_literal;
 
 pub(super) const TABLE: &str = "unanimo_holds";
 
@@ -32,7 +32,7 @@ pub(super) fn insert(names: &Names, hold: &HoldId, operation: &[u8], time: Durat
         "insert into {TABLE} values ('{}', '{hold}', {}, utc_timestamp(6) + interval {} microsecond, null) \
          on duplicate key update expires = greatest(values(expires), expires + interval 1 microsecond)",
         names.owner(),
-        hex(operation),
+        bytes_literal(operation),
         time.min(Hold::MAX_TIME).as_micros()
     )
 }
@@ -41,7 +41,7 @@ pub(super) fn insert(names: &Names, hold: &HoldId, operation: &[u8], time: Durat
 pub(super) fn is_for(names: &Names, hold: &HoldId, operation: &[u8]) -> String {
     format!(
         "select operation = {} from {TABLE} where {}",
-        hex(operation),
+        bytes_literal(operation),
         is(names, hold)
     )
 }

@@ -160,7 +160,7 @@ async fn a_changed_password_needs_no_restart() {
     manager.prepare(transaction(2), take_lamp()).await.unwrap_err();
     let error = manager.prepare(transaction(2), take_lamp()).await.unwrap_err();
     assert!(error.to_string().contains("Access denied"), "{error}");
-    fs::write(&file, "second\n").unwrap();
+    fs::write(&file, "\u{feff}second\r\n").unwrap();
     commit(&manager, 1, redo).await;
     assert_eq!(world.lamps().await, (19, 1));
 }

@@ -13,7 +13,6 @@ use crate::connection::column;
 use crate::database::Database;
 use crate::driver::{BoxError, Cause, Driver};
 use crate::failure::Failure;
-use crate::names::of_hex;
 use crate::pool::{NoConnection, Pool};
 use crate::server::TIMEOUT;
 use crate::session::{Session, explained};
@@ -102,7 +101,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         end: End,
         operation: &str,
     ) -> Result<(), Failure> {
-        let request = Self::read(&of_hex(operation).unwrap_or_default()).map_err(unreadable)?;
+        let request = Self::read(&hex::decode(operation).unwrap_or_default()).map_err(unreadable)?;
         let applied = match (request, end) {
             (Request::Operation(operation), End::Confirm) => {
                 self.service.confirm(session.connection(), &operation).await

@@ -8,7 +8,7 @@ use unanimo_participant::TransactionId;
 
 use super::table::commit;
 use crate::marks::OWN;
-use crate::names::{Names, hex, literal};
+use crate::names::{Names, literal};
 
 pub(super) const TABLE: &str = "unanimo_holds";
 
@@ -25,7 +25,7 @@ create index if not exists unanimo_holds_expires on unanimo_holds (participant, 
 
 /// Adds a hold, unless it exists. Returns whether it is new.
 pub(super) fn insert(names: &Names, hold: &HoldId, operation: &[u8], time: Duration) -> String {
-    let (participant, operation, expires) = (literal(&names.owner()), hex(operation), after(time));
+    let (participant, operation, expires) = (literal(&names.owner()), hex::encode(operation), after(time));
     format!(
         "with added as (insert into {TABLE} values ({participant}, '{hold}', decode('{operation}', 'hex'), {expires}) \
          on conflict do nothing returning 1) select exists (select from added)"
@@ -34,7 +34,7 @@ pub(super) fn insert(names: &Names, hold: &HoldId, operation: &[u8], time: Durat
 
 /// Extends a hold. Returns whether it has this operation; no row if there is no hold.
 pub(super) fn renew(names: &Names, hold: &HoldId, operation: &[u8], time: Duration) -> String {
-    let (operation, expires) = (hex(operation), after(time));
+    let (operation, expires) = (hex::encode(operation), after(time));
     format!(
         "update {TABLE} set expires = greatest(expires, {expires}) where {} returning operation = decode('{operation}', 'hex')",
         is(names, hold)

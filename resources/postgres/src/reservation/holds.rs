@@ -19,7 +19,6 @@ use crate::connection::column;
 use crate::database::Database;
 use crate::driver::{BoxError, Driver};
 use crate::failure::Failure;
-use crate::names::of_hex;
 use crate::server::TIMEOUT;
 use crate::session::Session;
 use crate::sql::TokioPostgres;
@@ -295,7 +294,7 @@ fn read(row: &[String]) -> Result<Option<(Vec<u8>, Hold)>, BoxError> {
         promised_by: read_transaction(transaction)?,
         is_overdue: is_overdue == "t",
     };
-    Ok(Some((of_hex(operation).unwrap_or_default(), hold)))
+    Ok(Some((hex::decode(operation).unwrap_or_default(), hold)))
 }
 
 /// The result of a service's method for a hold, or an error after a timeout.

@@ -8,7 +8,7 @@ use unanimo_participant::TransactionId;
 
 use crate::journal::tables::delete_ended;
 use crate::marks::{OWN, TO_DISK, array};
-use crate::names::{Names, hex, literal};
+use crate::names::{Names, literal};
 
 pub(crate) const TABLE: &str = "unanimo_reservations";
 
@@ -35,7 +35,8 @@ pub(super) fn commit() -> String {
 
 /// Adds a reservation. Disables the statement timeout, because it must not interrupt a commit that waits for a synchronous standby.
 pub(super) fn insert(names: &Names, operation: &[u8]) -> String {
-    let (participant, start, operation) = (literal(&names.owner()), names.incarnation, hex(operation));
+    let (participant, start, operation) =
+        (literal(&names.owner()), names.incarnation, hex::encode(operation));
     format!(
         "set local statement_timeout = 0; \
          insert into {TABLE} values ({participant}, {OWN}, '{start}', now(), null, decode('{operation}', 'hex'))"
@@ -44,7 +45,7 @@ pub(super) fn insert(names: &Names, operation: &[u8]) -> String {
 
 /// Adds the hash of the request, and commits.
 pub(super) fn promise(names: &Names, transaction: TransactionId, request: RequestHash) -> String {
-    let request = hex(request.as_bytes());
+    let request = hex::encode(request.as_bytes());
     format!(
         "update {TABLE} set request = '{request}' where {}; {}",
         is(names, transaction),
@@ -69,7 +70,7 @@ pub(super) fn confirm(names: &Names, transaction: TransactionId) -> String {
 /// Adds the mark of a transaction that an operator has committed by hand.
 pub(super) fn settle(names: &Names, transaction: TransactionId, request: RequestHash) -> String {
     let (participant, start) = (literal(&names.owner()), names.incarnation);
-    let request = hex(request.as_bytes());
+    let request = hex::encode(request.as_bytes());
     format!(
         "insert into {TABLE} values ({participant}, '{transaction}', '{start}', now(), '{request}', null) \
          on conflict (participant, transaction) do update set operation = null"

@@ -99,7 +99,7 @@ async fn a_changed_password_needs_no_restart() {
         error.to_string().contains("password authentication failed"),
         "{error}"
     );
-    fs::write(&file, "second\n").unwrap();
+    fs::write(&file, "\u{feff}second\r\n").unwrap();
     yes(&postgres, 2, take_seat(2)).await;
     let url = world.url.replace("postgres@", "password_user@");
     let connector = Connector::new(&url, Some(file), "log").await.unwrap();

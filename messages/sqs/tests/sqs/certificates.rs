@@ -1,0 +1,67 @@
+//! TLS, with the client of the README. The test server has none, so a proxy adds it.
+
+use std::fs;
+
+use aws_sdk_sqs::Client;
+use aws_smithy_http_client::Builder;
+use aws_smithy_http_client::tls::rustls_provider::CryptoMode;
+use aws_smithy_http_client::tls::{Provider, TlsContext, TrustStore};
+use local_processes::make_certificates;
+use tokio::io::copy_bidirectional;
+use tokio::net::{TcpListener, TcpStream};
+use unanimo_messages_sqs::{SqsOptions, SqsPublisher, SqsSubscriber};
+
+use crate::outcomes::{assert_says, publish, refusal};
+use crate::promises::a_message_arrives_as_it_was_sent;
+use crate::server::{SERVER, client, queue};
+use crate::support::message;
+use crate::tls::acceptor;
+
+#[tokio::test]
+async fn a_server_is_trusted_for_its_certificate() {
+    let topic = "certificates";
+    queue(topic, &[]).await;
+    let port = start_proxy().await;
+    let sent = message(topic, "a", 1);
+    for (host, issuer, expected) in [
+        ("127.0.0.1", "root.crt", "not valid for name"),
+        ("localhost", "other.crt", "invalid peer certificate"),
+    ] {
+        let publisher = SqsPublisher::new(options(host, port, issuer));
+        assert_says(refusal(&publisher, &sent).await, (false, expected));
+    }
+    let trusted = options("localhost", port, "root.crt");
+    publish(&SqsPublisher::new(trusted.clone()), &sent).await;
+    a_message_arrives_as_it_was_sent(&sent, &mut SqsSubscriber::new(trusted, topic)).await;
+}
+
+/// Options whose client trusts a single issuer.
+fn options(host: &str, port: u16, issuer: &str) -> SqsOptions {
+    let issuer = fs::read(SERVER.folder().join(issuer)).unwrap();
+    let tls = TlsContext::builder().with_trust_store(TrustStore::empty().with_pem_certificate(issuer));
+    let http = Builder::new().tls_provider(Provider::Rustls(CryptoMode::Ring));
+    let config = client(&SERVER.address()).config().to_builder();
+    let config = config
+        .http_client(http.tls_context(tls.build().unwrap()).build_https())
+        .endpoint_url(format!("https://{host}:{port}"));
+    SqsOptions::new(Client::from_conf(config.build()))
+}
+
+/// Returns the proxy's port.
+async fn start_proxy() -> u16 {
+    make_certificates(SERVER.folder()).unwrap();
+    let tls = acceptor(SERVER.folder(), false);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    tokio::spawn(async move {
+        loop {
+            let accepting = tls.accept(listener.accept().await.unwrap().0);
+            tokio::spawn(async move {
+                let mut client = accepting.await?;
+                let mut server = TcpStream::connect(SERVER.address()).await?;
+                copy_bidirectional(&mut client, &mut server).await
+            });
+        }
+    });
+    port
+}
