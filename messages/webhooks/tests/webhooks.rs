@@ -79,7 +79,7 @@ async fn send_whole(address: SocketAddr, request: &[u8]) -> (u16, String) {
 
 /// Receives a message, and answers its request with success.
 async fn settle(subscriber: &mut WebhookSubscriber) -> Message {
-    let delivery = subscriber.receive().await.unwrap();
+    let delivery = timeout(TIMEOUT, subscriber.receive()).await.unwrap().unwrap();
     subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
     delivery.message.unwrap()
 }
