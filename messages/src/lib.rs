@@ -39,9 +39,11 @@ mod sql;
 mod statement;
 mod subscriber;
 
-/// For the project's other crates that use a service's database.
+/// For the project's other crates.
 #[doc(hidden)]
 pub mod border {
+    pub use unanimo_core::trim_secret;
+
     pub use crate::dead_letters::to_micros;
     pub use crate::pool::{Lease, Pool, in_time};
     pub use crate::schema::Schema;

@@ -31,7 +31,9 @@ const READ: &str = "select response from unanimo_http_responses where id_high = 
 /// Stores a response. Fails if the key has one.
 const STORE: &str = "insert into unanimo_http_responses (id_high, id_low, response) values ($1, $2, $3)";
 
-const REMOVE: &str = "delete from unanimo_http_responses where ctid = any(array(\
+/// Checks the age twice, because in a partitioned table several rows have the same `ctid`. The outer check cannot use the index, which
+/// would read all old rows in each step.
+const REMOVE: &str = "delete from unanimo_http_responses where now() - created > $1 * interval '1 second' and ctid = any(array(\
      select ctid from unanimo_http_responses where created < now() - $1 * interval '1 second' \
      order by created limit 1000 for update skip locked))";
 

@@ -121,6 +121,25 @@ async fn responses_outlive_the_process_for_their_retention() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_clean_ups_delete_only_old_responses_also_in_a_partitioned_table() {
+    let shop = Shop::new(World::new(Dialect::Postgres, "partitions").await).await;
+    let partition = "alter table unanimo_http_responses rename to plain; \
+         create table unanimo_http_responses (like plain including all) partition by hash (id_high); \
+         create table one partition of unanimo_http_responses for values with (modulus 2, remainder 0); \
+         create table other partition of unanimo_http_responses for values with (modulus 2, remainder 1)";
+    let rows = "insert into unanimo_http_responses \
+         select id, id, now() - interval '2 days' * sign(id % 4), '' from generate_series(1, 4000) id";
+    for statements in [rows.to_owned(), format!("{partition}; {rows}")] {
+        shop.world.run(&statements).await;
+        let layer = shop.layer(long_timeouts());
+        let (one, other) = tokio::join!(layer.clean_up(), layer.clean_up());
+        assert_eq!(one.unwrap() + other.unwrap(), 3000);
+        let left = "select count(*), max(id_high % 4) from unanimo_http_responses";
+        assert_eq!(shop.world.integers(left).await, [1000, 0]);
+    }
+}
+
 /// The rows are those of other processes, some of them with wrong clocks.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_clean_up_deletes_old_keys_and_responses_behind_those_of_a_slow_clock() {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use aws_credential_types::provider::error::CredentialsError;
 use aws_credential_types::provider::{ProvideCredentials, future};
 use aws_sdk_sqs::config::Credentials;
-use unanimo_core::trim_secret;
+use unanimo_messages::border::trim_secret;
 
 #[derive(Debug)]
 pub(crate) struct KeyFile(pub(crate) PathBuf);

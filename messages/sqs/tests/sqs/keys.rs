@@ -72,11 +72,15 @@ async fn a_changed_access_key_needs_no_restart() {
 async fn a_subscriber_reads_a_changed_access_key() {
     let (topic, options) = ("subscribers-keys", options(&SERVER.address()));
     queue(topic, &[]).await;
-    publish(&SqsPublisher::new(options.clone()), &message(topic, "a", 1)).await;
+    let publisher = SqsPublisher::new(options.clone());
     let file = SERVER.folder().join("subscribers-key");
     fs::write(&file, "hidden").unwrap();
     let mut subscriber = SqsSubscriber::new(options.key_file(&file), topic);
-    wait_for_error(&mut subscriber, "has no access key").await;
-    fs::write(&file, "FIRST:hidden").unwrap();
-    wait_for_delivery(&mut subscriber).await;
+    for key in ["FIRST", "SECOND"] {
+        wait_for_error(&mut subscriber, "has no access key").await;
+        fs::write(&file, format!("{key}:hidden")).unwrap();
+        publish(&publisher, &message(topic, key, 1)).await;
+        wait_for_delivery(&mut subscriber).await;
+        fs::write(&file, "hidden").unwrap();
+    }
 }
