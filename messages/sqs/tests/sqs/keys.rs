@@ -82,5 +82,7 @@ async fn a_subscriber_reads_a_changed_access_key() {
         publish(&publisher, &message(topic, key, 1)).await;
         wait_for_delivery(&mut subscriber).await;
         fs::write(&file, "hidden").unwrap();
+        // Ends a long poll that has begun with the valid key.
+        publish(&publisher, &message(topic, key, 2)).await;
     }
 }
