@@ -42,10 +42,10 @@ const STRETCH: i64 = 200_000;
 const PAGE_BYTES: i64 = 8 << 20;
 
 /// The table is empty at one moment and full at the next, so the server's statistics may be outdated. These settings leave only the plan
-/// with the indexes, which the server makes once. The relay's commits need not be durable: if one is lost, the messages that it has
-/// deleted are sent again.
+/// with the indexes, which the server makes once. It is not parallel, because the start of workers takes ten times as long as a usual
+/// read. The relay's commits need not be durable: if one is lost, the messages that it has deleted are sent again.
 const SETTINGS: &str = "set enable_seqscan = off; set enable_bitmapscan = off; set enable_hashjoin = off; set enable_mergejoin = off; \
-                        set jit = off; set plan_cache_mode = force_generic_plan; \
+                        set jit = off; set max_parallel_workers_per_gather = 0; set plan_cache_mode = force_generic_plan; \
                         set synchronous_commit = off; set statement_timeout = '60s'; set lock_timeout = '30s'";
 
 /// Ensures that one relay at a time works on a table `unanimo_outbox`, of which each schema may have one.
@@ -376,5 +376,52 @@ impl PostgresOutbox {
             position: row.try_get(3)?,
             message,
         })
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use local_processes::PostgresServer;
+
+    use super::*;
+
+    async fn is_read_parallel(outbox: &PostgresOutbox) -> bool {
+        let explain = format!(
+            "prepare read_new (text[], bigint, bigint, text) as {}; explain execute read_new ('{{}}', 1, 1, '{NOTHING}'); \
+             deallocate read_new",
+            *READ_NEW
+        );
+        let plan = outbox.sql.client().simple_query(&explain).await.unwrap();
+        plan.iter().any(|line| match line {
+            tokio_postgres::SimpleQueryMessage::Row(row) => row.get(0).unwrap().contains("Gather"),
+            _ => false,
+        })
+    }
+
+    #[tokio::test]
+    async fn a_read_starts_no_workers_after_a_backlog() {
+        // With these costs a small table gets the plan of a large one.
+        let settings = [
+            "parallel_setup_cost",
+            "parallel_tuple_cost",
+            "min_parallel_table_scan_size",
+            "min_parallel_index_scan_size",
+        ];
+        let folder = tempfile::tempdir().unwrap();
+        let server =
+            PostgresServer::start(&folder.path().join("server"), &settings.map(|name| (name, "0"))).unwrap();
+        let options = RelayOptions::new(server.url("postgres"), "shop");
+        let database = PostgresDatabase::new(&options).await.unwrap();
+        let store = database.open(&watch::Sender::new(Instant::now())).await;
+        let outbox = store.unwrap().outbox;
+        let backlog = "insert into unanimo_outbox (id, aggregatetype, aggregateid, type) \
+             select gen_random_uuid(), 'orders', key, 'Paid' from generate_series(1, 10000) key; analyze unanimo_outbox";
+        outbox.sql.client().batch_execute(backlog).await.unwrap();
+        assert!(!is_read_parallel(&outbox).await);
+
+        let reset = "reset max_parallel_workers_per_gather";
+        outbox.sql.client().batch_execute(reset).await.unwrap();
+        assert!(is_read_parallel(&outbox).await, "the setting is not needed");
     }
 }
