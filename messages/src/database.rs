@@ -50,28 +50,17 @@ pub trait Connection: Sql + 'static {
         begin_in_steps(self, statements)
     }
 
-    /// Executes the last statement of an SQL transaction, and commits if it succeeds. Some drivers send both together. Drop the
-    /// connection after an error.
+    /// Executes the last statement of an SQL transaction, and commits if it succeeds. Some drivers send both in one message, with the
+    /// values as literals, which the server may log. Drop the connection after an error.
     fn commit_with(
         &mut self,
         statement: &'static str,
         values: &[Value<'_>],
-    ) -> impl Future<Output = Result<u64, BoxError>> + Send {
+    ) -> impl Future<Output = Result<(), BoxError>> + Send {
         async move {
-            let changed = self.execute(statement, values).await?;
-            self.commit().await?;
-            Ok(changed)
+            self.execute(statement, values).await?;
+            self.commit().await
         }
-    }
-
-    /// Like [`commit_with`](Self::commit_with), for values that are not secret: a driver may send them as literals, which the server may
-    /// log. That saves PostgreSQL a reply.
-    fn commit_with_literals(
-        &mut self,
-        statement: &'static str,
-        values: &[Value<'_>],
-    ) -> impl Future<Output = Result<u64, BoxError>> + Send {
-        self.commit_with(statement, values)
     }
 }
 

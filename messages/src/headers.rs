@@ -79,6 +79,7 @@ impl Message {
             transaction: header(TRANSACTION),
             payload,
             id,
+            offset: None,
         })
     }
 }
@@ -102,6 +103,7 @@ mod tests {
             trace_parent: Some("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01".to_owned()),
             transaction: None,
             payload: Bytes::from_static(b"{}"),
+            offset: None,
         }
     }
 

@@ -61,7 +61,7 @@ pub use drivers::{MariaDbConnection, MariaDbConnector};
 pub use drivers::{PostgresConnection, PostgresConnector};
 #[cfg(feature = "transactions")]
 pub use inbox::HANDLED;
-pub use inbox::{Inbox, Mark};
+pub use inbox::{Inbox, Mark, Offset, OffsetStore};
 pub use message::Message;
 pub use outbox::{Event, MAX_CHARACTERS, MAX_PAYLOAD, Outbox, SendError};
 pub use publisher::{PublishError, Publisher};

@@ -4,6 +4,8 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 
+use crate::inbox::Offset;
+
 /// A message. Brokers carry its fields as CloudEvents headers in binary mode, so consumers without this library can read them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
@@ -23,6 +25,8 @@ pub struct Message {
     pub trace_parent: Option<String>,
     /// The distributed transaction that sent it (`unanimo-transaction`).
     pub transaction: Option<String>,
+    /// The place of this delivery in a partition, if the subscriber stores its offsets with the effects.
+    pub offset: Option<Offset>,
     /// The content, which is opaque to brokers and to this library.
     pub payload: Bytes,
 }

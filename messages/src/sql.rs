@@ -23,6 +23,16 @@ pub trait Sql: Send {
         statement: &'static str,
         values: &[Value<'_>],
     ) -> impl Future<Output = Result<u64, BoxError>> + Send;
+
+    /// Like [`execute`](Self::execute), for a statement whose result the caller does not need. A driver may return before the server's
+    /// reply. Its next call then has to return the statement's error, and the transaction must not commit.
+    fn pipeline(
+        &mut self,
+        statement: &'static str,
+        values: &[Value<'_>],
+    ) -> impl Future<Output = Result<(), BoxError>> + Send {
+        async move { self.execute(statement, values).await.map(drop) }
+    }
 }
 
 /// The SQL dialect of a server.

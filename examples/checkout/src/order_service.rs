@@ -110,9 +110,7 @@ impl Mailer {
 pub async fn run(settings: OrderServiceSettings) -> Result<(), BoxError> {
     let database = PostgresConnector::new(&settings.database, None).await?;
     let mut sql = database.connect().await?;
-    sql.client()
-        .batch_execute(include_str!("../schema/orders.sql"))
-        .await?;
+    sql.batch_execute(include_str!("../schema/orders.sql")).await?;
     create_consumer_tables(&mut sql).await?;
     unanimo_http::create_tables(&mut sql).await?;
 

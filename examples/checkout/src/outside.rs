@@ -53,7 +53,7 @@ pub async fn run_mail_service(settings: ExternalServiceSettings) -> Result<(), B
 async fn run(settings: ExternalServiceSettings, table: &str, router: Router) -> Result<(), BoxError> {
     let database = PostgresConnector::new(&settings.database, None).await?;
     let mut sql = database.connect().await?;
-    sql.client().batch_execute(table).await?;
+    sql.batch_execute(table).await?;
     create_tables(&mut sql).await?;
     let listener = TcpListener::bind(&settings.http).await?;
     let router = router.layer(Idempotency::new(database, Caller::anonymous()));

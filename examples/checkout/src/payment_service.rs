@@ -108,9 +108,7 @@ impl Cashier {
 pub async fn run(settings: PaymentServiceSettings) -> Result<(), BoxError> {
     let database = PostgresConnector::new(&settings.database, None).await?;
     let mut sql = database.connect().await?;
-    sql.client()
-        .batch_execute(include_str!("../schema/payments.sql"))
-        .await?;
+    sql.batch_execute(include_str!("../schema/payments.sql")).await?;
     create_consumer_tables(&mut sql).await?;
 
     // The relay starts first, because it creates the tables of the outbox, which the participant's operations use.

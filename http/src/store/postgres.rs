@@ -53,11 +53,10 @@ pub(super) async fn take(
     limit: Duration,
 ) -> Result<KeyState, BoxError> {
     let key @ [lock, _] = halves(id);
-    let limit = limit.as_millis().to_string();
-    let values = [lock, Value::Text(&limit)];
-    let lock = match sql.owns_session() {
-        true => (LOCK, &values[..1]),
-        false => (LIMITED_LOCK, &values[..]),
+    let limit = (!sql.owns_session()).then(|| limit.as_millis().to_string());
+    let lock = match &limit {
+        None => (LOCK, &[lock][..]),
+        Some(limit) => (LIMITED_LOCK, &[lock, Value::Text(limit)][..]),
     };
     let [locked, found] = sql.begin_with(&[lock, (FIND, &key[..])]).await?[..] else {
         return Err("the server did not answer each statement".into());
@@ -79,7 +78,7 @@ pub(super) async fn take(
 pub(super) async fn commit(sql: &mut impl Connection, id: &KeyId, record: &[u8]) -> Result<(), BoxError> {
     let [high, low] = halves(id);
     let values = [high, low, Value::Bytes(record)];
-    sql.commit_with_literals(STORE, &values).await.map(drop)
+    sql.commit_with(STORE, &values).await
 }
 
 pub(super) async fn roll_back(sql: &mut impl Connection) -> Result<(), BoxError> {

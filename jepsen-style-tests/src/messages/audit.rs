@@ -78,10 +78,10 @@ impl World {
         let messages = count(&sent);
         // If more commits were confirmed than there are messages, the database has lost commits.
         violations.lost += confirmed.saturating_sub(messages);
-        let counts = shop.client().query_one(LEFT, &[]).await?;
+        let counts = shop.query_one(LEFT, &[]).await?;
         let left = |column: usize| counts.try_get(column).map(i64::unsigned_abs);
         let set_aside = "select count(*), max(error) from set_aside";
-        let set_aside = shop.client().query_one(set_aside, &[]).await?;
+        let set_aside = shop.query_one(set_aside, &[]).await?;
         Ok(Audit {
             messages,
             effects,
@@ -104,7 +104,7 @@ impl World {
         let mut quiet_since = None;
         while Instant::now() < deadline {
             self.check()?;
-            let is_quiet: bool = shop.client().query_one(IS_QUIET, &[]).await?.try_get(0)?;
+            let is_quiet: bool = shop.query_one(IS_QUIET, &[]).await?.try_get(0)?;
             if !is_quiet {
                 quiet_since = None;
             } else if quiet_since.get_or_insert_with(Instant::now).elapsed() >= QUIET {
@@ -132,7 +132,7 @@ async fn retry_dead_letters(database: &str) -> Result<(), BoxError> {
 
 /// Reads keys and numbers.
 async fn read(sql: &PostgresConnection, query: &str) -> Result<Vec<(String, i64)>, BoxError> {
-    let rows = sql.client().query(query, &[]).await?;
+    let rows = sql.query(query, &[]).await?;
     let read = |row: &Row| Ok::<_, BoxError>((row.try_get(0)?, row.try_get(1)?));
     rows.iter().map(read).collect()
 }
@@ -161,10 +161,10 @@ mod tests {
         let url = server.url("postgres");
         let mut sql = connect(&url).await.unwrap();
         create_consumer_tables(&mut sql).await.unwrap();
-        sql.client().batch_execute(SET_ASIDE).await.unwrap();
+        sql.batch_execute(SET_ASIDE).await.unwrap();
         retry_dead_letters(&url).await.unwrap();
         let due = "select extract(epoch from now()) * 1000000 >= due - 60000000 from unanimo_blocked_keys";
-        let row = sql.client().query_one(due, &[]).await.unwrap();
+        let row = sql.query_one(due, &[]).await.unwrap();
         assert!(row.get::<_, bool>(0));
     }
 }

@@ -132,7 +132,10 @@ pub(super) async fn run(setup: &Setup, consumer: Role, database: PostgresConnect
         Broker::Kafka => {
             let mut options = KafkaOptions::new(url);
             options.start = Some(Start::First);
-            let topic = |topic, consumer| KafkaSubscriber::new(options.clone(), topic, consumer);
+            let topic = |topic, consumer| {
+                let offsets = Inbox::new(consumer).offsets(shop.database.clone());
+                KafkaSubscriber::with_offsets(options.clone(), topic, consumer, offsets)
+            };
             let (orders, shipments) = (topic(ORDERS, SHIPPING), topic(SHIPMENTS, BILLING));
             shop.consume(orders, shipments, to).await
         }

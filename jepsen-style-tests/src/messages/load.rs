@@ -52,7 +52,7 @@ async fn measure(database: &PostgresConnector, on_their_way: &AtomicI64) {
     loop {
         let measured = async {
             let sql = database.connect().await?;
-            let row = sql.client().query_one(ON_THEIR_WAY, &[]).await?;
+            let row = sql.query_one(ON_THEIR_WAY, &[]).await?;
             Ok::<i64, BoxError>(row.try_get(0)?)
         };
         // The query fails while the database is down.
@@ -103,7 +103,7 @@ async fn send(
         None => database.connect().await?,
     };
     sql.begin().await?;
-    let counted = sql.client().query_one(COUNT, &[&key]).await?;
+    let counted = sql.query_one(COUNT, &[&key]).await?;
     let number: i64 = counted.try_get(0)?;
     let payload = number.to_string();
     let event = Event {

@@ -172,14 +172,14 @@ async fn create_databases(server: &PostgresServer) -> Result<(), BoxError> {
     let first = connect(&server.url("postgres")).await?;
     for name in [SHOP, STOCK] {
         let create = format!("create database {name}");
-        first.client().batch_execute(&create).await?;
+        first.batch_execute(&create).await?;
     }
     let mut shop = connect(&server.url(SHOP)).await?;
     create_consumer_tables(&mut shop).await?;
     Outbox::create_tables(&mut shop).await?;
-    shop.client().batch_execute(SHOP_TABLES).await?;
+    shop.batch_execute(SHOP_TABLES).await?;
     let keys = format!("insert into sent select n::text, 0 from generate_series(0, {KEYS} - 1) n");
-    shop.client().batch_execute(&keys).await?;
+    shop.batch_execute(&keys).await?;
     let stock = connect(&server.url(STOCK)).await?;
-    Ok(stock.client().batch_execute(STOCK_TABLES).await?)
+    Ok(stock.batch_execute(STOCK_TABLES).await?)
 }

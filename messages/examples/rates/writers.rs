@@ -6,8 +6,7 @@ use futures::future::try_join_all;
 use serde_json::json;
 use tokio::time::sleep;
 use unanimo_messages::{
-    BoxError, Connection as _, Database as _, Event, Outbox, PostgresConnection, PostgresConnector, Sql as _,
-    Value,
+    BoxError, Connection as _, Database as _, Event, Outbox, PostgresConnection, PostgresConnector,
 };
 
 use super::quartiles::quartiles;
@@ -21,7 +20,6 @@ const TURN: Duration = Duration::from_millis(100);
 pub(super) enum Mode {
     Plain,
     Send,
-    SendWithCommit,
     /// The client then pauses for this long.
     SendAndPause(Duration),
 }
@@ -46,7 +44,7 @@ struct Writer {
 
 /// Compares transactions without and with a message, each for `duration`. No relay runs.
 pub(super) async fn compare(url: &str, duration: Duration) -> Result<Vec<serde_json::Value>, BoxError> {
-    const MODES: [Mode; 3] = [Mode::Plain, Mode::Send, Mode::SendWithCommit];
+    const MODES: [Mode; 2] = [Mode::Plain, Mode::Send];
     let mut figures = Vec::new();
     for clients in [1, 16] {
         let mut writers = Writers::connect(url, clients).await?;
@@ -60,13 +58,11 @@ pub(super) async fn compare(url: &str, duration: Duration) -> Result<Vec<serde_j
             rounds.push(rates);
         }
         // The first round is a warm-up, which prepares the statements.
-        let quartiles = |figure: fn(&[f64; 3]) -> f64| quartiles(rounds[1..].iter().map(figure).collect());
+        let quartiles = |figure: fn(&[f64; 2]) -> f64| quartiles(rounds[1..].iter().map(figure).collect());
         let ([_, plain, _], [_, sending, _]) = (quartiles(|rates| rates[0]), quartiles(|rates| rates[1]));
         let [low, ratio, high] = quartiles(|rates| rates[1] / rates[0]);
-        let [low_with_commit, with_commit, high_with_commit] = quartiles(|rates| rates[2] / rates[0]);
         println!(
-            "  {clients:>2} clients: {plain:.0} transactions a second; with a message {ratio:.2} ({low:.2}-{high:.2}); if it is sent with \
-             the commit {with_commit:.2} ({low_with_commit:.2}-{high_with_commit:.2})"
+            "  {clients:>2} clients: {plain:.0} transactions a second; with a message {ratio:.2} ({low:.2}-{high:.2})"
         );
         figures.push(json!({
             "clients": clients,
@@ -74,8 +70,6 @@ pub(super) async fn compare(url: &str, duration: Duration) -> Result<Vec<serde_j
             "sending": sending,
             "ratio": ratio,
             "middle_half": [low, high],
-            "ratio_with_commit": with_commit,
-            "middle_half_with_commit": [low_with_commit, high_with_commit],
         }));
     }
     Ok(figures)
@@ -129,14 +123,13 @@ impl Writer {
                 payload: &payload,
             };
             connection.begin().await?;
-            let id = Value::Integer(i64::try_from(account)?);
-            connection.execute(UPDATE, &[id]).await?;
+            connection.execute(UPDATE, &[&i64::try_from(account)?]).await?;
             match mode {
-                Mode::Plain => connection.client().batch_execute("commit").await?,
-                Mode::SendWithCommit => outbox.send_and_commit(connection, event).await?,
+                // Without the check that `Connection::commit` adds, which would make the plain transaction slower.
+                Mode::Plain => connection.batch_execute("commit").await?,
                 Mode::Send | Mode::SendAndPause(_) => {
                     outbox.send(connection, event).await?;
-                    connection.client().batch_execute("commit").await?;
+                    connection.commit().await?;
                 }
             }
             commits.push((self.number, Instant::now()));

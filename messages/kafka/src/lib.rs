@@ -5,18 +5,20 @@
 //! lost connection.
 //!
 //! ```no_run
-//! use unanimo_messages::{Publisher as _, Subscriber as _};
+//! use unanimo_messages::{Database, Inbox, Publisher as _, Subscriber as _};
 //! use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, KafkaSubscriber};
 //!
-//! # async fn example(message: unanimo_messages::Message) -> Result<(), Box<dyn std::error::Error>> {
+//! # async fn example(message: unanimo_messages::Message, database: impl Database) -> Result<(), Box<dyn std::error::Error>> {
 //! let mut options = KafkaOptions::new("broker1.example:9093, broker2.example:9093");
 //! options.user = Some("shop".to_owned());
 //! options.password_file = Some("/run/secrets/kafka".into());
 //! let publisher = KafkaPublisher::new(options.clone());
 //! publisher.publish(&message).await?;
 //!
-//! let mut orders = KafkaSubscriber::new(options, "orders", "billing");
+//! let inbox = Inbox::new("billing");
+//! let mut orders = KafkaSubscriber::with_offsets(options, "orders", "billing", inbox.offsets(database));
 //! let delivery = orders.receive().await?;
+//! // A transaction with `inbox.once` and the effects.
 //! orders.acknowledge(vec![delivery.receipt]).await?;
 //! # Ok(())
 //! # }
@@ -35,6 +37,7 @@ mod publisher;
 mod reader;
 mod record;
 mod source;
+mod stored_offsets;
 mod subscriber;
 
 pub use options::{KafkaOptions, SaslMechanism};

@@ -9,6 +9,7 @@ use krafka::consumer::{
 use krafka::{CloseOptions, ConsumerRecord, KrafkaError};
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
+use unanimo_messages::Offset;
 use unanimo_messages::broker::Failure;
 
 use crate::client::connect;
@@ -16,6 +17,7 @@ use crate::failure::{check_topic, is_lost, is_rebalance, of_connecting, of_topic
 use crate::offsets::{assigned, check, find, partitions, store};
 use crate::progress::{Position, Progress};
 use crate::source::Source;
+use crate::stored_offsets::StoredOffsets;
 
 /// Interval at which a member checks its connections.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
@@ -36,6 +38,8 @@ pub(crate) struct Member<'a> {
     source: &'a Source,
     consumer: Arc<Consumer>,
     pub(crate) progress: Arc<Progress>,
+    /// None if the offsets are only in Kafka.
+    stored: Option<Arc<StoredOffsets>>,
     /// The first offsets of a new group. Empty after the first delivery: if offsets are missing then, the broker has lost them.
     start: Mutex<Vec<Position>>,
 }
@@ -44,15 +48,20 @@ pub(crate) struct Member<'a> {
 struct Handover {
     topic: String,
     progress: Arc<Progress>,
+    stored: Option<Arc<StoredOffsets>>,
     consumer: OnceLock<Weak<Consumer>>,
 }
 
 impl ConsumerRebalanceListener for Handover {
-    async fn on_partitions_assigned(&self, _: &[TopicPartition]) {}
+    async fn on_partitions_assigned(&self, partitions: &[TopicPartition]) {
+        if let Some(stored) = &self.stored {
+            stored.assign(partitions.iter().map(TopicPartition::partition));
+        }
+    }
 
     async fn on_partitions_revoked(&self, partitions: &[TopicPartition]) {
         if let Some(consumer) = self.consumer.get().and_then(Weak::upgrade) {
-            let commit = commit(&consumer, &self.topic, &self.progress);
+            let commit = commit(&consumer, &self.topic, &self.progress, self.stored.as_deref());
             if !matches!(timeout(COMMIT_TIMEOUT, commit).await, Ok(Ok(()))) {
                 tracing::debug!(
                     topic = self.topic,
@@ -60,13 +69,15 @@ impl ConsumerRebalanceListener for Handover {
                 );
             }
         }
-        self.progress
-            .forget(partitions.iter().map(TopicPartition::partition));
+        self.on_partitions_lost(partitions).await;
     }
 
     async fn on_partitions_lost(&self, partitions: &[TopicPartition]) {
-        self.progress
-            .forget(partitions.iter().map(TopicPartition::partition));
+        let partitions = partitions.iter().map(TopicPartition::partition);
+        self.progress.forget(partitions.clone());
+        if let Some(stored) = &self.stored {
+            stored.revoke(partitions);
+        }
     }
 }
 
@@ -76,9 +87,12 @@ impl<'a> Member<'a> {
         let (options, topic) = (&source.options, &source.topic);
         check_topic(topic)?;
         let progress = Arc::new(Progress::default());
+        let stored = source.offsets.clone();
+        let stored = stored.map(|store| Arc::new(StoredOffsets::new(store, topic)));
         let handover = Arc::new(Handover {
             topic: topic.clone(),
             progress: Arc::clone(&progress),
+            stored: stored.clone(),
             consumer: OnceLock::new(),
         });
         let consumer = connect(options)
@@ -100,11 +114,12 @@ impl<'a> Member<'a> {
             source,
             consumer: Arc::new(consumer),
             progress,
+            stored,
             start: Mutex::default(),
         };
         // The cell is set only here.
         let _ = handover.consumer.set(Arc::downgrade(&member.consumer));
-        let start = check(&member.consumer, source).await?;
+        let start = check(&member.consumer, source, member.stored.as_deref()).await?;
         *member.start() = start;
         let joined = member.consumer.subscribe([topic]).await;
         joined.map_err(|error| of_topic(&error, topic))?;
@@ -114,7 +129,8 @@ impl<'a> Member<'a> {
     /// The next message, or nothing after `wait`.
     pub(crate) async fn poll(&self, wait: Duration) -> Result<Vec<ConsumerRecord>, Failure> {
         match self.consumer.poll(wait).await {
-            Ok(records) => {
+            Ok(mut records) => {
+                self.resume(&mut records).await?;
                 if !records.is_empty() {
                     self.start().clear();
                 }
@@ -124,11 +140,40 @@ impl<'a> Member<'a> {
                 let missing: Vec<i32> = partitions.into_iter().map(|(_, partition)| partition).collect();
                 self.progress.forget(missing.iter().copied());
                 let start = self.start().clone();
-                find(&self.consumer, self.source, &missing, start).await?;
+                let stored = self.stored.as_deref();
+                find(&self.consumer, self.source, stored, &missing, start).await?;
+                if let Some(stored) = stored {
+                    stored.assign(missing.into_iter());
+                }
                 Ok(Vec::new())
             }
             Err(error) => Err(of_topic(&error, &self.source.topic)),
         }
+    }
+
+    /// Seeks new partitions to their stored offsets, and removes their records, which were polled at the group's offsets.
+    async fn resume(&self, records: &mut Vec<ConsumerRecord>) -> Result<(), Failure> {
+        let Some(stored) = &self.stored else {
+            return Ok(());
+        };
+        for partition in stored.unread() {
+            let polled = records.iter().find(|record| record.partition == partition);
+            let position = match polled {
+                Some(record) => Some(record.offset),
+                None => self.consumer.position(&self.source.topic, partition).await,
+            };
+            records.retain(|record| record.partition != partition);
+            // Without a position the group has no offset yet, which the next poll reports.
+            if let Some(position) = position {
+                stored.resume(&self.consumer, partition, position).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The offset that the inbox stores for a record. Call it for each polled record, in order.
+    pub(crate) fn stored_offset(&self, record: &ConsumerRecord) -> Option<Offset> {
+        self.stored.as_ref()?.deliver((record.partition, record.offset))
     }
 
     fn start(&self) -> MutexGuard<'_, Vec<Position>> {
@@ -149,7 +194,7 @@ impl<'a> Member<'a> {
     /// Commits the acknowledged offsets, if there are new ones.
     pub(crate) async fn commit(&self) -> Result<(), Failure> {
         let topic = &self.source.topic;
-        match commit(&self.consumer, topic, &self.progress).await {
+        match commit(&self.consumer, topic, &self.progress, self.stored.as_deref()).await {
             Err(error) if !is_rebalance(&error) => Err(of_topic(&error, topic)),
             _ => Ok(()),
         }
@@ -219,8 +264,17 @@ impl Drop for Member<'_> {
     }
 }
 
-async fn commit(consumer: &Consumer, topic: &str, progress: &Progress) -> krafka::Result<()> {
-    let offsets = progress.to_commit();
+async fn commit(
+    consumer: &Consumer,
+    topic: &str,
+    progress: &Progress,
+    stored: Option<&StoredOffsets>,
+) -> krafka::Result<()> {
+    let mut offsets = progress.to_commit();
+    if let Some(stored) = stored {
+        // The other offsets stay uncommitted, so the next call retries them.
+        offsets = stored.checkpoint(&offsets).await;
+    }
     if !offsets.is_empty() {
         store(consumer, topic, &offsets).await?;
         progress.committed(&offsets);

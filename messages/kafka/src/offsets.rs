@@ -11,6 +11,7 @@ use unanimo_messages::broker::{Failure, Start};
 use crate::failure::{is_rebalance, no_topic, of_topic};
 use crate::progress::Position;
 use crate::source::Source;
+use crate::stored_offsets::{StoredOffsets, report_lost};
 
 /// Pause while another member chooses the offsets of a new group.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -36,12 +37,20 @@ pub(crate) async fn assigned(consumer: &Consumer, topic: &str) -> Vec<i32> {
 
 /// Returns the first offsets of a new group, and nothing if the group has offsets. Refuses a subscription that could repeat messages.
 /// Called before the member joins the group, because each attempt to join causes a rebalance.
-pub(crate) async fn check(consumer: &Consumer, source: &Source) -> Result<Vec<Position>, Failure> {
+pub(crate) async fn check(
+    consumer: &Consumer,
+    source: &Source,
+    stored: Option<&StoredOffsets>,
+) -> Result<Vec<Position>, Failure> {
     let partitions = partitions(consumer, &source.topic).await?;
-    match committed(consumer, &source.topic, &partitions).await?.is_empty() {
-        true => first_offsets(consumer, source, &partitions).await,
-        false => Ok(Vec::new()),
+    if committed(consumer, &source.topic, &partitions).await?.is_empty() {
+        return first_offsets(consumer, source, stored, &partitions).await;
     }
+    if let Some(stored) = stored {
+        // Fails while the database is unavailable, and the member could not resume its partitions.
+        stored.read(consumer, &partitions[..1]).await?;
+    }
+    Ok(Vec::new())
 }
 
 /// Commits offsets for partitions that have none, or whose next message was deleted. `start` is the result of [`check`], or empty if
@@ -49,6 +58,7 @@ pub(crate) async fn check(consumer: &Consumer, source: &Source) -> Result<Vec<Po
 pub(crate) async fn find(
     consumer: &Consumer,
     source: &Source,
+    stored: Option<&StoredOffsets>,
     missing: &[i32],
     start: Vec<Position>,
 ) -> Result<(), Failure> {
@@ -64,14 +74,9 @@ pub(crate) async fn find(
             let known = known.map(|known| known.offset);
             // Another member may have committed a valid offset since the error.
             let found = known.filter(|known| (first..=next).contains(known));
-            if let (Some(known), None) = (known, found) {
-                tracing::error!(
-                    topic,
-                    partition,
-                    from = known,
-                    to = first,
-                    "messages lost: the topic no longer has the next one; continuing with its first one"
-                );
+            // With stored offsets the member reports a loss when it resumes the partition.
+            if let (Some(known), None, None) = (known, found, stored) {
+                report_lost(topic, (*partition, known), first);
             }
             // A partition that was added to the topic begins with its first message.
             offsets.push((*partition, found.unwrap_or(first)));
@@ -79,7 +84,7 @@ pub(crate) async fn find(
     } else if assigned(consumer, topic).await.contains(&0) {
         // Uses the offsets from before the group was formed, because all messages since then are new to the group.
         offsets = match start.is_empty() {
-            true => first_offsets(consumer, source, &partitions).await?,
+            true => first_offsets(consumer, source, stored, &partitions).await?,
             false => start,
         };
     } else {
@@ -118,10 +123,11 @@ async fn committed(
     committed.map_err(|error| of_topic(&error, topic))
 }
 
-/// The first offset of each partition, for a new subscription.
+/// The first offset of each partition, for a group without offsets.
 async fn first_offsets(
     consumer: &Consumer,
     source: &Source,
+    stored: Option<&StoredOffsets>,
     partitions: &[i32],
 ) -> Result<Vec<Position>, Failure> {
     let topic = &source.topic;
@@ -132,7 +138,11 @@ async fn first_offsets(
         ends.push((*partition, first, next));
     }
     let has_messages = ends.iter().any(|(_, first, next)| first < next);
-    let start = Start::choose(source.options.start, has_messages, topic, &source.group)?;
+    let start = match stored {
+        // Kafka has removed the offsets of the group. Each member seeks to the stored ones before it delivers a message.
+        Some(stored) if !stored.read(consumer, partitions).await?.is_empty() => Start::First,
+        _ => Start::choose(source.options.start, has_messages, topic, &source.group)?,
+    };
     let offsets = ends.into_iter().map(|(partition, first, next)| match start {
         Start::First => (partition, first),
         Start::Next => (partition, next),

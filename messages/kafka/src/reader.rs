@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::select;
 use tokio::time::{Instant, sleep, timeout_at};
-use unanimo_messages::Delivery;
 use unanimo_messages::broker::{DeliverySender, Failure};
+use unanimo_messages::{Delivery, Message};
 
 use crate::member::Member;
 use crate::progress::KafkaReceipt;
@@ -67,12 +67,13 @@ impl Reader {
             };
             for record in records {
                 let bytes = record.value.as_ref().map_or(0, |value| value.len());
+                let offset = member.stored_offset(&record);
                 let receipt = member.progress.deliver(record.partition, record.offset, bytes);
                 // Skips a message that is delivered again while a handler works on it.
                 let Some(receipt) = receipt else {
                     continue;
                 };
-                let message = record::read(&record);
+                let message = record::read(&record).map(|message| Message { offset, ..message });
                 // An error means that the subscriber was dropped, which ends this task.
                 let _ = self.deliveries.send(Ok(Delivery { message, receipt })).await;
             }

@@ -1,5 +1,9 @@
 //! The options, topic and group of a subscription.
 
+use std::sync::Arc;
+
+use unanimo_messages::OffsetStore;
+
 use crate::KafkaOptions;
 
 #[derive(Debug)]
@@ -7,4 +11,6 @@ pub(crate) struct Source {
     pub(crate) options: KafkaOptions,
     pub(crate) topic: String,
     pub(crate) group: String,
+    /// None if the offsets are only in Kafka.
+    pub(crate) offsets: Option<Arc<OffsetStore>>,
 }

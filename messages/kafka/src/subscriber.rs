@@ -1,7 +1,9 @@
 //! Receives messages from a topic.
 
+use std::sync::Arc;
+
 use unanimo_messages::broker::Deliveries;
-use unanimo_messages::{Delivery, SubscribeError, Subscriber};
+use unanimo_messages::{Delivery, OffsetStore, SubscribeError, Subscriber};
 
 use crate::KafkaOptions;
 use crate::progress::KafkaReceipt;
@@ -20,15 +22,32 @@ pub struct KafkaSubscriber {
 impl KafkaSubscriber {
     /// Begins to read the messages of a topic. `name` is the name of the consumer group, which all processes of a service share.
     ///
+    /// The inbox of `offsets` stores each message's offset in the transaction of its effects. After a start and after each rebalance the
+    /// subscriber seeks to the first message whose offset the database lacks.
+    ///
+    /// # Panics
+    ///
+    /// Outside of a tokio runtime.
+    pub fn with_offsets(options: KafkaOptions, topic: &str, name: &str, offsets: OffsetStore) -> Self {
+        Self::start(options, topic, name, Some(offsets))
+    }
+
+    /// Like [`with_offsets`](Self::with_offsets), for a service whose offsets are only in Kafka.
+    ///
     /// # Panics
     ///
     /// Outside of a tokio runtime.
     pub fn new(options: KafkaOptions, topic: &str, name: &str) -> Self {
+        Self::start(options, topic, name, None)
+    }
+
+    fn start(options: KafkaOptions, topic: &str, name: &str, offsets: Option<OffsetStore>) -> Self {
         let prefetch = options.prefetch;
         let source = Source {
             options,
             topic: topic.to_owned(),
             group: name.to_owned(),
+            offsets: offsets.map(Arc::new),
         };
         Self {
             deliveries: Deliveries::read(prefetch, |sender| Reader::new(source, sender).run()),

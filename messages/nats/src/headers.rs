@@ -88,6 +88,7 @@ mod tests {
             trace_parent: None,
             transaction: Some("t1".to_owned()),
             payload: Bytes::from_static(b"{}"),
+            offset: None,
         }
     }
 

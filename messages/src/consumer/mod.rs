@@ -28,7 +28,6 @@ use background::{keep_cleaning_up, keep_retrying};
 #[cfg(feature = "sagas")]
 pub(crate) use guard::guard;
 pub use options::ConsumerOptions;
-#[cfg(feature = "sagas")]
 pub(crate) use outage::Outage;
 use reception::Reception;
 use work::Work;

@@ -185,6 +185,7 @@ pub(super) fn read(row: &Row) -> (i64, MessageResult) {
             trace_parent: row.text(7),
             transaction: row.text(8),
             payload,
+            offset: None,
         }),
     };
     (row.integer(0), message)

@@ -5,6 +5,8 @@ mod mariadb;
 #[cfg(feature = "mysql_async")]
 mod mysql_async;
 #[cfg(feature = "postgres")]
+mod pipeline;
+#[cfg(feature = "postgres")]
 mod postgres;
 #[cfg(feature = "postgres")]
 mod script;

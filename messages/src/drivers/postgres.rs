@@ -1,14 +1,13 @@
 //! `unanimo-postgres`: the SQL transaction of a branch or a reservation, and a consumer's own connections.
 
-use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use futures::future::try_join;
-use tokio_postgres::types::Type;
-use tokio_postgres::{Error, Row as SqlRow, SimpleQueryMessage, Statement};
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Client, Error, Row as SqlRow, SimpleQueryMessage, Statement};
 use unanimo_postgres::{ConnectError, Connector, Sql as Branch};
 
+use super::pipeline::Pipeline;
 use super::script::{self, Script};
 use super::tokio_postgres::{StatementCache, parameters, typed};
 use crate::database::{Column, Connection, Database, Row, begin_in_steps};
@@ -46,46 +45,105 @@ impl Database for PostgresConnector {
 
     async fn connect(&self) -> Result<PostgresConnection, BoxError> {
         Ok(PostgresConnection {
-            connection: self.0.connect().await?,
+            pipeline: Pipeline::default(),
+            connection: Arc::new(self.0.connect().await?),
             statements: (!self.0.is_pooled()).then(StatementCache::default),
             named: Vec::new(),
+            has_begun: false,
         })
     }
 }
 
 /// A connection of a [`PostgresConnector`], in whose transactions a handler can also store its effects.
+///
+/// After [`begin`](Connection::begin), a message of an [`Outbox`](crate::Outbox) is pipelined: the commit follows it without a round
+/// trip. The connection's next call returns the error of the message.
 pub struct PostgresConnection {
-    // Declared before `statements`, so that it is dropped first: the end of the session frees all prepared statements without a message
+    // Declared before `statements`, so that they are dropped first: the end of the session frees all prepared statements without a message
     // for each.
-    connection: Branch,
+    pipeline: Pipeline,
+    connection: Arc<Branch>,
     /// The prepared statements. None through a pooler, which may run the next transaction in another session.
     statements: Option<StatementCache>,
     /// The statements that scripts call, each prepared under its index in this list.
     named: Vec<&'static str>,
+    /// Whether a commit is still to come, which reads the reply to a pipelined statement.
+    has_begun: bool,
 }
 
+/// The parameters of a service's statement.
+type Parameters<'a> = &'a [&'a (dyn ToSql + Sync)];
+
 impl PostgresConnection {
+    /// Runs a statement, and returns the number of rows that it changed. Statements are prepared once for each connection.
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::execute`], or the error of a pipelined message.
+    pub async fn execute(&self, sql: &str, parameters: Parameters<'_>) -> Result<u64, Error> {
+        Branch::execute(self.flushed().await?, sql, parameters).await
+    }
+
+    /// Runs a query, and returns its rows.
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::query`], or the error of a pipelined message.
+    pub async fn query(&self, sql: &str, parameters: Parameters<'_>) -> Result<Vec<SqlRow>, Error> {
+        self.flushed().await?.query(sql, parameters).await
+    }
+
+    /// Runs a query that has exactly one row.
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::query_one`], or the error of a pipelined message.
+    pub async fn query_one(&self, sql: &str, parameters: Parameters<'_>) -> Result<SqlRow, Error> {
+        self.flushed().await?.query_one(sql, parameters).await
+    }
+
+    /// Runs a query that has one row or none.
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::query_opt`], or the error of a pipelined message.
+    pub async fn query_opt(&self, sql: &str, parameters: Parameters<'_>) -> Result<Option<SqlRow>, Error> {
+        self.flushed().await?.query_opt(sql, parameters).await
+    }
+
+    /// Runs statements without parameters, separated by semicolons.
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::batch_execute`], or the error of a pipelined message.
+    pub async fn batch_execute(&self, sql: &str) -> Result<(), Error> {
+        self.client().await?.batch_execute(sql).await
+    }
+
+    /// The driver's client, for everything else, such as `COPY`. Waits until a pipelined message is written.
+    ///
+    /// # Errors
+    ///
+    /// The error of that message.
+    pub async fn client(&self) -> Result<&Client, Error> {
+        Ok(self.flushed().await?.client())
+    }
+
+    async fn flushed(&self) -> Result<&Branch, Error> {
+        self.pipeline.flush().await?;
+        Ok(&self.connection)
+    }
+
     /// The index of a statement in `named`. Prepares the statement if it is missing there.
     async fn named(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<usize, Error> {
         if let Some(index) = self.named.iter().position(|named| *named == statement) {
             return Ok(index);
         }
         let index = self.named.len();
-        self.client()
-            .batch_execute(&script::prepare(index, statement, values))
+        self.batch_execute(&script::prepare(index, statement, values))
             .await?;
         self.named.push(statement);
         Ok(index)
-    }
-
-    /// Runs a script. Returns the number of rows that each statement found or changed.
-    async fn run(&mut self, script: &Script) -> Result<Vec<u64>, Error> {
-        let answers = self.client().simple_query(script.text()).await?;
-        let rows = answers.into_iter().filter_map(|answer| match answer {
-            SimpleQueryMessage::CommandComplete(rows) => Some(rows),
-            _ => None,
-        });
-        Ok(rows.collect())
     }
 
     async fn prepared(
@@ -93,19 +151,12 @@ impl PostgresConnection {
         statement: &'static str,
         values: &[Value<'_>],
     ) -> Result<Option<Statement>, Error> {
+        self.pipeline.flush().await?;
         let Some(statements) = &mut self.statements else {
             return Ok(None);
         };
         let mut client = statements.of(self.connection.client());
         client.prepared(statement, values).await.map(Some)
-    }
-}
-
-impl Deref for PostgresConnection {
-    type Target = Branch;
-
-    fn deref(&self) -> &Branch {
-        &self.connection
     }
 }
 
@@ -115,13 +166,23 @@ impl Sql for PostgresConnection {
     }
 
     async fn execute(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<u64, BoxError> {
-        let changed = match self.prepared(statement, values).await? {
-            Some(prepared) => self.client().execute(&prepared, &parameters(values)).await?,
+        let prepared = self.prepared(statement, values).await?;
+        let client = self.client().await?;
+        Ok(match prepared {
+            Some(prepared) => client.execute(&prepared, &parameters(values)).await?,
             // Sends statement and parameters together, because a pooler may use another session for each message outside of a
             // transaction.
-            None => self.client().execute_typed(statement, &typed(values)).await?,
-        };
-        Ok(changed)
+            None => client.execute_typed(statement, &typed(values)).await?,
+        })
+    }
+
+    async fn pipeline(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<(), BoxError> {
+        match self.prepared(statement, values).await? {
+            Some(prepared) if self.has_begun => {
+                Ok(self.pipeline.push(&self.connection, prepared, values).await?)
+            }
+            _ => Sql::execute(self, statement, values).await.map(drop),
+        }
     }
 }
 
@@ -131,21 +192,30 @@ impl Connection for PostgresConnection {
     }
 
     async fn query(&mut self, query: &'static str, values: &[Value<'_>]) -> Result<Vec<Row>, BoxError> {
-        let found = match self.prepared(query, values).await? {
-            Some(prepared) => self.client().query(&prepared, &parameters(values)).await?,
-            None => self.client().query_typed(query, &typed(values)).await?,
-        };
-        rows(&found)
+        let prepared = self.prepared(query, values).await?;
+        let client = self.client().await?;
+        rows(&match prepared {
+            Some(prepared) => client.query(&prepared, &parameters(values)).await?,
+            None => client.query_typed(query, &typed(values)).await?,
+        })
     }
 
     async fn begin(&mut self) -> Result<(), BoxError> {
-        Ok(self.client().batch_execute("begin").await?)
+        self.batch_execute("begin").await?;
+        self.has_begun = true;
+        Ok(())
     }
 
     async fn commit(&mut self) -> Result<(), BoxError> {
-        // After a failed statement the server refuses the `select`, and so the commit. A commit alone would roll back, and report
-        // success.
-        Ok(self.client().batch_execute("select 1; commit").await?)
+        self.has_begun = false;
+        // After a failed statement a commit alone would roll back, and report success. The server refuses a `select` then, and also a
+        // pipelined statement.
+        let commit = match self.pipeline.is_empty() {
+            true => "select 1; commit",
+            false => "commit",
+        };
+        let committed = self.connection.client().batch_execute(commit);
+        Ok(self.pipeline.end_with(committed).await?)
     }
 
     async fn begin_with(
@@ -160,39 +230,27 @@ impl Connection for PostgresConnection {
         for &(statement, values) in statements {
             script.call(self.named(statement, values).await?, values);
         }
+        let answers = self.client().await?.simple_query(script.text()).await?;
+        self.has_begun = true;
+        let rows = answers.into_iter().filter_map(|answer| match answer {
+            SimpleQueryMessage::CommandComplete(rows) => Some(rows),
+            _ => None,
+        });
         // The first number is that of `begin`.
-        Ok(self.run(&script).await?.into_iter().skip(1).collect())
+        Ok(rows.skip(1).collect())
     }
 
-    async fn commit_with(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<u64, BoxError> {
-        let Some(prepared) = self.prepared(statement, values).await? else {
-            let changed = self.execute(statement, values).await?;
-            self.commit().await?;
-            return Ok(changed);
-        };
-        // Not a script, because its text contains the values: the server logs the text after an error, and shows it in
-        // `pg_stat_activity`.
-        let (client, parameters) = (self.client(), parameters(values));
-        let changed = client.execute(&prepared, &parameters);
-        // The client sends a statement when its future is first polled, and `try_join` polls in order. If the first cannot be sent, the
-        // commit is not polled. After a failed statement the server rolls back instead of committing.
-        let (changed, ()) = try_join(changed, client.batch_execute("commit")).await?;
-        Ok(changed)
-    }
-
-    async fn commit_with_literals(
-        &mut self,
-        statement: &'static str,
-        values: &[Value<'_>],
-    ) -> Result<u64, BoxError> {
+    async fn commit_with(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<(), BoxError> {
         if self.statements.is_none() || !script::are_short(values) {
-            return self.commit_with(statement, values).await;
+            self.pipeline(statement, values).await?;
+            return self.commit().await;
         }
         let mut script = Script::default();
         script.call(self.named(statement, values).await?, values);
         script.push("commit");
-        let changed = self.run(&script).await?.first().copied();
-        Ok(changed.ok_or("the server did not answer each statement")?)
+        self.has_begun = false;
+        let committed = self.connection.client().batch_execute(script.text());
+        Ok(self.pipeline.end_with(committed).await?)
     }
 }
 

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use uuid::{Uuid, Variant, Version};
 
+use super::Offset;
 use crate::message::Message;
 
 /// Identifies a message. In a distributed transaction the mark is part of an operation, and the branch of that operation stores it.
@@ -14,18 +15,28 @@ pub struct Mark {
     id: String,
     /// The day of the message, equal in all deliveries.
     day: i64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    offset: Option<Offset>,
 }
 
 impl Mark {
     #[cfg(test)]
     pub(super) fn of_day(day: i64) -> Self {
         let id = String::new();
-        Self { id, day }
+        Self {
+            id,
+            day,
+            offset: None,
+        }
     }
 
     /// Identifies the message among those of all sources. Equal in all its deliveries.
     pub fn id(&self) -> &str {
         &self.id
+    }
+
+    pub(super) fn offset(&self) -> Option<&Offset> {
+        self.offset.as_ref()
     }
 
     /// The days under which a delivery on the day `today` stores the mark. The first one is equal for all deliveries of a message.
@@ -66,6 +77,7 @@ impl From<&Message> for Mark {
         Self {
             id,
             day: day(time.unwrap_or(message.time)),
+            offset: message.offset.clone(),
         }
     }
 }
@@ -130,6 +142,7 @@ mod tests {
             trace_parent: None,
             transaction: None,
             payload: Bytes::new(),
+            offset: None,
         }
     }
 

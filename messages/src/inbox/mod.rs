@@ -1,6 +1,7 @@
 //! The inbox deduplicates messages: it stores a mark in the transaction of a message's effects.
 
 mod mark;
+mod offsets;
 #[cfg(feature = "transactions")]
 mod submit;
 mod tables;
@@ -12,13 +13,14 @@ use std::time::SystemTime;
 use metrics::counter;
 use unanimo_core::error_chain;
 
-use crate::database::Connection;
+use crate::database::{Connection, Database};
 use crate::message::Message;
 use crate::sql::{BoxError, Dialect, Sql, Value};
 pub use mark::Mark;
 pub(crate) use mark::bounded;
 #[cfg(feature = "sagas")]
 pub(crate) use mark::hash;
+pub use offsets::{Offset, OffsetStore};
 #[cfg(feature = "transactions")]
 pub use submit::HANDLED;
 
@@ -71,6 +73,12 @@ impl Inbox {
         }
     }
 
+    /// The offsets of this consumer, for a subscriber that reads a partitioned log. [`once`](Self::once) stores the offset of such a
+    /// message with its effects, so `database` has to be the one of the effects.
+    pub fn offsets(&self, database: impl Database) -> OffsetStore {
+        OffsetStore::new(Arc::clone(&self.consumer), database)
+    }
+
     /// Marks a message in the SQL transaction of its effects, and returns whether it is new. If not, its effects are committed, and it
     /// can be acknowledged after the commit of this transaction.
     ///
@@ -89,6 +97,15 @@ impl Inbox {
 
     /// As [`once`](Self::once), but does not count a repeated delivery in the metrics.
     pub(crate) async fn mark(&self, sql: &mut impl Sql, mark: &Mark) -> Result<bool, BoxError> {
+        let is_new = self.insert_mark(sql, mark).await?;
+        // Also for a repeated message, which a relay may have sent again, to another offset.
+        if let Some(offset) = mark.offset() {
+            offset.store(sql, &self.consumer).await?;
+        }
+        Ok(is_new)
+    }
+
+    async fn insert_mark(&self, sql: &mut impl Sql, mark: &Mark) -> Result<bool, BoxError> {
         let values = [Value::Text(&self.consumer), Value::Text(mark.id())];
         let days = mark.days(mark::day(SystemTime::now()));
         // All deliveries of a message begin with the same table, so concurrent ones wait for each other there instead of deadlocking.
@@ -186,5 +203,5 @@ impl Inbox {
 /// The statements that create the tables of all inboxes.
 pub(crate) fn create(dialect: Dialect) -> impl Iterator<Item = &'static str> {
     let marks = tables::all(dialect).iter().map(|table| &*table.create);
-    marks.chain([windows::create(dialect)])
+    marks.chain([windows::create(dialect), offsets::create(dialect)])
 }

@@ -51,7 +51,8 @@ impl Inbox {
                 (made > began).then_some(reason)
             }
             Ok(_) => return Ok(Decision::Commit),
-            // An upgrade of the service has changed the operations since an earlier attempt with this key.
+            // The operations differ from those of an earlier attempt with this key: the service was upgraded, or the mark has another
+            // offset.
             Err(SubmitError::Refused {
                 reason: ErrorReason::RequestMismatch,
                 ..

@@ -7,7 +7,6 @@ use unanimo_core::error_chain;
 use unanimo_trace::Span;
 use uuid::Uuid;
 
-use crate::database::Connection;
 use crate::outbox::tables::tables;
 use crate::schema::Schema;
 use crate::sql::{BoxError, Dialect, Sql, Value};
@@ -77,7 +76,7 @@ struct Headers {
     trace_parent: Option<String>,
 }
 
-/// The message is not in the outbox, unless [`Outbox::send_and_commit`] has lost the reply to its commit.
+/// The message is not in the outbox.
 #[derive(Debug, Error)]
 pub enum SendError {
     /// A text is empty, too long, or has a control character, which no header carries. Nothing was written, and the transaction can
@@ -124,7 +123,8 @@ impl Outbox {
         }
     }
 
-    /// Writes a message within an SQL transaction, with one statement, or two in a branch on MariaDB.
+    /// Writes a message within an SQL transaction, with one statement, or two in a branch on MariaDB. A connection of a
+    /// `PostgresConnector` pipelines the statement: its next call, at the latest the commit, returns an error of the database.
     ///
     /// # Errors
     ///
@@ -132,58 +132,29 @@ impl Outbox {
     pub async fn send<S: Sql>(&self, sql: &mut S, event: Event<'_>) -> Result<(), SendError> {
         let headers = self.headers(event)?;
         let values @ [id, topic, key, kind, payload, trace_parent] = self.values(&headers, event);
-        let written = match sql.dialect() {
-            Dialect::Postgres => sql.execute(POSTGRES, &values).await?,
-            Dialect::MariaDb => {
-                let transaction = sql.transaction_id();
-                if transaction.is_some() {
-                    sql.execute(MARIADB_BRANCH, &[topic, key]).await?;
-                }
-                let transaction = Value::OptionalText(transaction.as_deref());
-                let values = [
-                    id,
-                    topic,
-                    key,
-                    kind,
-                    payload,
-                    trace_parent,
-                    transaction,
-                    topic,
-                    key,
-                ];
-                sql.execute(MARIADB, &values).await?
-            }
-        };
-        match written {
+        if sql.dialect() == Dialect::Postgres {
+            return Ok(sql.pipeline(POSTGRES, &values).await?);
+        }
+        let transaction = sql.transaction_id();
+        if transaction.is_some() {
+            sql.execute(MARIADB_BRANCH, &[topic, key]).await?;
+        }
+        let transaction = Value::OptionalText(transaction.as_deref());
+        let values = [
+            id,
+            topic,
+            key,
+            kind,
+            payload,
+            trace_parent,
+            transaction,
+            topic,
+            key,
+        ];
+        match sql.execute(MARIADB, &values).await? {
             1 => Ok(()),
             _ => Err(SendError::NoSlots),
         }
-    }
-
-    /// Writes the last message of an SQL transaction, and commits. On PostgreSQL both take a single round trip.
-    ///
-    /// # Errors
-    ///
-    /// See [`SendError`]. After [`SendError::Database`] drop the connection: the commit may have taken effect if its reply was lost. After
-    /// any other error the transaction is still open.
-    pub async fn send_and_commit<C: Connection>(
-        &self,
-        connection: &mut C,
-        event: Event<'_>,
-    ) -> Result<(), SendError> {
-        match connection.dialect() {
-            Dialect::Postgres => {
-                let headers = self.headers(event)?;
-                let values = self.values(&headers, event);
-                connection.commit_with(POSTGRES, &values).await?;
-            }
-            // Not in one step with the commit: if the table of locks lacks rows, the statement succeeds, but writes no message.
-            Dialect::MariaDb => {
-                self.send(connection, event).await?;
-                connection.commit().await?;
-            }
-        }
-        Ok(())
     }
 
     /// Checks an event, and creates the headers of its message.

@@ -405,6 +405,7 @@ impl MariaDbOutbox {
                 trace_parent,
                 transaction,
                 payload: payload.unwrap_or_default().into(),
+                offset: None,
             };
             OutboxRow { position, message }
         };

@@ -392,6 +392,7 @@ pub(crate) mod tests {
             trace_parent: None,
             transaction: None,
             payload: Bytes::new(),
+            offset: None,
         };
         OutboxRow {
             position: position.parse().unwrap(),

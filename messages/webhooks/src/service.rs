@@ -170,6 +170,7 @@ impl Shared {
             trace_parent: trace_parent.map(str::to_owned),
             transaction: None,
             payload,
+            offset: None,
         })
     }
 }

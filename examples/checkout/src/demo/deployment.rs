@@ -79,7 +79,7 @@ impl Deployment {
         let sql = server.connect().await?;
         for database in ["orders", "payments", "charges", "mails"] {
             let create = format!("create database {database}");
-            sql.client().batch_execute(&create).await?;
+            sql.batch_execute(&create).await?;
         }
         Ok(())
     }

@@ -39,7 +39,7 @@ async fn a_placed_order_is_not_denied_after_its_item_leaves_the_price_list() {
     let database = PostgresConnector::new(&url, None).await.unwrap();
     let sql = database.connect().await.unwrap();
     let schema = include_str!("../../schema/orders.sql");
-    sql.client().batch_execute(schema).await.unwrap();
+    sql.batch_execute(schema).await.unwrap();
     let (cluster, name) = ("shop".parse().unwrap(), "orders".parse().unwrap());
     let mut options = ParticipantOptions::without_folder(cluster, name, &service, [&coordinator]);
     options.in_flight = 50;

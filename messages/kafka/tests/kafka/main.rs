@@ -22,6 +22,7 @@ mod passwords;
 mod promises;
 mod secrets;
 mod server;
+mod stored_offsets;
 #[path = "../../../tests/brokers/support.rs"]
 mod support;
 #[path = "../../../tests/brokers/tls.rs"]

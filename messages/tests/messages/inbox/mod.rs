@@ -7,6 +7,7 @@ mod dead_letters;
 mod lost_clients;
 mod marks;
 mod metrics;
+mod offsets;
 mod outages;
 mod pools;
 mod saga_faults;

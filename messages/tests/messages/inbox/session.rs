@@ -45,7 +45,7 @@ impl Session {
     /// Runs statements without parameters.
     pub(crate) async fn run(&mut self, statements: &str) -> Result<(), BoxError> {
         match self {
-            Self::Postgres(connection) => Ok(connection.client().batch_execute(statements).await?),
+            Self::Postgres(connection) => Ok(connection.batch_execute(statements).await?),
             Self::MariaDb(connection) => Ok(connection.query_drop(statements).await?),
         }
     }
@@ -61,8 +61,15 @@ impl Sql for Session {
 
     async fn execute(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<u64, BoxError> {
         match self {
-            Self::Postgres(connection) => connection.execute(statement, values).await,
+            Self::Postgres(connection) => Sql::execute(connection, statement, values).await,
             Self::MariaDb(connection) => connection.execute(statement, values).await,
+        }
+    }
+
+    async fn pipeline(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<(), BoxError> {
+        match self {
+            Self::Postgres(connection) => connection.pipeline(statement, values).await,
+            Self::MariaDb(connection) => connection.pipeline(statement, values).await,
         }
     }
 }
@@ -106,21 +113,10 @@ impl Connection for Session {
         }
     }
 
-    async fn commit_with(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<u64, BoxError> {
+    async fn commit_with(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<(), BoxError> {
         match self {
             Self::Postgres(connection) => connection.commit_with(statement, values).await,
             Self::MariaDb(connection) => connection.commit_with(statement, values).await,
-        }
-    }
-
-    async fn commit_with_literals(
-        &mut self,
-        statement: &'static str,
-        values: &[Value<'_>],
-    ) -> Result<u64, BoxError> {
-        match self {
-            Self::Postgres(connection) => connection.commit_with_literals(statement, values).await,
-            Self::MariaDb(connection) => connection.commit_with_literals(statement, values).await,
         }
     }
 }

@@ -3,9 +3,9 @@
 mod branches;
 mod broker;
 mod drivers;
-mod last_message;
 mod mariadb;
 mod order;
+mod pipelining;
 mod postgres_log;
 mod relay;
 mod support;

@@ -53,6 +53,7 @@ async fn a_message_arrives_after_its_commit(world: TestOutbox) {
         kind: "OrderPlaced".to_owned(),
         time,
         trace_parent: Some(parent.to_owned()),
+        offset: None,
         transaction: None,
         payload: "a1".into(),
     };

@@ -1,0 +1,170 @@
+//! Offsets in the service's database, which have precedence over those of the consumer group.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use krafka::consumer::Consumer;
+use unanimo_messages::broker::{Failure, error_chain};
+use unanimo_messages::{BoxError, Offset, OffsetStore};
+
+use crate::failure::{no_topic, of_topic};
+use crate::progress::Position;
+
+/// The stored offsets of one member's partitions.
+pub(crate) struct StoredOffsets {
+    store: Arc<OffsetStore>,
+    topic: String,
+    partitions: Mutex<Partitions>,
+}
+
+#[derive(Default)]
+struct Partitions {
+    /// Assigned partitions whose stored offset has not been read yet.
+    unread: BTreeSet<i32>,
+    resumed: BTreeMap<i32, ResumedPartition>,
+}
+
+struct ResumedPartition {
+    /// The partition's name in the store.
+    log: String,
+    /// The offset after the last polled record.
+    next: i64,
+}
+
+impl StoredOffsets {
+    pub(crate) fn new(store: Arc<OffsetStore>, topic: &str) -> Self {
+        Self {
+            store,
+            topic: topic.to_owned(),
+            partitions: Mutex::default(),
+        }
+    }
+
+    /// Records that these partitions have to seek to their stored offsets before they deliver a message.
+    pub(crate) fn assign(&self, assigned: impl Iterator<Item = i32>) {
+        let mut partitions = self.partitions();
+        for partition in assigned {
+            partitions.resumed.remove(&partition);
+            partitions.unread.insert(partition);
+        }
+    }
+
+    pub(crate) fn revoke(&self, revoked: impl Iterator<Item = i32>) {
+        let mut partitions = self.partitions();
+        for partition in revoked {
+            partitions.resumed.remove(&partition);
+            partitions.unread.remove(&partition);
+        }
+    }
+
+    /// The partitions that wait for [`resume`](Self::resume).
+    pub(crate) fn unread(&self) -> Vec<i32> {
+        self.partitions().unread.iter().copied().collect()
+    }
+
+    /// Reads the offsets of those partitions that have one.
+    pub(crate) async fn read(
+        &self,
+        consumer: &Consumer,
+        partitions: &[i32],
+    ) -> Result<Vec<Position>, Failure> {
+        let logs = self.logs(consumer).await?;
+        let mut offsets = Vec::new();
+        for &partition in partitions {
+            let stored = self.store.resume_at(&format!("{logs}{partition}")).await;
+            offsets.extend(stored.map_err(unavailable)?.map(|offset| (partition, offset)));
+        }
+        Ok(offsets)
+    }
+
+    /// Seeks to the stored offset of a partition. Without one it stores `position`, which is the group's offset.
+    pub(crate) async fn resume(
+        &self,
+        consumer: &Consumer,
+        partition: i32,
+        position: i64,
+    ) -> Result<(), Failure> {
+        let topic = &self.topic;
+        let log = format!("{}{partition}", self.logs(consumer).await?);
+        let stored = self.store.resume_at(&log).await.map_err(unavailable)?;
+        let watermarks = consumer.fetch_watermarks(topic, partition).await;
+        let (first, end) = watermarks.map_err(|error| of_topic(&error, topic))?;
+        let mut next = stored.unwrap_or(position);
+        if !(first..=end).contains(&next) {
+            report_lost(topic, (partition, next), first);
+            next = first;
+        }
+        if stored != Some(next) {
+            self.store.reset(&log, next).await.map_err(unavailable)?;
+        }
+        let sought = consumer.seek(topic, partition, next).await;
+        sought.map_err(|error| of_topic(&error, topic))?;
+        let mut partitions = self.partitions();
+        partitions.unread.remove(&partition);
+        partitions
+            .resumed
+            .insert(partition, ResumedPartition { log, next });
+        Ok(())
+    }
+
+    /// Records a polled record, and returns the offset that its inbox stores.
+    pub(crate) fn deliver(&self, (partition, offset): Position) -> Option<Offset> {
+        let mut partitions = self.partitions();
+        let resumed = partitions.resumed.get_mut(&partition)?;
+        // After a seek back to a dropped receipt, the record before this one is unknown.
+        let from = resumed.next.min(offset);
+        resumed.next = offset + 1;
+        Some(self.store.offset(&resumed.log, from, offset))
+    }
+
+    /// Stores that all messages before these offsets are acknowledged. Returns those that are stored.
+    pub(crate) async fn checkpoint(&self, offsets: &[Position]) -> Vec<Position> {
+        let mut stored = Vec::new();
+        for &(partition, offset) in offsets {
+            let log = self
+                .partitions()
+                .resumed
+                .get(&partition)
+                .map(|resumed| resumed.log.clone());
+            match log {
+                Some(log) if self.store.checkpoint(&log, offset).await => stored.push((partition, offset)),
+                // The next partition would wait for the same database.
+                Some(_) => break,
+                None => {}
+            }
+        }
+        stored
+    }
+
+    /// The prefix of the partitions' names in the store. It has the topic's id, because offsets begin at zero again in a topic that is
+    /// deleted and created, and differ in a mirror on another cluster.
+    async fn logs(&self, consumer: &Consumer) -> Result<String, Failure> {
+        let topic = &self.topic;
+        let found = consumer.fetch_metadata(Some(topic)).await;
+        let found = found.map_err(|error| of_topic(&error, topic))?;
+        let id = found.topics.first().ok_or_else(|| no_topic(topic))?.topic_id;
+        Ok(format!("{topic}/{:032x}/", u128::from_be_bytes(id)))
+    }
+
+    fn partitions(&self) -> MutexGuard<'_, Partitions> {
+        self.partitions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Logs that a partition lacks the next message of the subscription, which continues at `first`.
+pub(crate) fn report_lost(topic: &str, (partition, next): Position, first: i64) {
+    tracing::error!(
+        topic,
+        partition,
+        from = next,
+        to = first,
+        "messages lost: the topic no longer has the next one; continuing with its first one"
+    );
+}
+
+fn unavailable(error: BoxError) -> Failure {
+    Failure::Unavailable(format!(
+        "the service's database is unavailable, or has no table for the offsets (consumer_tables): {}",
+        error_chain(&*error)
+    ))
+}

@@ -1,0 +1,63 @@
+//! Offsets that are stored with the effects of their messages.
+
+use unanimo_messages::{Connection as _, Inbox, Mark, Message, OffsetStore};
+
+use super::session::Session;
+use super::world::{World, message};
+
+const LOG: &str = "orders/0";
+const ROWS: &str = "select count(*) from unanimo_inbox_offsets";
+
+/// Marks a message that follows `from`, and leaves its transaction open. The mark travels as JSON, as in a distributed transaction.
+async fn mark(
+    world: &World,
+    (inbox, store): (&Inbox, &OffsetStore),
+    number: u64,
+    (from, offset): (i64, i64),
+) -> Session {
+    let message = Message {
+        offset: Some(store.offset(LOG, from, offset)),
+        ..message(number, 0)
+    };
+    let mark: Mark = serde_json::from_value(serde_json::to_value(Mark::from(&message)).unwrap()).unwrap();
+    let mut sql = world.connect().await;
+    sql.begin().await.unwrap();
+    inbox.once(&mut sql, mark).await.unwrap();
+    sql
+}
+
+#[tokio::test]
+async fn an_offset_is_committed_with_its_effects_and_blocks_no_other() {
+    for world in World::both("offsets").await {
+        let inbox = Inbox::new("billing");
+        let store = inbox.offsets(world.database.clone());
+        let resume_at = async || store.resume_at(LOG).await.unwrap();
+        assert_eq!(resume_at().await, None);
+        store.reset(LOG, 5).await.unwrap();
+
+        let mut first = mark(&world, (&inbox, &store), 1, (5, 5)).await;
+        let mut second = mark(&world, (&inbox, &store), 2, (6, 8)).await;
+        second.commit().await.unwrap();
+        assert_eq!(resume_at().await, Some(5));
+        first.commit().await.unwrap();
+        assert_eq!(resume_at().await, Some(9));
+        assert_eq!(store.resume_at("orders/1").await.unwrap(), None);
+
+        // The relay has sent the first message again.
+        let mut repeated = mark(&world, (&inbox, &store), 1, (9, 9)).await;
+        repeated.commit().await.unwrap();
+        let mut elsewhere = mark(&world, (&Inbox::new("audit"), &store), 3, (10, 10)).await;
+        elsewhere.commit().await.unwrap();
+        let mut open = mark(&world, (&inbox, &store), 3, (10, 10)).await;
+        assert!(store.checkpoint(LOG, 10).await);
+        open.run("rollback").await.unwrap();
+        assert_eq!(resume_at().await, Some(10));
+        assert_eq!(world.integers(ROWS).await, [1]);
+
+        // The late checkpoint of a former member has no effect, unlike a reset.
+        assert!(store.checkpoint(LOG, 6).await);
+        assert_eq!(resume_at().await, Some(10));
+        store.reset(LOG, 2).await.unwrap();
+        assert_eq!(resume_at().await, Some(2));
+    }
+}
