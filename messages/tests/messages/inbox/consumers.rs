@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+use unanimo_messages::border::Pool;
 use unanimo_messages::{
     BoxError, Connection, Consumer, ConsumerOptions, Database, Delivery, Dialect, Inbox, Message, Row, Sql,
     SubscribeError, Subscriber, Value,
@@ -51,21 +52,31 @@ pub(crate) async fn until_empty(broker: &Broker) {
     }
 }
 
+/// The connections of a process's handlers.
+fn pool<D: Database>(database: D) -> Arc<Pool<D>> {
+    Arc::new(Pool::new(database, quick().parallel, "do 0"))
+}
+
 /// A process of a consumer whose handlers fail before and after their commit.
 fn start(world: &World, broker: &Broker) -> JoinHandle<()> {
     let database = FlakyDatabase(world.database.clone());
     let inbox = Inbox::new("billing");
-    let (sessions, marks) = (database.clone(), inbox.clone());
+    let (sessions, marks) = (pool(database.clone()), inbox.clone());
     let handler = async move |message: Message| -> Result<(), BoxError> {
-        let mut session = sessions.connect().await?;
+        if rand::random_ratio(1, 20) {
+            return Err("too many connections".into());
+        }
+        let mut lease = sessions.take().await?;
+        let session = &mut lease.connection;
         session.begin().await?;
-        if marks.once(&mut session, &message).await? {
-            take_effect(&mut session, &message).await?;
+        if marks.once(session, &message).await? {
+            take_effect(session, &message).await?;
         }
         if rand::random_ratio(1, 20) {
             panic!("made up");
         }
         session.commit().await?;
+        lease.give_back();
         match rand::random_ratio(1, 20) {
             true => Err("the answer to the commit is lost".into()),
             false => Ok(()),
@@ -122,10 +133,12 @@ async fn without_an_inbox_effects_are_repeated() {
     world.expect_keys(0..MESSAGES).await;
     let broker = Broker::with_faults(30);
     broker.send((0..MESSAGES).map(|number| message(number + 1, number)));
-    let database = world.database.clone();
+    let sessions = pool(world.database.clone());
     let handler = async move |message: Message| -> Result<(), BoxError> {
-        let mut session = database.connect().await?;
-        take_effect(&mut session, &message).await
+        let mut lease = sessions.take().await?;
+        take_effect(&mut lease.connection, &message).await?;
+        lease.give_back();
+        Ok(())
     };
     let consumer = Consumer::new(Inbox::new("billing"), broker.subscribe(), world.database.clone());
     let running = tokio::spawn(consumer.options(quick()).run(handler, pending()));

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use tokio::sync::Mutex;
 use unanimo_messages::{
     BoxError, Bytes, Connection as _, Database as _, Dialect, Message, create_consumer_tables,
 };
@@ -70,19 +71,25 @@ impl World {
 
     /// The integers of the first row.
     pub(crate) async fn integers(&self, query: &'static str) -> Vec<i64> {
-        let rows = self.connect().await.query(query, &[]).await.unwrap();
-        let columns = rows.into_iter().next().map_or_else(Vec::new, |row| row.0);
-        let integer = |column| match column {
-            unanimo_messages::Column::Integer(number) => number,
-            other => panic!("{other:?}"),
-        };
-        columns.into_iter().map(integer).collect()
+        integers(&mut self.connect().await, query).await
     }
 
     /// Waits until a query returns this integer.
     pub(crate) async fn wait_for(&self, expected: i64, query: &'static str) {
-        wait_until(query, async || self.integers(query).await == [expected]).await;
+        let session = Mutex::new(self.connect().await);
+        let holds = async || integers(&mut *session.lock().await, query).await == [expected];
+        wait_until(query, holds).await;
     }
+}
+
+async fn integers(session: &mut Session, query: &'static str) -> Vec<i64> {
+    let rows = session.query(query, &[]).await.unwrap();
+    let columns = rows.into_iter().next().map_or_else(Vec::new, |row| row.0);
+    let integer = |column| match column {
+        unanimo_messages::Column::Integer(number) => number,
+        other => panic!("{other:?}"),
+    };
+    columns.into_iter().map(integer).collect()
 }
 
 /// The effect of a message: counts it for its key, and records a violation of the order.
@@ -97,10 +104,12 @@ pub(crate) async fn take_effect(session: &mut Session, message: &Message) -> Res
 
 /// Waits until the condition holds.
 pub(crate) async fn wait_until(what: &str, holds: impl AsyncFn() -> bool) {
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
+    let begun = tokio::time::Instant::now();
     while !holds().await {
-        assert!(tokio::time::Instant::now() < deadline, "timed out: {what}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        assert!(begun.elapsed() < TIMEOUT, "timed out: {what}");
+        // Backs off, because many conditions are queries.
+        let pause = (begun.elapsed() / 10).clamp(Duration::from_millis(5), Duration::from_millis(100));
+        tokio::time::sleep(pause).await;
     }
 }
 
