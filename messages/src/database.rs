@@ -41,6 +41,11 @@ pub trait Connection: Sql + 'static {
     /// Commits. Returns an error if a statement of the transaction has failed: some servers would roll back, and still report success.
     fn commit(&mut self) -> impl Future<Output = Result<(), BoxError>> + Send;
 
+    /// Rolls back, also after a failed statement.
+    fn rollback(&mut self) -> impl Future<Output = Result<(), BoxError>> + Send {
+        async move { self.execute("rollback", &[]).await.map(drop) }
+    }
+
     /// Begins an SQL transaction with some statements, and returns what [`Sql::execute`] would for each. Some drivers send all in one
     /// message, with the values as literals, which the server may log. Drop the connection after an error.
     fn begin_with(

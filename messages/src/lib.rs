@@ -27,6 +27,8 @@ mod inbox;
 #[path = "../tests/brokers/log.rs"]
 mod log;
 mod message;
+mod offset;
+mod outage;
 mod outbox;
 mod pool;
 mod publisher;
@@ -61,8 +63,9 @@ pub use drivers::{MariaDbConnection, MariaDbConnector};
 pub use drivers::{PostgresConnection, PostgresConnector};
 #[cfg(feature = "transactions")]
 pub use inbox::HANDLED;
-pub use inbox::{Inbox, Mark, Offset, OffsetStore};
+pub use inbox::{Inbox, Mark, OffsetStore};
 pub use message::Message;
+pub use offset::Offset;
 pub use outbox::{Event, MAX_CHARACTERS, MAX_PAYLOAD, Outbox, SendError};
 pub use publisher::{PublishError, Publisher};
 #[cfg(any(feature = "mariadb", feature = "postgres"))]

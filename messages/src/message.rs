@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 
-use crate::inbox::Offset;
+use crate::offset::Offset;
 
 /// A message. Brokers carry its fields as CloudEvents headers in binary mode, so consumers without this library can read them.
 #[derive(Clone, Debug, PartialEq, Eq)]

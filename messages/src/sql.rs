@@ -1,6 +1,7 @@
 //! The interface to the driver of a service: the calls that an outbox and an inbox make within the service's SQL transaction.
 
 use std::error::Error;
+use std::future::ready;
 
 /// Any error.
 pub type BoxError = Box<dyn Error + Send + Sync>;
@@ -32,6 +33,11 @@ pub trait Sql: Send {
         values: &[Value<'_>],
     ) -> impl Future<Output = Result<(), BoxError>> + Send {
         async move { self.execute(statement, values).await.map(drop) }
+    }
+
+    /// Waits for the reply to a [pipelined](Self::pipeline) statement, and returns its error.
+    fn flush(&mut self) -> impl Future<Output = Result<(), BoxError>> + Send {
+        ready(Ok(()))
     }
 }
 

@@ -31,11 +31,11 @@ const READ: &str = "select response from unanimo_http_responses where id_high = 
 /// Stores a response. Fails if the key has one.
 const STORE: &str = "insert into unanimo_http_responses (id_high, id_low, response) values ($1, $2, $3)";
 
-/// Checks the age twice, because in a partitioned table several rows have the same `ctid`. The outer check cannot use the index, which
-/// would read all old rows in each step.
-const REMOVE: &str = "delete from unanimo_http_responses where now() - created > $1 * interval '1 second' and ctid = any(array(\
-     select ctid from unanimo_http_responses where created < now() - $1 * interval '1 second' \
-     order by created limit 1000 for update skip locked))";
+/// Deletes by the primary key. In a partitioned table several rows have the same `ctid`, so a deletion by `ctid` would wait for rows that
+/// another process has locked.
+const REMOVE: &str = "with expired as materialized (select id_high, id_low from unanimo_http_responses \
+     where created < now() - $1 * interval '1 second' order by created limit 1000 for update skip locked) \
+     delete from unanimo_http_responses where (id_high, id_low) in (table expired)";
 
 /// Sets the limits of a new session. Behind a pooler, where clients share sessions, each claim sets them for its transaction.
 pub(super) async fn set_limits(sql: &mut impl Connection, limit: Duration) -> Result<(), BoxError> {
@@ -82,7 +82,7 @@ pub(super) async fn commit(sql: &mut impl Connection, id: &KeyId, record: &[u8])
 }
 
 pub(super) async fn roll_back(sql: &mut impl Connection) -> Result<(), BoxError> {
-    sql.execute("rollback", &[]).await.map(drop)
+    sql.rollback().await
 }
 
 /// Deletes up to [`STEP`](super::STEP) responses that are older than this many seconds, and returns their number.

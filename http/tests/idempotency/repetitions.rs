@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use axum::body::Body;
 use http::Request;
+use tokio::time::timeout;
 use unanimo_http::{Dialect, IdempotencyOptions};
+use unanimo_messages::{Connection as _, Sql as _};
 
 use crate::promises::send_concurrently;
 use crate::servers::TIMEOUT;
@@ -138,6 +140,15 @@ async fn concurrent_clean_ups_delete_only_old_responses_also_in_a_partitioned_ta
         let left = "select count(*), max(id_high % 4) from unanimo_http_responses";
         assert_eq!(shop.world.integers(left).await, [1000, 0]);
     }
+    // Another process has locked the old rows of one partition. Those of the other partition have the same `ctid`s.
+    let age = "update unanimo_http_responses set created = now() - interval '2 days'";
+    shop.world.run(age).await;
+    let mut other = shop.world.connect().await;
+    other.begin().await.unwrap();
+    let locked = other.execute("select from one for update", &[]).await.unwrap();
+    let layer = shop.layer(long_timeouts());
+    let removed = timeout(TIMEOUT, layer.clean_up()).await;
+    assert_eq!(removed.unwrap().unwrap() + locked, 1000);
 }
 
 /// The rows are those of other processes, some of them with wrong clocks.

@@ -164,8 +164,13 @@ impl<'a> Member<'a> {
             };
             records.retain(|record| record.partition != partition);
             // Without a position the group has no offset yet, which the next poll reports.
-            if let Some(position) = position {
-                stored.resume(&self.consumer, partition, position).await?;
+            let Some(position) = position else { continue };
+            let next = stored.resume(&self.consumer, partition, position).await?;
+            // Only for Kafka's tools, which show the lag.
+            if next != position
+                && let Err(error) = store(&self.consumer, &self.source.topic, &[(partition, next)]).await
+            {
+                tracing::debug!(%error, partition, "stored offset not committed to the group");
             }
         }
         Ok(())
@@ -206,6 +211,9 @@ impl<'a> Member<'a> {
         for (partition, offset) in self.progress.dropped() {
             let found = self.consumer.seek(topic, partition, offset).await;
             found.map_err(|error| of_topic(&error, topic))?;
+            if let Some(stored) = &self.stored {
+                stored.seek((partition, offset));
+            }
         }
         Ok(())
     }

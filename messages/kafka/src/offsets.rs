@@ -46,10 +46,8 @@ pub(crate) async fn check(
     if committed(consumer, &source.topic, &partitions).await?.is_empty() {
         return first_offsets(consumer, source, stored, &partitions).await;
     }
-    if let Some(stored) = stored {
-        // Fails while the database is unavailable, and the member could not resume its partitions.
-        stored.read(consumer, &partitions[..1]).await?;
-    }
+    // Fails while the database is unavailable, and the member could not resume its partitions.
+    has_stored(consumer, stored, &partitions[..1]).await?;
     Ok(Vec::new())
 }
 
@@ -74,8 +72,10 @@ pub(crate) async fn find(
             let known = known.map(|known| known.offset);
             // Another member may have committed a valid offset since the error.
             let found = known.filter(|known| (first..=next).contains(known));
-            // With stored offsets the member reports a loss when it resumes the partition.
-            if let (Some(known), None, None) = (known, found, stored) {
+            // A loss after a stored offset is reported when the member resumes the partition.
+            if let (Some(known), None) = (known, found)
+                && !has_stored(consumer, stored, &[*partition]).await?
+            {
                 report_lost(topic, (*partition, known), first);
             }
             // A partition that was added to the topic begins with its first message.
@@ -113,6 +113,18 @@ pub(crate) async fn store(consumer: &Consumer, topic: &str, offsets: &[Position]
     consumer.commit_offsets(offsets).await
 }
 
+/// Whether the service's database has an offset of any of these partitions.
+async fn has_stored(
+    consumer: &Consumer,
+    stored: Option<&StoredOffsets>,
+    partitions: &[i32],
+) -> Result<bool, Failure> {
+    match stored {
+        Some(stored) => stored.has_any(consumer, partitions).await,
+        None => Ok(false),
+    }
+}
+
 async fn committed(
     consumer: &Consumer,
     topic: &str,
@@ -138,10 +150,10 @@ async fn first_offsets(
         ends.push((*partition, first, next));
     }
     let has_messages = ends.iter().any(|(_, first, next)| first < next);
-    let start = match stored {
+    let start = match has_stored(consumer, stored, partitions).await? {
         // Kafka has removed the offsets of the group. Each member seeks to the stored ones before it delivers a message.
-        Some(stored) if !stored.read(consumer, partitions).await?.is_empty() => Start::First,
-        _ => Start::choose(source.options.start, has_messages, topic, &source.group)?,
+        true => Start::First,
+        false => Start::choose(source.options.start, has_messages, topic, &source.group)?,
     };
     let offsets = ends.into_iter().map(|(partition, first, next)| match start {
         Start::First => (partition, first),

@@ -27,7 +27,7 @@ struct Partitions {
 struct ResumedPartition {
     /// The partition's name in the store.
     log: String,
-    /// The offset after the last polled record.
+    /// The offset after the last polled record, or that of a later seek.
     next: i64,
 }
 
@@ -62,28 +62,26 @@ impl StoredOffsets {
         self.partitions().unread.iter().copied().collect()
     }
 
-    /// Reads the offsets of those partitions that have one.
-    pub(crate) async fn read(
-        &self,
-        consumer: &Consumer,
-        partitions: &[i32],
-    ) -> Result<Vec<Position>, Failure> {
+    /// Whether any of these partitions has a stored offset.
+    pub(crate) async fn has_any(&self, consumer: &Consumer, partitions: &[i32]) -> Result<bool, Failure> {
         let logs = self.logs(consumer).await?;
-        let mut offsets = Vec::new();
-        for &partition in partitions {
+        for partition in partitions {
             let stored = self.store.resume_at(&format!("{logs}{partition}")).await;
-            offsets.extend(stored.map_err(unavailable)?.map(|offset| (partition, offset)));
+            if stored.map_err(unavailable)?.is_some() {
+                return Ok(true);
+            }
         }
-        Ok(offsets)
+        Ok(false)
     }
 
-    /// Seeks to the stored offset of a partition. Without one it stores `position`, which is the group's offset.
+    /// Seeks to the stored offset of a partition. Without one it stores `position`, which is the group's offset. Returns the
+    /// new position.
     pub(crate) async fn resume(
         &self,
         consumer: &Consumer,
         partition: i32,
         position: i64,
-    ) -> Result<(), Failure> {
+    ) -> Result<i64, Failure> {
         let topic = &self.topic;
         let log = format!("{}{partition}", self.logs(consumer).await?);
         let stored = self.store.resume_at(&log).await.map_err(unavailable)?;
@@ -104,14 +102,20 @@ impl StoredOffsets {
         partitions
             .resumed
             .insert(partition, ResumedPartition { log, next });
-        Ok(())
+        Ok(next)
+    }
+
+    /// Records a seek. The range of the next record must not cover records that the seek has skipped.
+    pub(crate) fn seek(&self, (partition, offset): Position) {
+        if let Some(resumed) = self.partitions().resumed.get_mut(&partition) {
+            resumed.next = offset;
+        }
     }
 
     /// Records a polled record, and returns the offset that its inbox stores.
     pub(crate) fn deliver(&self, (partition, offset): Position) -> Option<Offset> {
         let mut partitions = self.partitions();
         let resumed = partitions.resumed.get_mut(&partition)?;
-        // After a seek back to a dropped receipt, the record before this one is unknown.
         let from = resumed.next.min(offset);
         resumed.next = offset + 1;
         Some(self.store.offset(&resumed.log, from, offset))
@@ -167,4 +171,41 @@ fn unavailable(error: BoxError) -> Failure {
         "the service's database is unavailable, or has no table for the offsets (consumer_tables): {}",
         error_chain(&*error)
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use unanimo_messages::{Database, Inbox, PostgresConnection};
+
+    use super::*;
+
+    struct NoDatabase;
+
+    impl Database for NoDatabase {
+        type Connection = PostgresConnection;
+
+        async fn connect(&self) -> Result<PostgresConnection, BoxError> {
+            Err("no database".into())
+        }
+    }
+
+    #[test]
+    fn a_range_covers_gaps_of_the_log_but_no_records_that_a_seek_skips() {
+        let store = Arc::new(Inbox::new("billing").offsets(NoDatabase));
+        let stored = StoredOffsets::new(Arc::clone(&store), "orders");
+        let log = "orders/0".to_owned();
+        stored
+            .partitions()
+            .resumed
+            .insert(0, ResumedPartition { log, next: 2 });
+        for (sought, offset, from) in [(None, 2, 2), (None, 9, 3), (Some(2), 2, 2), (Some(9), 9, 9)] {
+            if let Some(sought) = sought {
+                stored.seek((0, sought));
+            }
+            assert_eq!(
+                stored.deliver((0, offset)),
+                Some(store.offset("orders/0", from, offset))
+            );
+        }
+    }
 }

@@ -8,11 +8,11 @@ use tokio::select;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::outage::Outage;
 use super::work::{Attempt, Work};
 use crate::database::Database;
 use crate::dead_letters::{Claim, LEASE};
 use crate::message::Message;
+use crate::outage::Outage;
 use crate::sql::BoxError;
 
 /// Interval at which a process looks for keys that are due.

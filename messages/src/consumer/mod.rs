@@ -6,7 +6,6 @@ mod in_flight;
 mod key_queues;
 mod metrics;
 mod options;
-mod outage;
 mod reception;
 mod work;
 
@@ -28,7 +27,6 @@ use background::{keep_cleaning_up, keep_retrying};
 #[cfg(feature = "sagas")]
 pub(crate) use guard::guard;
 pub use options::ConsumerOptions;
-pub(crate) use outage::Outage;
 use reception::Reception;
 use work::Work;
 
@@ -52,7 +50,8 @@ use work::Work;
 /// # }
 /// ```
 ///
-/// - **A message is acknowledged** to the broker when its handler has returned `Ok`, so the handler commits first.
+/// - **A message is acknowledged** to the broker when its handler has returned `Ok`, so the handler commits first. It does nothing after
+///   the commit: if the process dies then, a subscriber with [stored offsets](Inbox::offsets) does not deliver the message again.
 /// - **A message that fails** is retried in memory, and then as a [dead letter](crate::DeadLetters) in the service's database. Later
 ///   messages of its key wait behind it there, in order, and other keys continue.
 /// - **Acknowledgements are batched**: handlers continue during a call to the broker, and the next call acknowledges all messages handled

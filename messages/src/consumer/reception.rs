@@ -9,9 +9,9 @@ use tokio::select;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::in_flight::InFlight;
-use super::outage::Outage;
 use super::work::Work;
 use crate::database::Database;
+use crate::outage::Outage;
 use crate::subscriber::{SubscribeError, Subscriber};
 
 /// Pause after an error, before the next call, in which the subscription reconnects.

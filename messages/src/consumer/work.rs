@@ -14,12 +14,12 @@ use unanimo_trace::{Span, SpanKind, TraceContext};
 use super::guard::guard;
 use super::metrics::ConsumerMetrics;
 use super::options::ConsumerOptions;
-use super::outage::Outage;
 use crate::causes::Causes;
 use crate::database::Database;
 use crate::dead_letters::{MessageResult, Queue, Reason};
 use crate::inbox::Inbox;
 use crate::message::Message;
+use crate::outage::Outage;
 use crate::sql::BoxError;
 
 /// Maximum attempts in memory. Their pauses together are longer than an election or the restart of a service. After `handler_timeout`

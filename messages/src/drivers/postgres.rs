@@ -57,7 +57,8 @@ impl Database for PostgresConnector {
 /// A connection of a [`PostgresConnector`], in whose transactions a handler can also store its effects.
 ///
 /// After [`begin`](Connection::begin), a message of an [`Outbox`](crate::Outbox) is pipelined: the commit follows it without a round
-/// trip. The connection's next call returns the error of the message.
+/// trip. The connection's next call returns the error of the message, instead of running. End such a transaction with
+/// [`commit`](Connection::commit) or [`rollback`](Connection::rollback), or drop the connection.
 pub struct PostgresConnection {
     // Declared before `statements`, so that they are dropped first: the end of the session frees all prepared statements without a message
     // for each.
@@ -184,6 +185,10 @@ impl Sql for PostgresConnection {
             _ => Sql::execute(self, statement, values).await.map(drop),
         }
     }
+
+    async fn flush(&mut self) -> Result<(), BoxError> {
+        Ok(self.pipeline.flush().await?)
+    }
 }
 
 impl Connection for PostgresConnection {
@@ -216,6 +221,13 @@ impl Connection for PostgresConnection {
         };
         let committed = self.connection.client().batch_execute(commit);
         Ok(self.pipeline.end_with(committed).await?)
+    }
+
+    async fn rollback(&mut self) -> Result<(), BoxError> {
+        self.has_begun = false;
+        // The error of a message that is rolled back does not matter.
+        let _ = self.pipeline.flush().await;
+        Ok(self.batch_execute("rollback").await?)
     }
 
     async fn begin_with(

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use uuid::{Uuid, Variant, Version};
 
-use super::Offset;
 use crate::message::Message;
+use crate::offset::Offset;
 
 /// Identifies a message. In a distributed transaction the mark is part of an operation, and the branch of that operation stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

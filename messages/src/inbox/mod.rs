@@ -20,7 +20,7 @@ pub use mark::Mark;
 pub(crate) use mark::bounded;
 #[cfg(feature = "sagas")]
 pub(crate) use mark::hash;
-pub use offsets::{Offset, OffsetStore};
+pub use offsets::OffsetStore;
 #[cfg(feature = "transactions")]
 pub use submit::HANDLED;
 
@@ -100,7 +100,7 @@ impl Inbox {
         let is_new = self.insert_mark(sql, mark).await?;
         // Also for a repeated message, which a relay may have sent again, to another offset.
         if let Some(offset) = mark.offset() {
-            offset.store(sql, &self.consumer).await?;
+            offsets::store(sql, &self.consumer, offset).await?;
         }
         Ok(is_new)
     }
@@ -181,7 +181,7 @@ impl Inbox {
                     emptied += 1;
                 }
                 Err(error) => {
-                    connection.execute("rollback", &[]).await?;
+                    connection.rollback().await?;
                     failed = Some(format!("cannot empty {}: {}", table.name, error_chain(&*error)));
                 }
             }

@@ -8,11 +8,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use serde::{Deserialize, Serialize};
 
-use super::bounded;
-use crate::consumer::Outage;
+use super::mark::bounded;
 use crate::database::{Connection as _, Database};
+use crate::offset::Offset;
+use crate::outage::Outage;
 use crate::pool::{Pool, in_time};
 use crate::sql::{BoxError, Dialect, Sql, Value};
 use crate::statement::Statement;
@@ -33,37 +33,43 @@ const MARIADB: &str = "create table if not exists unanimo_inbox_offsets (
     primary key (consumer, log, next_offset)
 ) engine = InnoDB";
 
-const POSTGRES_ADD: &str = "insert into unanimo_inbox_offsets as known values ($1, $2, $3, $4) on conflict (consumer, log, next_offset) \
-                            do update set from_offset = least(known.from_offset, excluded.from_offset)";
+const POSTGRES_ADD: &str = "insert into unanimo_inbox_offsets values ($1, $2, $3, $4) on conflict do nothing";
 
-const MARIADB_ADD: &str = "insert into unanimo_inbox_offsets values (?, ?, ?, ?) \
-                           on duplicate key update from_offset = least(from_offset, values(from_offset))";
+const MARIADB_ADD: &str =
+    "insert into unanimo_inbox_offsets values (?, ?, ?, ?) on duplicate key update from_offset = from_offset";
 
-/// Rows beyond the limit are left out. Their messages are delivered again, which the marks detect.
-static READ: Statement = Statement::new(
-    "select from_offset, next_offset from unanimo_inbox_offsets where consumer = $1 and log = $2 order by next_offset limit 10000",
+/// A checkpoint is the row whose `next_offset` is -1, which no handler locks. It covers all offsets before its `from_offset`.
+const POSTGRES_CHECKPOINT: &str = "insert into unanimo_inbox_offsets as known values ($1, $2, -1, $3) \
+     on conflict (consumer, log, next_offset) do update set from_offset = greatest(known.from_offset, excluded.from_offset)";
+
+const MARIADB_CHECKPOINT: &str = "insert into unanimo_inbox_offsets values (?, ?, -1, ?) \
+     on duplicate key update from_offset = greatest(from_offset, values(from_offset))";
+
+static READ_CHECKPOINT: Statement = Statement::new(
+    "select from_offset from unanimo_inbox_offsets where consumer = $1 and log = $2 and next_offset = -1",
 );
 
-static COMPACT: Statement =
-    Statement::new("delete from unanimo_inbox_offsets where consumer = $1 and log = $2 and next_offset < $3");
+/// Rows beyond the limit are left out. Their messages are delivered again, which the marks detect.
+static READ_RANGES: Statement = Statement::new(
+    "select from_offset, next_offset from unanimo_inbox_offsets where consumer = $1 and log = $2 and next_offset > $3 \
+     order by next_offset limit 10000",
+);
 
-/// The `from_offset` of a checkpoint, which covers all earlier offsets.
-const CHECKPOINT: i64 = -1;
+static DELETE_ALL: Statement =
+    Statement::new("delete from unanimo_inbox_offsets where consumer = $1 and log = $2");
+
+const POSTGRES_COMPACT: &str =
+    "delete from unanimo_inbox_offsets where consumer = $1 and log = $2 and next_offset between 0 and $3";
+
+const MARIADB_COUNT: &str = "select count(*) from unanimo_inbox_offsets where consumer = ? and log = ? and next_offset between 0 and ?";
+
+/// Takes the result of [`MARIADB_COUNT`] as its limit. Otherwise it would lock the first row after the range, which a handler is
+/// inserting. It does not wait for locks, because the row of a dead letter may belong to a branch in doubt.
+const MARIADB_COMPACT: &str = "set statement innodb_lock_wait_timeout = 0 for delete from unanimo_inbox_offsets \
+     where consumer = ? and log = ? and next_offset between 0 and ? limit ?";
 
 /// With MariaDB's default isolation level the compaction would lock gaps, into which handlers insert.
 const READ_COMMITTED: &str = "set session transaction isolation level read committed";
-
-/// The place of a delivery in a partition, which [`Inbox::once`](super::Inbox::once) stores with the message's effects.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Offset {
-    /// Only this consumer's inbox stores the offset: a handler may mark the message in others, too.
-    consumer: String,
-    log: String,
-    /// The offset after the previous message. Offsets have gaps, for example after a compaction of the log.
-    from: i64,
-    /// The offset after this message.
-    next: i64,
-}
 
 /// The offsets of a consumer in its database, for a subscriber. See [`Inbox::offsets`](super::Inbox::offsets).
 ///
@@ -72,40 +78,39 @@ pub struct OffsetStore {
     consumer: Arc<str>,
     table: Box<dyn OffsetTable>,
     checkpoints: Outage,
+    compactions: Outage,
 }
+
+/// The consumer and the partition of some rows.
+type Key<'a> = [Value<'a>; 2];
+
+type TableFuture<'a, T> = BoxFuture<'a, Result<T, BoxError>>;
 
 /// Hides the type of the database from subscribers.
 trait OffsetTable: Send + Sync {
-    /// The ranges of offsets, in order.
-    fn read<'a>(&'a self, key: [Value<'a>; 2]) -> BoxFuture<'a, Result<Vec<(i64, i64)>, BoxError>>;
+    /// Advances the checkpoint over the ranges that follow it, and returns it.
+    fn resume<'a>(&'a self, key: Key<'a>) -> TableFuture<'a, Option<i64>>;
 
-    /// Stores a checkpoint, and deletes the rows before `below`.
-    fn write<'a>(&'a self, checkpoint: &'a Offset, below: i64) -> BoxFuture<'a, Result<(), BoxError>>;
+    fn checkpoint<'a>(&'a self, key: Key<'a>, next: i64) -> TableFuture<'a, ()>;
+
+    /// Deletes the ranges that a checkpoint covers.
+    fn compact<'a>(&'a self, key: Key<'a>, next: i64) -> TableFuture<'a, ()>;
+
+    fn reset<'a>(&'a self, key: Key<'a>, next: i64) -> TableFuture<'a, ()>;
 }
 
-impl Offset {
-    /// Adds the row of this offset within an SQL transaction, if the offset belongs to this consumer.
-    pub(super) async fn store(&self, sql: &mut impl Sql, consumer: &str) -> Result<(), BoxError> {
-        if self.consumer != consumer {
-            return Ok(());
-        }
-        let add = match sql.dialect() {
-            Dialect::Postgres => POSTGRES_ADD,
-            Dialect::MariaDb => MARIADB_ADD,
-        };
-        let [consumer, log] = self.key();
-        let values = [
-            consumer,
-            log,
-            Value::Integer(self.next),
-            Value::Integer(self.from),
-        ];
-        sql.execute(add, &values).await.map(drop)
+/// Adds the row of an offset within an SQL transaction, if the offset belongs to this consumer.
+pub(super) async fn store(sql: &mut impl Sql, consumer: &str, offset: &Offset) -> Result<(), BoxError> {
+    if offset.consumer != consumer {
+        return Ok(());
     }
-
-    fn key(&self) -> [Value<'_>; 2] {
-        [Value::Text(&self.consumer), Value::Text(&self.log)]
-    }
+    let add = match sql.dialect() {
+        Dialect::Postgres => POSTGRES_ADD,
+        Dialect::MariaDb => MARIADB_ADD,
+    };
+    let [next, from] = [offset.next, offset.from].map(Value::Integer);
+    let values = [Value::Text(consumer), Value::Text(&offset.log), next, from];
+    sql.execute(add, &values).await.map(drop)
 }
 
 impl OffsetStore {
@@ -116,13 +121,22 @@ impl OffsetStore {
                 &consumer,
                 "cannot store a checkpoint of the offsets (consumer_tables); after a restart more messages are delivered again",
             ),
+            compactions: Outage::new(
+                &consumer,
+                "old offsets not deleted; retrying with the next checkpoint",
+            ),
             consumer,
         }
     }
 
     /// The place of the message at `offset`. The partition has no other message from `from` on before it.
     pub fn offset(&self, log: &str, from: i64, offset: i64) -> Offset {
-        self.range(log, from, offset.saturating_add(1))
+        Offset {
+            consumer: self.consumer.to_string(),
+            log: bounded(log.to_owned()),
+            from,
+            next: offset.saturating_add(1),
+        }
     }
 
     /// The offset of the first message whose effects may be missing in the database. None if the partition has no checkpoint.
@@ -132,20 +146,23 @@ impl OffsetStore {
     /// The database is unavailable, or lacks the table.
     pub async fn resume_at(&self, log: &str) -> Result<Option<i64>, BoxError> {
         let log = bounded(log.to_owned());
-        let key = [Value::Text(&self.consumer), Value::Text(&log)];
-        // The second attempt has a new connection, in case the server has closed the idle one.
-        let ranges = match self.table.read(key).await {
-            Ok(ranges) => ranges,
-            Err(_) => self.table.read(key).await?,
-        };
-        Ok(first_uncovered(&ranges))
+        match self.table.resume(self.key(&log)).await {
+            // The second attempt has a new connection, in case the server has closed the idle one.
+            Err(_) => self.table.resume(self.key(&log)).await,
+            resumed => resumed,
+        }
     }
 
     /// Stores that all messages before `next` are acknowledged. Logs a failure, and returns false then.
     pub async fn checkpoint(&self, log: &str, next: i64) -> bool {
-        let checkpoint = self.range(log, CHECKPOINT, next);
-        let written = self.table.write(&checkpoint, next).await;
-        self.checkpoints.note(written).is_some()
+        let log = bounded(log.to_owned());
+        let written = self.table.checkpoint(self.key(&log), next).await;
+        let is_written = self.checkpoints.note(written).is_some();
+        if is_written {
+            self.compactions
+                .note(self.table.compact(self.key(&log), next).await);
+        }
+        is_written
     }
 
     /// Replaces all offsets of a partition by a checkpoint, which may be an earlier one.
@@ -154,18 +171,11 @@ impl OffsetStore {
     ///
     /// The database is unavailable, or lacks the table.
     pub async fn reset(&self, log: &str, next: i64) -> Result<(), BoxError> {
-        self.table
-            .write(&self.range(log, CHECKPOINT, next), i64::MAX)
-            .await
+        self.table.reset(self.key(&bounded(log.to_owned())), next).await
     }
 
-    fn range(&self, log: &str, from: i64, next: i64) -> Offset {
-        Offset {
-            consumer: self.consumer.to_string(),
-            log: bounded(log.to_owned()),
-            from,
-            next,
-        }
+    fn key<'a>(&'a self, log: &'a str) -> Key<'a> {
+        [Value::Text(&self.consumer), Value::Text(log)]
     }
 }
 
@@ -176,28 +186,74 @@ impl fmt::Debug for OffsetStore {
 }
 
 impl<D: Database> OffsetTable for Pool<D> {
-    fn read<'a>(&'a self, key: [Value<'a>; 2]) -> BoxFuture<'a, Result<Vec<(i64, i64)>, BoxError>> {
-        Box::pin(async move {
-            let rows = self.query(&READ, &key).await?;
-            Ok(rows.iter().map(|row| (row.integer(0), row.integer(1))).collect())
-        })
-    }
-
-    fn write<'a>(&'a self, checkpoint: &'a Offset, below: i64) -> BoxFuture<'a, Result<(), BoxError>> {
+    fn resume<'a>(&'a self, key @ [consumer, log]: Key<'a>) -> TableFuture<'a, Option<i64>> {
         Box::pin(in_time(async move {
             let mut lease = self.take().await?;
             let sql = &mut lease.connection;
-            let [consumer, log] = checkpoint.key();
+            let found = sql.query(READ_CHECKPOINT.text(sql.dialect()), &key).await?;
+            let mut next = found.first().map(|row| row.integer(0));
+            if let Some(next) = &mut next {
+                let after = [consumer, log, Value::Integer(*next)];
+                let rows = sql.query(READ_RANGES.text(sql.dialect()), &after).await?;
+                *next = first_uncovered(*next, rows.iter().map(|row| (row.integer(0), row.integer(1))));
+                // A range may be visible before it is durable. This write on the same connection returns only when it is durable, too.
+                write_checkpoint(sql, key, *next).await?;
+            }
+            lease.give_back();
+            Ok(next)
+        }))
+    }
+
+    fn checkpoint<'a>(&'a self, key: Key<'a>, next: i64) -> TableFuture<'a, ()> {
+        Box::pin(in_time(async move {
+            let mut lease = self.take().await?;
+            write_checkpoint(&mut lease.connection, key, next).await?;
+            lease.give_back();
+            Ok(())
+        }))
+    }
+
+    fn compact<'a>(&'a self, [consumer, log]: Key<'a>, next: i64) -> TableFuture<'a, ()> {
+        Box::pin(in_time(async move {
+            let mut lease = self.take().await?;
+            let sql = &mut lease.connection;
+            let next = Value::Integer(next);
+            match sql.dialect() {
+                Dialect::Postgres => sql.execute(POSTGRES_COMPACT, &[consumer, log, next]).await?,
+                Dialect::MariaDb => {
+                    let count = sql.query(MARIADB_COUNT, &[consumer, log, next]).await?;
+                    let count = Value::Integer(count.first().map_or(0, |row| row.integer(0)));
+                    sql.execute(MARIADB_COMPACT, &[consumer, log, next, count])
+                        .await?
+                }
+            };
+            lease.give_back();
+            Ok(())
+        }))
+    }
+
+    fn reset<'a>(&'a self, key: Key<'a>, next: i64) -> TableFuture<'a, ()> {
+        Box::pin(in_time(async move {
+            let mut lease = self.take().await?;
+            let sql = &mut lease.connection;
             sql.begin().await?;
-            let compact = COMPACT.text(sql.dialect());
-            sql.execute(compact, &[consumer, log, Value::Integer(below)])
-                .await?;
-            checkpoint.store(sql, &checkpoint.consumer).await?;
+            sql.execute(DELETE_ALL.text(sql.dialect()), &key).await?;
+            write_checkpoint(sql, key, next).await?;
             sql.commit().await?;
             lease.give_back();
             Ok(())
         }))
     }
+}
+
+async fn write_checkpoint(sql: &mut impl Sql, [consumer, log]: Key<'_>, next: i64) -> Result<(), BoxError> {
+    let write = match sql.dialect() {
+        Dialect::Postgres => POSTGRES_CHECKPOINT,
+        Dialect::MariaDb => MARIADB_CHECKPOINT,
+    };
+    sql.execute(write, &[consumer, log, Value::Integer(next)])
+        .await
+        .map(drop)
 }
 
 pub(super) fn create(dialect: Dialect) -> &'static str {
@@ -207,12 +263,12 @@ pub(super) fn create(dialect: Dialect) -> &'static str {
     }
 }
 
-/// The first offset after the last checkpoint that no range covers. The ranges are ordered by their ends.
-fn first_uncovered(ranges: &[(i64, i64)]) -> Option<i64> {
-    ranges.iter().fold(None, |covered, &(from, next)| {
-        let continues = from == CHECKPOINT || covered.is_some_and(|covered| from <= covered);
-        if continues { Some(next) } else { covered }
-    })
+/// The first offset from the checkpoint on that no range covers. The ranges end after the checkpoint, and are in order.
+fn first_uncovered(checkpoint: i64, ranges: impl Iterator<Item = (i64, i64)>) -> i64 {
+    ranges.fold(
+        checkpoint,
+        |covered, (from, next)| if from <= covered { next } else { covered },
+    )
 }
 
 #[cfg(test)]
@@ -222,16 +278,12 @@ mod tests {
     #[test]
     fn a_consumer_resumes_at_the_first_gap_after_the_checkpoint() {
         for (ranges, expected) in [
-            (&[][..], None),
-            (&[(0, 1), (1, 2)], None),
-            (&[(CHECKPOINT, 0)], Some(0)),
-            (&[(CHECKPOINT, 5), (5, 6), (6, 10)], Some(10)),
-            (&[(CHECKPOINT, 5), (6, 7), (7, 8)], Some(5)),
-            (&[(CHECKPOINT, 9), (7, 10), (11, 12)], Some(10)),
-            // The rows of a former member, which has stored them late.
-            (&[(CHECKPOINT, 2), (3, 4), (CHECKPOINT, 8), (8, 9)], Some(9)),
+            (&[][..], 5),
+            (&[(5, 6), (6, 10)], 10),
+            (&[(6, 7), (7, 8)], 5),
+            (&[(3, 7), (8, 9)], 7),
         ] {
-            assert_eq!(first_uncovered(ranges), expected, "{ranges:?}");
+            assert_eq!(first_uncovered(5, ranges.iter().copied()), expected, "{ranges:?}");
         }
     }
 }

@@ -11,9 +11,9 @@ use super::operators::send_command;
 use super::plan::{LOST_AFTER, after};
 use super::record::now;
 use super::tables;
-use crate::consumer::Outage;
 use crate::database::{Connection as _, Database};
 use crate::dead_letters::{command_ordering_key, connections, is_blocked};
+use crate::outage::Outage;
 use crate::pool::{Pool, in_time};
 use crate::sql::{BoxError, Sql as _, Value};
 

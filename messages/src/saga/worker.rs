@@ -153,7 +153,11 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         let (progress, sql) = match self.saga.plan.action(record)? {
             None => (Ok(Progress::Done), Some(sql)),
             Some(Action::Transaction(run)) => {
-                let running = async { run(&mut sql, &mut state).await };
+                let running = async {
+                    let progress = run(&mut sql, &mut state).await?;
+                    // The wait for a pipelined message, and its error, belong to the step.
+                    sql.flush().await.map(|()| progress)
+                };
                 let progress = guard("the step", self.step_timeout, running).await;
                 (progress, Some(sql))
             }

@@ -72,6 +72,14 @@ impl Service {
         sql.commit().await.unwrap();
     }
 
+    /// Removes the first messages from the topic, as its retention does.
+    async fn remove_messages(&self, count: i64) {
+        let removed = [(TopicPartition::new(self.name, 0), count)];
+        let admin = client().await.admin();
+        let done = admin.delete_records(removed, DeleteRecordsOptions::default());
+        assert!(done.await.unwrap().into_values().all(|done| done.is_ok()));
+    }
+
     /// Handles all five messages, and restores a backup of the offsets from before the second one.
     async fn restore_backup(&self) {
         let mut subscriber = self.subscribe(self.name);
@@ -107,12 +115,26 @@ async fn the_next_member_seeks_to_the_first_message_without_effects() {
     let mut second = service.subscribe("sought");
     let delivery = receive(&mut second).await;
     assert_eq!(number(&delivery), 2);
+    until_committed("sought", 2).await;
     service.commit(&delivery).await;
     drop(second);
 
     // A group without offsets, as after their expiry, needs no `start`.
     service.options.start = None;
-    assert_eq!(number(&receive(&mut service.subscribe("expired")).await), 4);
+    let mut third = service.subscribe("expired");
+    assert_eq!(number(&receive(&mut third).await), 4);
+}
+
+#[tokio::test]
+async fn a_loss_is_reported_before_the_first_offset_is_stored() {
+    log::start();
+    let service = Service::new("migrated").await;
+    let subscriber = KafkaSubscriber::new(service.options.clone(), "migrated", "migrated");
+    until_committed("migrated", 0).await;
+    drop(subscriber);
+    service.remove_messages(3).await;
+    assert_eq!(number(&receive(&mut service.subscribe("migrated")).await), 3);
+    assert_eq!(log::lines(&["messages lost", "migrated"]), 1);
 }
 
 #[tokio::test]
@@ -127,10 +149,7 @@ async fn messages_since_a_backup_that_the_topic_lacks_are_reported() {
     log::start();
     let service = Service::new("outdated").await;
     service.restore_backup().await;
-    let removed = [(TopicPartition::new("outdated", 0), 3)];
-    let admin = client().await.admin();
-    let done = admin.delete_records(removed, DeleteRecordsOptions::default());
-    assert!(done.await.unwrap().into_values().all(|done| done.is_ok()));
+    service.remove_messages(3).await;
     assert_eq!(number(&receive(&mut service.subscribe("outdated")).await), 3);
     assert_eq!(log::lines(&["messages lost", "outdated"]), 1);
 }

@@ -50,14 +50,18 @@ async fn an_offset_is_committed_with_its_effects_and_blocks_no_other() {
         elsewhere.commit().await.unwrap();
         let mut open = mark(&world, (&inbox, &store), 3, (10, 10)).await;
         assert!(store.checkpoint(LOG, 10).await);
-        open.run("rollback").await.unwrap();
         assert_eq!(resume_at().await, Some(10));
         assert_eq!(world.integers(ROWS).await, [1]);
+        // The message is set aside while its branch is in doubt.
+        assert!(store.checkpoint(LOG, 11).await);
+        assert!(store.checkpoint(LOG, 12).await);
+        open.commit().await.unwrap();
 
         // The late checkpoint of a former member has no effect, unlike a reset.
         assert!(store.checkpoint(LOG, 6).await);
-        assert_eq!(resume_at().await, Some(10));
+        assert_eq!(resume_at().await, Some(12));
         store.reset(LOG, 2).await.unwrap();
         assert_eq!(resume_at().await, Some(2));
+        assert_eq!(world.integers(ROWS).await, [1]);
     }
 }

@@ -52,6 +52,24 @@ async fn a_step_that_cannot_end_is_compensated_at_its_deadline() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_step_whose_pipelined_message_fails_is_given_up_at_its_deadline() {
+    let shop = Shop::start(World::new(Dialect::Postgres, "saga_pipelined").await).await;
+    shop.world
+        .run("alter table unanimo_outbox add check (aggregatetype <> 'refused')")
+        .await;
+    let announce = async |sql: &mut CrashingSession, _: &mut Order| -> Result<Progress, BoxError> {
+        Outbox::new("refused").send(sql, REFUSED).await?;
+        Ok(Progress::Done)
+    };
+    let announce = Step::new("announce", announce).within(Duration::from_millis(200));
+    let saga: Arc<Checkout> = Arc::new(Saga::new("announcements").step(announce));
+    let process = shop.run(&saga, "announcements", shop.database(), quick());
+    assert!(shop.begin(&saga, "42").await);
+    wait_for(&shop.sagas("announcements"), "42", Status::Compensated).await;
+    process.abort();
+}
+
 /// A refusal does not mean that there was no charge, because the provider may refuse a request before it looks up the idempotency key.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_charge_whose_answer_was_lost_is_refunded_also_if_the_next_attempt_is_refused() {

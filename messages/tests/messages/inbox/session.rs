@@ -72,6 +72,13 @@ impl Sql for Session {
             Self::MariaDb(connection) => connection.pipeline(statement, values).await,
         }
     }
+
+    async fn flush(&mut self) -> Result<(), BoxError> {
+        match self {
+            Self::Postgres(connection) => connection.flush().await,
+            Self::MariaDb(connection) => connection.flush().await,
+        }
+    }
 }
 
 impl Connection for Session {
@@ -100,6 +107,13 @@ impl Connection for Session {
         match self {
             Self::Postgres(connection) => connection.commit().await,
             Self::MariaDb(connection) => connection.commit().await,
+        }
+    }
+
+    async fn rollback(&mut self) -> Result<(), BoxError> {
+        match self {
+            Self::Postgres(connection) => connection.rollback().await,
+            Self::MariaDb(connection) => connection.rollback().await,
         }
     }
 

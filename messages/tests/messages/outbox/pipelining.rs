@@ -78,7 +78,7 @@ async fn each_next_call_returns_the_error_of_a_message_and_nothing_is_committed(
         };
         let error = error_chain(&*error as &dyn Error);
         assert!(error.contains("no_bad"), "{call}: {error}");
-        sql.batch_execute("rollback").await.unwrap();
+        sql.rollback().await.unwrap();
     }
     let stored = "select (select count(*) from effects) + (select count(*) from unanimo_outbox)";
     assert_eq!(sql.query_one(stored, &[]).await.unwrap().get::<_, i64>(0), 0);
@@ -92,4 +92,9 @@ async fn each_next_call_returns_the_error_of_a_message_and_nothing_is_committed(
     sql.commit().await.unwrap_err();
     // Outside of a transaction there may be no next call.
     send(&mut sql, "bad").await.unwrap_err();
+    sql.begin().await.unwrap();
+    send(&mut sql, "bad").await.unwrap();
+    sql.rollback().await.unwrap();
+    let error = send(&mut sql, "bad").await.unwrap_err();
+    assert!(error.to_string().contains("no_bad"), "{error}");
 }

@@ -25,7 +25,7 @@ impl Outage {
         }
     }
 
-    pub(super) fn lasts(&self) -> bool {
+    pub(crate) fn lasts(&self) -> bool {
         !self.causes().is_empty()
     }
 
