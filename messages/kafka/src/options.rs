@@ -24,8 +24,8 @@ pub struct KafkaOptions {
     pub mechanism: SaslMechanism,
     /// How long the brokers may take to store a message, at least 10 s. Default 30 s.
     pub confirm_timeout: Duration,
-    /// The first message for a consumer group without offsets, if the topic has messages already. Default none: the subscription is
-    /// refused.
+    /// The first message if neither the consumer group nor the service's database has offsets, and the topic has messages already.
+    /// Default none: the subscription is refused.
     pub start: Option<Start>,
     /// Maximum unacknowledged deliveries, of 32 MiB together. Default 256.
     pub prefetch: usize,

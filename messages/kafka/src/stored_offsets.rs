@@ -66,8 +66,8 @@ impl StoredOffsets {
     pub(crate) async fn has_any(&self, consumer: &Consumer, partitions: &[i32]) -> Result<bool, Failure> {
         let logs = self.logs(consumer).await?;
         for partition in partitions {
-            let stored = self.store.resume_at(&format!("{logs}{partition}")).await;
-            if stored.map_err(unavailable)?.is_some() {
+            let stored = self.store.has(&format!("{logs}{partition}")).await;
+            if stored.map_err(unavailable)? {
                 return Ok(true);
             }
         }

@@ -57,8 +57,8 @@ impl Database for PostgresConnector {
 /// A connection of a [`PostgresConnector`], in whose transactions a handler can also store its effects.
 ///
 /// After [`begin`](Connection::begin), a message of an [`Outbox`](crate::Outbox) is pipelined: the commit follows it without a round
-/// trip. The connection's next call returns the error of the message, instead of running. End such a transaction with
-/// [`commit`](Connection::commit) or [`rollback`](Connection::rollback), or drop the connection.
+/// trip. The connection's next call returns the error of the message, instead of running. After an error, also of the
+/// commit, call [`rollback`](Connection::rollback), or drop the connection.
 pub struct PostgresConnection {
     // Declared before `statements`, so that they are dropped first: the end of the session frees all prepared statements without a message
     // for each.

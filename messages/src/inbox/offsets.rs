@@ -5,12 +5,13 @@
 //! messages without a row, such as dead letters. A consumer resumes at the first offset after the checkpoint that no row covers.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 
 use super::mark::bounded;
-use crate::database::{Connection as _, Database};
+use crate::database::{Connection, Database};
 use crate::offset::Offset;
 use crate::outage::Outage;
 use crate::pool::{Pool, in_time};
@@ -61,12 +62,10 @@ static DELETE_ALL: Statement =
 const POSTGRES_COMPACT: &str =
     "delete from unanimo_inbox_offsets where consumer = $1 and log = $2 and next_offset between 0 and $3";
 
-const MARIADB_COUNT: &str = "select count(*) from unanimo_inbox_offsets where consumer = ? and log = ? and next_offset between 0 and ?";
-
-/// Takes the result of [`MARIADB_COUNT`] as its limit. Otherwise it would lock the first row after the range, which a handler is
-/// inserting. It does not wait for locks, because the row of a dead letter may belong to a branch in doubt.
+/// Deletes one run of adjacent ranges, because a gap may hide the locked row of a dead letter whose branch is in doubt. The limit is their
+/// number: without it the statement would lock the next row, too.
 const MARIADB_COMPACT: &str = "set statement innodb_lock_wait_timeout = 0 for delete from unanimo_inbox_offsets \
-     where consumer = ? and log = ? and next_offset between 0 and ? limit ?";
+     where consumer = ? and log = ? and next_offset between ? and ? limit ?";
 
 /// With MariaDB's default isolation level the compaction would lock gaps, into which handlers insert.
 const READ_COMMITTED: &str = "set session transaction isolation level read committed";
@@ -88,6 +87,8 @@ type TableFuture<'a, T> = BoxFuture<'a, Result<T, BoxError>>;
 
 /// Hides the type of the database from subscribers.
 trait OffsetTable: Send + Sync {
+    fn has_checkpoint<'a>(&'a self, key: Key<'a>) -> TableFuture<'a, bool>;
+
     /// Advances the checkpoint over the ranges that follow it, and returns it.
     fn resume<'a>(&'a self, key: Key<'a>) -> TableFuture<'a, Option<i64>>;
 
@@ -139,18 +140,25 @@ impl OffsetStore {
         }
     }
 
-    /// The offset of the first message whose effects may be missing in the database. None if the partition has no checkpoint.
+    /// Whether a partition has stored offsets.
+    ///
+    /// # Errors
+    ///
+    /// The database is unavailable, or lacks the table.
+    pub async fn has(&self, log: &str) -> Result<bool, BoxError> {
+        let log = bounded(log.to_owned());
+        with_retry(|| self.table.has_checkpoint(self.key(&log))).await
+    }
+
+    /// The offset of the first message whose effects may be missing in the database. None if the partition has no checkpoint. Only for
+    /// the partition's current reader, because the result becomes the checkpoint.
     ///
     /// # Errors
     ///
     /// The database is unavailable, or lacks the table.
     pub async fn resume_at(&self, log: &str) -> Result<Option<i64>, BoxError> {
         let log = bounded(log.to_owned());
-        match self.table.resume(self.key(&log)).await {
-            // The second attempt has a new connection, in case the server has closed the idle one.
-            Err(_) => self.table.resume(self.key(&log)).await,
-            resumed => resumed,
-        }
+        with_retry(|| self.table.resume(self.key(&log))).await
     }
 
     /// Stores that all messages before `next` are acknowledged. Logs a failure, and returns false then.
@@ -185,17 +193,27 @@ impl fmt::Debug for OffsetStore {
     }
 }
 
+/// Retries once, on a new connection, in case the server has closed the idle one.
+async fn with_retry<'a, T>(call: impl Fn() -> TableFuture<'a, T>) -> Result<T, BoxError> {
+    match call().await {
+        Err(_) => call().await,
+        done => done,
+    }
+}
+
 impl<D: Database> OffsetTable for Pool<D> {
-    fn resume<'a>(&'a self, key @ [consumer, log]: Key<'a>) -> TableFuture<'a, Option<i64>> {
+    fn has_checkpoint<'a>(&'a self, key: Key<'a>) -> TableFuture<'a, bool> {
+        Box::pin(async move { Ok(!self.query(&READ_CHECKPOINT, &key).await?.is_empty()) })
+    }
+
+    fn resume<'a>(&'a self, key: Key<'a>) -> TableFuture<'a, Option<i64>> {
         Box::pin(in_time(async move {
             let mut lease = self.take().await?;
             let sql = &mut lease.connection;
             let found = sql.query(READ_CHECKPOINT.text(sql.dialect()), &key).await?;
             let mut next = found.first().map(|row| row.integer(0));
             if let Some(next) = &mut next {
-                let after = [consumer, log, Value::Integer(*next)];
-                let rows = sql.query(READ_RANGES.text(sql.dialect()), &after).await?;
-                *next = first_uncovered(*next, rows.iter().map(|row| (row.integer(0), row.integer(1))));
+                *next = first_uncovered(*next, &read_ranges(sql, key, *next).await?);
                 // A range may be visible before it is durable. This write on the same connection returns only when it is durable, too.
                 write_checkpoint(sql, key, *next).await?;
             }
@@ -213,20 +231,28 @@ impl<D: Database> OffsetTable for Pool<D> {
         }))
     }
 
-    fn compact<'a>(&'a self, [consumer, log]: Key<'a>, next: i64) -> TableFuture<'a, ()> {
+    fn compact<'a>(&'a self, key @ [consumer, log]: Key<'a>, next: i64) -> TableFuture<'a, ()> {
         Box::pin(in_time(async move {
             let mut lease = self.take().await?;
             let sql = &mut lease.connection;
-            let next = Value::Integer(next);
             match sql.dialect() {
-                Dialect::Postgres => sql.execute(POSTGRES_COMPACT, &[consumer, log, next]).await?,
-                Dialect::MariaDb => {
-                    let count = sql.query(MARIADB_COUNT, &[consumer, log, next]).await?;
-                    let count = Value::Integer(count.first().map_or(0, |row| row.integer(0)));
-                    sql.execute(MARIADB_COMPACT, &[consumer, log, next, count])
+                Dialect::Postgres => {
+                    _ = sql
+                        .execute(POSTGRES_COMPACT, &[consumer, log, Value::Integer(next)])
                         .await?
                 }
-            };
+                Dialect::MariaDb => {
+                    let mut ranges = read_ranges(sql, key, 0).await?;
+                    ranges.retain(|range| range.end <= next);
+                    for run in ranges.chunk_by(follows) {
+                        let (first, last) = (run[0].end, run[run.len() - 1].end);
+                        let [first, last, count] =
+                            [first, last, i64::try_from(run.len())?].map(Value::Integer);
+                        sql.execute(MARIADB_COMPACT, &[consumer, log, first, last, count])
+                            .await?;
+                    }
+                }
+            }
             lease.give_back();
             Ok(())
         }))
@@ -244,6 +270,17 @@ impl<D: Database> OffsetTable for Pool<D> {
             Ok(())
         }))
     }
+}
+
+/// The ranges that end after this offset, in order.
+async fn read_ranges(
+    sql: &mut impl Connection,
+    [consumer, log]: Key<'_>,
+    after: i64,
+) -> Result<Vec<Range<i64>>, BoxError> {
+    let values = [consumer, log, Value::Integer(after)];
+    let rows = sql.query(READ_RANGES.text(sql.dialect()), &values).await?;
+    Ok(rows.iter().map(|row| row.integer(0)..row.integer(1)).collect())
 }
 
 async fn write_checkpoint(sql: &mut impl Sql, [consumer, log]: Key<'_>, next: i64) -> Result<(), BoxError> {
@@ -264,11 +301,17 @@ pub(super) fn create(dialect: Dialect) -> &'static str {
 }
 
 /// The first offset from the checkpoint on that no range covers. The ranges end after the checkpoint, and are in order.
-fn first_uncovered(checkpoint: i64, ranges: impl Iterator<Item = (i64, i64)>) -> i64 {
-    ranges.fold(
-        checkpoint,
-        |covered, (from, next)| if from <= covered { next } else { covered },
-    )
+fn first_uncovered(checkpoint: i64, ranges: &[Range<i64>]) -> i64 {
+    let run = ranges
+        .chunk_by(follows)
+        .next()
+        .filter(|run| run[0].start <= checkpoint);
+    run.and_then(<[_]>::last).map_or(checkpoint, |last| last.end)
+}
+
+/// Whether there is no gap between two ranges.
+fn follows(earlier: &Range<i64>, later: &Range<i64>) -> bool {
+    later.start <= earlier.end
 }
 
 #[cfg(test)]
@@ -279,11 +322,11 @@ mod tests {
     fn a_consumer_resumes_at_the_first_gap_after_the_checkpoint() {
         for (ranges, expected) in [
             (&[][..], 5),
-            (&[(5, 6), (6, 10)], 10),
-            (&[(6, 7), (7, 8)], 5),
-            (&[(3, 7), (8, 9)], 7),
+            (&[5..6, 6..10], 10),
+            (&[6..7, 7..8], 5),
+            (&[3..7, 8..9], 7),
         ] {
-            assert_eq!(first_uncovered(5, ranges.iter().copied()), expected, "{ranges:?}");
+            assert_eq!(first_uncovered(5, ranges), expected, "{ranges:?}");
         }
     }
 }

@@ -33,7 +33,9 @@ async fn an_offset_is_committed_with_its_effects_and_blocks_no_other() {
         let store = inbox.offsets(world.database.clone());
         let resume_at = async || store.resume_at(LOG).await.unwrap();
         assert_eq!(resume_at().await, None);
+        assert!(!store.has(LOG).await.unwrap());
         store.reset(LOG, 5).await.unwrap();
+        assert!(store.has(LOG).await.unwrap());
 
         let mut first = mark(&world, (&inbox, &store), 1, (5, 5)).await;
         let mut second = mark(&world, (&inbox, &store), 2, (6, 8)).await;
@@ -53,8 +55,10 @@ async fn an_offset_is_committed_with_its_effects_and_blocks_no_other() {
         assert_eq!(resume_at().await, Some(10));
         assert_eq!(world.integers(ROWS).await, [1]);
         // The message is set aside while its branch is in doubt.
-        assert!(store.checkpoint(LOG, 11).await);
+        let mut later = mark(&world, (&inbox, &store), 4, (11, 11)).await;
+        later.commit().await.unwrap();
         assert!(store.checkpoint(LOG, 12).await);
+        assert_eq!(world.integers(ROWS).await, [1]);
         open.commit().await.unwrap();
 
         // The late checkpoint of a former member has no effect, unlike a reset.
