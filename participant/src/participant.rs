@@ -18,8 +18,11 @@ use unanimo_proto::identity::IdentityHeader;
 use unanimo_proto::transport::{Clock, Credentials};
 
 use crate::backoff::Jitter;
-use crate::branch::{Branches, BranchesInDoubt};
+use crate::branch::{
+    Branches, BranchesInDoubt, CommitSyncer, Inbound, Recovery, SetAsideBranches, SharedBranches,
+};
 use crate::lifecycle::Lifecycle;
+use crate::resource_manager::ResourceCalls;
 use crate::statistics::Counters;
 use crate::storage::Store;
 use crate::{DiskExecutor, ParticipantOptions, StartError, Statistics};
@@ -40,7 +43,14 @@ struct Inner {
     generation: Generation,
     reach: Position,
     store: Arc<Store>,
+    calls: Arc<ResourceCalls>,
     branches: Arc<Branches>,
+    /// None with a data folder.
+    shared_branches: Option<Arc<SharedBranches>>,
+    inbound: Arc<Inbound>,
+    set_aside: SetAsideBranches,
+    commit_syncer: CommitSyncer,
+    recovery: Arc<Recovery>,
     in_doubt: Arc<BranchesInDoubt>,
     lifecycle: Arc<Lifecycle>,
     counters: Arc<Counters>,
@@ -111,8 +121,8 @@ impl Participant {
         self.inner.credentials.as_ref()
     }
 
-    pub(crate) fn branches(&self) -> &Arc<Branches> {
-        &self.inner.branches
+    pub(crate) fn inbound(&self) -> &Arc<Inbound> {
+        &self.inner.inbound
     }
 
     pub(crate) fn lifecycle(&self) -> &Arc<Lifecycle> {

@@ -8,34 +8,35 @@ use unanimo_proto::v1::{self, lock_holder::Holder};
 
 use super::entry::Entry;
 use super::registry::Branches;
-use crate::resource_manager::{LockHolder, StuckCall};
+use crate::resource_manager::{LockHolder, ResourceCalls, StuckCall};
 
-impl Branches {
-    /// The state of a branch, and what it waits for.
-    pub(crate) async fn describe(&self, transaction: TransactionId) -> v1::BranchStatus {
-        let known = self.shards.lock(transaction).get(&transaction).map(|entry| {
-            let working_for = entry.working_for();
-            (state_of(entry), working_for)
-        });
-        let (mut state, mut since) = known.unwrap_or((State::Unknown, Duration::ZERO));
-        let mut last_error = String::new();
-        if let Some(stuck) = self.calls.stuck.find(transaction) {
-            // While holds are missing, the branch is still in doubt.
-            if stuck.set_aside && stuck.call != StuckCall::Restore {
-                (state, since) = (State::SetAside, stuck.since);
-            }
-            last_error = stuck.error;
+/// The state of a branch, and what it waits for.
+pub(super) async fn describe(
+    branches: &Branches,
+    calls: &ResourceCalls,
+    transaction: TransactionId,
+) -> v1::BranchStatus {
+    let known = branches.inspect(transaction, |entry| {
+        entry.map(|entry| (state_of(entry), entry.working_for()))
+    });
+    let (mut state, mut since) = known.unwrap_or((State::Unknown, Duration::ZERO));
+    let mut last_error = String::new();
+    if let Some(stuck) = calls.stuck.find(transaction) {
+        // While holds are missing, the branch is still in doubt.
+        if stuck.set_aside && stuck.call != StuckCall::Restore {
+            (state, since) = (State::SetAside, stuck.since);
         }
-        let lock_holders = match state {
-            State::Executing => self.calls.lock_holders(transaction).await,
-            _ => Vec::new(),
-        };
-        v1::BranchStatus {
-            state: state.into(),
-            since_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX),
-            lock_holders: lock_holders.into_iter().map(to_wire).collect(),
-            last_error,
-        }
+        last_error = stuck.error;
+    }
+    let lock_holders = match state {
+        State::Executing => calls.lock_holders(transaction).await,
+        _ => Vec::new(),
+    };
+    v1::BranchStatus {
+        state: state.into(),
+        since_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX),
+        lock_holders: lock_holders.into_iter().map(to_wire).collect(),
+        last_error,
     }
 }
 

@@ -5,20 +5,47 @@ use std::sync::Arc;
 use unanimo_core::participant::vote_witness;
 use unanimo_core::table::Witness;
 use unanimo_core::{
-    BranchEffect, BranchEffects, BranchInput, JoinAnswer, Position, Record, Resolution, TransactionId,
-    Violation, Vote,
+    BranchEffect, BranchEffects, BranchInput, JoinAnswer, ParticipantId, Position, Record, Resolution,
+    TransactionId, Violation, Vote,
 };
 use unanimo_proto::PrepareVote;
 
+use super::dependencies::Dependencies;
 use super::entry::{Entry, Requester};
-use super::registry::Branches;
+use super::in_doubt::BranchesInDoubt;
+use super::positions::JournalPositions;
 use crate::error::Refusal;
+use crate::resource_manager::{PendingSync, ResourceCalls};
+use crate::statistics::Counters;
+use crate::storage::Store;
 use crate::{Durable, StopReason};
 
-impl Branches {
+pub(super) struct EffectRunner {
+    store: Arc<Store>,
+    positions: JournalPositions,
+    calls: Arc<ResourceCalls>,
+    pending_sync: Arc<PendingSync>,
+    in_doubt: Arc<BranchesInDoubt>,
+    participant: ParticipantId,
+    counters: Arc<Counters>,
+}
+
+impl EffectRunner {
+    pub(super) fn new(dependencies: &Dependencies) -> Self {
+        Self {
+            store: Arc::clone(&dependencies.store),
+            positions: JournalPositions::new(dependencies),
+            calls: Arc::clone(&dependencies.calls),
+            pending_sync: Arc::clone(&dependencies.pending_sync),
+            in_doubt: Arc::clone(&dependencies.in_doubt),
+            participant: dependencies.options.name.clone(),
+            counters: Arc::clone(&dependencies.counters),
+        }
+    }
+
     /// Executes the effects of one input in order. After an error the remaining effects must not happen (R10).
-    pub(crate) fn carry_out(
-        self: &Arc<Self>,
+    pub(super) fn carry_out(
+        &self,
         entry: &mut Entry,
         effects: BranchEffects,
         mut requester: Requester,
@@ -133,7 +160,7 @@ impl Branches {
                 }
                 BranchEffect::Ignored(why) => {
                     self.counters.duplicates.increment();
-                    tracing::debug!(transaction = %tx, participant = %self.options.name, ?why, "ignored");
+                    tracing::debug!(transaction = %tx, participant = %self.participant, ?why, "ignored");
                 }
             }
         }
@@ -156,7 +183,7 @@ impl Branches {
         if matches!(record, Record::Prepared(..)) {
             entry.promised_at = Some(Witness {
                 position: Position(sequence.get()),
-                ..self.start()
+                ..self.positions.start()
             });
         }
         Ok(())
@@ -164,7 +191,7 @@ impl Branches {
 
     fn answer_votes(&self, entry: &mut Entry, vote: Vote, requester: Requester) -> Requester {
         let tx = entry.branch.transaction();
-        tracing::debug!(transaction = %tx, participant = %self.options.name, %vote, "voted");
+        tracing::debug!(transaction = %tx, participant = %self.participant, %vote, "voted");
         match &vote {
             Vote::Yes => self.counters.voted_yes.increment(),
             Vote::ReadOnly => self.counters.voted_read_only.increment(),
@@ -178,7 +205,7 @@ impl Branches {
     }
 
     fn answer(&self, entry: &Entry, vote: Vote) -> PrepareVote {
-        let start = self.start();
+        let start = self.positions.start();
         let promised_at = entry.promised_at.unwrap_or(start);
         let start = Witness {
             generation: promised_at.generation,
@@ -196,6 +223,6 @@ impl Branches {
 
     fn raise_alarm(&self, transaction: TransactionId, violation: &Violation) {
         self.counters.violations.increment();
-        tracing::error!(%transaction, participant = %self.options.name, %violation, "message refused: it violates the protocol");
+        tracing::error!(%transaction, participant = %self.participant, %violation, "message refused: it violates the protocol");
     }
 }

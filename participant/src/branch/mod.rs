@@ -1,11 +1,17 @@
-//! The branches of this participant: their state machines, and the driver that gives them inputs and executes their effects.
+//! The branches of this participant. [`Branches`] owns their state machines and gives them inputs; recovery, lookups in a shared journal,
+//! group commit and operators' actions are parts of their own, which use it through its methods.
 
+mod admission;
+mod dependencies;
 mod describe;
 mod dispatch;
 mod effects;
 mod entry;
+mod finished;
 mod in_doubt;
 mod in_flight;
+mod inbound;
+mod positions;
 mod recovery;
 mod registry;
 mod settle;
@@ -14,7 +20,13 @@ mod shared;
 mod sync_commits;
 mod watermark;
 
+pub(crate) use dependencies::Dependencies;
 pub(crate) use entry::{ReplyHandle, Requester, Waiter};
+pub(crate) use finished::FinishedBranches;
 pub(crate) use in_doubt::BranchesInDoubt;
-pub(crate) use registry::{Branches, Dependencies};
-pub(crate) use sync_commits::sync_commits;
+pub(crate) use inbound::Inbound;
+pub(crate) use recovery::Recovery;
+pub(crate) use registry::Branches;
+pub(crate) use settle::SetAsideBranches;
+pub(crate) use shared::SharedBranches;
+pub(crate) use sync_commits::CommitSyncer;

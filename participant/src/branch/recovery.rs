@@ -5,19 +5,45 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
+use tokio_util::task::TaskTracker;
 use unanimo_core::participant::RecoveredBranch;
 use unanimo_core::table::Witness;
 use unanimo_core::{BranchInput, Finish, TransactionId};
 
+use super::dependencies::Dependencies;
 use super::entry::{Entry, Requester};
 use super::registry::Branches;
-use crate::StartError;
-use crate::lifecycle::{spawn_watched, watched};
+use crate::lifecycle::{Lifecycle, spawn_watched, watched};
+use crate::resource_manager::ResourceCalls;
+use crate::storage::Store;
+use crate::{ParticipantOptions, StartError};
 
 /// Maximum time for which the aborts of unrecorded branches delay new transactions.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl Branches {
+pub(crate) struct Recovery {
+    branches: Arc<Branches>,
+    calls: Arc<ResourceCalls>,
+    store: Arc<Store>,
+    options: Arc<ParticipantOptions>,
+    start: Witness,
+    lifecycle: Arc<Lifecycle>,
+    tasks: TaskTracker,
+}
+
+impl Recovery {
+    pub(crate) fn new(branches: &Arc<Branches>, dependencies: &Dependencies) -> Self {
+        Self {
+            branches: Arc::clone(branches),
+            calls: Arc::clone(&dependencies.calls),
+            store: Arc::clone(&dependencies.store),
+            options: Arc::clone(&dependencies.options),
+            start: dependencies.start,
+            lifecycle: Arc::clone(&dependencies.lifecycle),
+            tasks: dependencies.tasks.clone(),
+        }
+    }
+
     /// Restores prepared branches, their holds first, before any traffic (R3). Returns the transactions that the resource manager
     /// has prepared, and for which the journal has no promise. None if the participant stops.
     pub(crate) async fn recover(
@@ -28,7 +54,7 @@ impl Branches {
             // The database keeps the holds, and other running processes may serve the promises.
             let state = self.calls.attend(shared, &self.options.address).await?;
             shared.take(&state);
-            self.raise_watermark(state.closed);
+            self.branches.raise_watermark(state.closed);
             return Some(Ok(Vec::new()));
         }
         self.calls.restore_all(&promises).await?;
@@ -41,7 +67,7 @@ impl Branches {
         }
         let mut unpromised = Vec::new();
         for transaction in listed.unwrap_or_default() {
-            if self.shards.lock(transaction).contains_key(&transaction) {
+            if self.branches.inspect(transaction, |entry| entry.is_some()) {
                 continue;
             }
             let closed = self.store.closed_below() > Some(transaction);
@@ -77,38 +103,32 @@ impl Branches {
     /// this start (R11): until then the journal may be incomplete, and the vote may have been sent.
     ///
     /// After the timeout, the aborts continue in the background.
-    pub(crate) async fn abort_unpromised(self: &Arc<Self>, unpromised: &[TransactionId]) {
+    pub(crate) async fn abort_unpromised(&self, unpromised: &[TransactionId]) {
         let until = Instant::now() + ABORT_TIMEOUT;
         for transaction in unpromised.iter().copied() {
-            let this = Arc::clone(self);
+            let (calls, lifecycle) = (Arc::clone(&self.calls), Arc::clone(&self.lifecycle));
             let mut aborting = spawn_watched(&self.lifecycle, async move {
                 // Both are cancel-safe; unfinished aborts are repeated after the next start.
                 tokio::select! {
                     biased;
-                    _ = this.lifecycle.stopped() => {}
-                    _ = this.calls.abort(transaction, None) => {}
+                    _ = lifecycle.stopped() => {}
+                    _ = calls.abort(transaction, None) => {}
                 }
             });
             if timeout_at(until, &mut aborting).await.is_err() {
                 // The tombstone refuses new work under this id during the call.
-                self.step(transaction, BranchInput::Abort, Requester::Internal);
+                self.branches
+                    .step(transaction, BranchInput::Abort, Requester::Internal);
             }
         }
     }
 
     fn insert_recovered(&self, promise: RecoveredBranch) {
-        let transaction = promise.branch.transaction();
         let mut entry = Entry::new(promise.branch, false);
-        let Some(since) = entry.prepared_at() else {
-            unreachable!("a promise is in doubt after a restart");
-        };
         entry.promised_at = Some(Witness {
             position: promise.position,
-            ..self.start()
+            ..self.start
         });
-        self.shards.lock(transaction).insert(transaction, Box::new(entry));
-        self.in_flight.add_recovered();
-        self.counters.recovered_in_doubt.increment();
-        self.in_doubt.recovered(transaction, since);
+        self.branches.insert_recovered(entry);
     }
 }

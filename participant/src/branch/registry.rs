@@ -1,136 +1,103 @@
 //! Runs the branches: gives each input to its state machine, and executes the effects.
 
 use std::collections::btree_map;
+use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use futures::FutureExt as _;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
-use tokio_util::task::{AbortOnDropHandle, TaskTracker};
-use unanimo_core::participant::{Admission, MAX_AHEAD, ReadOnlyBranches, Watermark, commit_witness};
-use unanimo_core::table::Witness;
+use tokio_util::task::AbortOnDropHandle;
+use unanimo_core::participant::{Admission, MAX_AHEAD, ReadOnlyBranches, Watermark};
 use unanimo_core::{
-    Branch, BranchInput, BranchPhase, Finish, Position, Resolution, Timestamp, TransactionId,
+    Branch, BranchInput, BranchPhase, Finish, ParticipantId, Resolution, Timestamp, TransactionId,
 };
 use unanimo_proto::BadContext;
 use unanimo_proto::transport::Clock;
 
-use super::entry::{Entry, PendingDecision, Requester};
+use super::admission::AdmissionControl;
+use super::dependencies::Dependencies;
+use super::dispatch::Dispatcher;
+use super::effects::EffectRunner;
+use super::entry::{Entry, Requester, ResourceCall};
 use super::in_doubt::BranchesInDoubt;
 use super::in_flight::InFlightLimit;
+use super::positions::JournalPositions;
 use super::shards::Shards;
 use super::watermark::SharedWatermark;
+use crate::StopReason;
 use crate::error::Refusal;
 use crate::lifecycle::{Lifecycle, spawn_watched};
-use crate::resource_manager::{PendingSync, ResourceCalls};
+use crate::resource_manager::StuckBranches;
 use crate::statistics::Counters;
 use crate::storage::Store;
-use crate::{ParticipantOptions, StopReason};
 
 /// The lock of a shard serializes the inputs of its branches, and the effects of each input in order. No effect blocks: forced
 /// writes are only queued, calls of the resource manager start after the lock is released, and both return as inputs. So a
 /// record is in the journal's queue before the next effect runs, and messages that depend on a durable record are effects of
 /// the input that reports it durable.
 pub(crate) struct Branches {
-    pub(super) shards: Shards,
-    pub(crate) options: Arc<ParticipantOptions>,
-    /// The generation of this start, and the end of the journal before it.
-    start: Witness,
-    pub(crate) store: Arc<Store>,
-    pub(crate) calls: Arc<ResourceCalls>,
-    pub(crate) pending_sync: Arc<PendingSync>,
-    pub(crate) in_doubt: Arc<BranchesInDoubt>,
-    pub(crate) lifecycle: Arc<Lifecycle>,
-    pub(crate) counters: Arc<Counters>,
-    clock: Arc<dyn Clock>,
-    pub(super) in_flight: InFlightLimit,
+    shards: Shards,
+    in_flight: InFlightLimit,
+    in_doubt: Arc<BranchesInDoubt>,
+    stuck: Arc<StuckBranches>,
     read_only: Mutex<ReadOnlyBranches>,
     /// New branches below it are refused (R7).
     watermark: SharedWatermark,
+    admission: AdmissionControl,
+    effects: EffectRunner,
+    dispatcher: Dispatcher,
+    store: Arc<Store>,
+    positions: JournalPositions,
     /// Locked while branches learn that their records are durable.
     confirming: Mutex<()>,
     /// Notified when a caller may wait for a branch.
-    pub(crate) waiter_added: Notify,
-    pub(crate) tasks: TaskTracker,
-}
-
-/// The parts of [`Branches`].
-pub(crate) struct Dependencies {
-    pub(crate) options: Arc<ParticipantOptions>,
-    /// The generation of this start, and the end of the journal before it.
-    pub(crate) start: Witness,
-    pub(crate) store: Arc<Store>,
-    pub(crate) calls: ResourceCalls,
-    pub(crate) in_doubt: Arc<BranchesInDoubt>,
-    pub(crate) lifecycle: Arc<Lifecycle>,
-    pub(crate) counters: Arc<Counters>,
-    pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) tasks: TaskTracker,
+    waiter_added: Notify,
+    participant: ParticipantId,
+    lifecycle: Arc<Lifecycle>,
+    counters: Arc<Counters>,
+    clock: Arc<dyn Clock>,
 }
 
 impl Branches {
-    pub(crate) fn new(dependencies: Dependencies) -> Self {
+    pub(crate) fn new(dependencies: &Dependencies) -> Self {
         let Dependencies {
             options,
-            start,
             store,
-            calls,
-            in_doubt,
             lifecycle,
             counters,
             clock,
-            tasks,
+            ..
         } = dependencies;
-        let watermark = SharedWatermark::new(
-            store.closed_below(),
-            options.name.clone(),
-            Arc::clone(&clock),
-            Arc::clone(&counters),
-        );
-        let read_only = Mutex::new(ReadOnlyBranches::new(options.read_only_remembered));
-        let pending_sync = Arc::new(PendingSync::new(options.in_flight));
         Self {
-            shards: Shards::new(Arc::clone(&lifecycle)),
+            shards: Shards::new(Arc::clone(lifecycle)),
             in_flight: InFlightLimit::new(options.in_flight),
-            options,
-            start,
-            store,
-            calls: Arc::new(calls),
-            pending_sync,
-            in_doubt,
-            lifecycle,
-            counters,
-            clock,
-            read_only,
-            watermark,
+            in_doubt: Arc::clone(&dependencies.in_doubt),
+            stuck: Arc::clone(&dependencies.calls.stuck),
+            read_only: Mutex::new(ReadOnlyBranches::new(options.read_only_remembered)),
+            watermark: SharedWatermark::new(
+                store.closed_below(),
+                options.name.clone(),
+                Arc::clone(clock),
+                Arc::clone(counters),
+            ),
+            admission: AdmissionControl::new(dependencies),
+            effects: EffectRunner::new(dependencies),
+            dispatcher: Dispatcher::new(dependencies),
+            store: Arc::clone(store),
+            positions: JournalPositions::new(dependencies),
             confirming: Mutex::default(),
             waiter_added: Notify::new(),
-            tasks,
+            participant: options.name.clone(),
+            lifecycle: Arc::clone(lifecycle),
+            counters: Arc::clone(counters),
+            clock: Arc::clone(clock),
         }
     }
 
-    /// The current generation, and a durable position of the journal.
-    pub(crate) fn start(&self) -> Witness {
-        let shared = self.calls.shared.as_ref();
-        shared.map_or(self.start, |shared| shared.reached())
-    }
-
-    /// Gives one input to a branch, and executes the effects.
+    /// Gives one input to a branch, and executes the effects. With a shared journal, coordinators' messages pass through
+    /// [`SharedBranches`](super::SharedBranches) first.
     pub(crate) fn step(
-        self: &Arc<Self>,
-        transaction: TransactionId,
-        input: BranchInput,
-        requester: Requester,
-    ) {
-        if let Some(shared) = &self.calls.shared
-            && self.others_may_know(shared, transaction, &input)
-        {
-            return self.look_up(shared, transaction, input, requester);
-        }
-        self.step_known(transaction, input, requester);
-    }
-
-    /// As [`step`](Self::step), without a lookup in the shared journal.
-    pub(super) fn step_known(
         self: &Arc<Self>,
         transaction: TransactionId,
         input: BranchInput,
@@ -155,7 +122,10 @@ impl Branches {
         self.step_entry(entry, input, requester);
         let only_read = !had_only_read && entry.branch.is_read_only();
         // From here on a shutdown waits for the call.
-        let next_call = entry.next_call.take().map(|call| (call, self.tasks.token()));
+        let next_call = entry
+            .next_call
+            .take()
+            .map(|call| (call, self.dispatcher.announce()));
         if entry.is_evictable() {
             shard.remove(&transaction);
         }
@@ -173,7 +143,7 @@ impl Branches {
     fn step_entry(self: &Arc<Self>, entry: &mut Entry, input: BranchInput, requester: Requester) {
         let transaction = entry.branch.transaction();
         if matches!(entry.branch.phase(), BranchPhase::Unknown) {
-            let durable = || self.closed_below();
+            let durable = || self.positions.closed_below();
             match self.watermark.admit(transaction, &input, durable) {
                 Admission::Step => {}
                 Admission::Acknowledge => {
@@ -188,7 +158,7 @@ impl Branches {
                 Admission::Premature => return requester.refuse(Refusal::Premature { max: MAX_AHEAD }),
             }
         }
-        match self.admit(entry, &input, &requester) {
+        match self.admission.admit(&self.in_flight, entry, &input, &requester) {
             Ok(reserved) => self.advance(entry, reserved, input, requester),
             Err(refused) => {
                 if matches!(refused, Refusal::Overloaded { .. }) {
@@ -196,6 +166,24 @@ impl Branches {
                 }
                 requester.refuse(refused);
             }
+        }
+    }
+
+    /// Starts a call of the resource manager, whose result is the branch's next input.
+    fn call(self: &Arc<Self>, transaction: TransactionId, call: ResourceCall) {
+        match self.dispatcher.start(call) {
+            ControlFlow::Break(input) => self.finish_call(transaction, input),
+            ControlFlow::Continue(call) => {
+                let this = Arc::clone(self);
+                let call = call.map(move |input| this.finish_call(transaction, input));
+                self.dispatcher.spawn(&self.shards, transaction, call);
+            }
+        }
+    }
+
+    fn finish_call(self: &Arc<Self>, transaction: TransactionId, input: Option<BranchInput>) {
+        if let Some(input) = input {
+            self.step(transaction, input, Requester::Internal);
         }
     }
 
@@ -214,70 +202,13 @@ impl Branches {
     }
 
     /// The highest watermark that a coordinator has sent, and its changes.
-    pub(crate) fn watermark(&self) -> watch::Receiver<Watermark> {
+    pub(super) fn watermark(&self) -> watch::Receiver<Watermark> {
         self.watermark.subscribe()
     }
 
     /// Refuses an application's id that is too far ahead.
     pub(crate) fn check_id(&self, transaction: TransactionId) -> Result<(), BadContext> {
         self.watermark.check_id(transaction)
-    }
-
-    /// Transactions below it are closed, and perhaps forgotten.
-    fn closed_below(&self) -> Option<TransactionId> {
-        let shared = self.calls.shared.as_ref();
-        self.store
-            .closed_below()
-            .max(shared.and_then(|shared| shared.closed()))
-    }
-
-    /// The witness of an acknowledged Commit (R11).
-    pub(crate) fn reached(&self) -> Option<Witness> {
-        let is_registered = self.lifecycle.is_registered();
-        if let Some(shared) = &self.calls.shared {
-            return is_registered.then(|| shared.reached());
-        }
-        let durable = Position(self.store.durable().get());
-        commit_witness(is_registered, self.start.generation, durable)
-    }
-
-    /// Refuses new branches above a limit, and callers of a branch for which too many wait (R14). True if it has reserved a place among
-    /// the branches in flight.
-    fn admit(&self, entry: &mut Entry, input: &BranchInput, requester: &Requester) -> Result<bool, Refusal> {
-        let limit = self.options.waiters_per_branch;
-        if entry.count_waiters(requester) >= limit {
-            let what = "callers wait for this branch";
-            return Err(Refusal::Overloaded { what, limit });
-        }
-        let is_new = matches!(entry.branch.phase(), BranchPhase::Unknown);
-        let begins = input.begins();
-        let leaves_a_trace = begins || matches!(input, BranchInput::Abort);
-        if !(is_new && leaves_a_trace) {
-            return Ok(false);
-        }
-        let limit = self.options.unremembered;
-        if self.store.awaiting_table() >= limit {
-            let what = "finished branches await the branch table";
-            return Err(Refusal::Overloaded { what, limit });
-        }
-        if !begins {
-            return Ok(false);
-        }
-        self.lifecycle.admit_promise()?;
-        // A Prepare without an operation takes no holds: its answer is No.
-        let brings_work = match input {
-            BranchInput::Prepare(request) => request.operation.is_some(),
-            _ => true,
-        };
-        if brings_work {
-            self.lifecycle.admit_operation()?;
-        }
-        if let Some(limit) = self.store.queue_limit_exceeded() {
-            let what = "bytes are queued for the journal";
-            return Err(Refusal::Overloaded { what, limit });
-        }
-        self.in_flight.reserve()?;
-        Ok(true)
     }
 
     fn advance(
@@ -312,7 +243,7 @@ impl Branches {
             self.count_finish(entry);
         }
         self.arm_deadline_timer(entry, now);
-        if let Err(reason) = self.carry_out(entry, effects, requester) {
+        if let Err(reason) = self.effects.carry_out(entry, effects, requester) {
             // Pending calls get the reason when the lifecycle stops.
             self.lifecycle.stop(reason);
         }
@@ -349,14 +280,14 @@ impl Branches {
         match finish {
             Finish::Committed { .. } => {
                 self.counters.committed.increment();
-                tracing::debug!(transaction = %tx, participant = %self.options.name, "committed");
+                tracing::debug!(transaction = %tx, participant = %self.participant, "committed");
             }
             Finish::Aborted { reason } => {
                 self.counters.aborted.increment();
-                tracing::debug!(transaction = %tx, participant = %self.options.name, %reason, "aborted");
+                tracing::debug!(transaction = %tx, participant = %self.participant, %reason, "aborted");
             }
             Finish::ReadOnly { .. } => {
-                tracing::debug!(transaction = %tx, participant = %self.options.name, "read-only")
+                tracing::debug!(transaction = %tx, participant = %self.participant, "read-only")
             }
         }
     }
@@ -381,7 +312,7 @@ impl Branches {
     }
 
     /// Marks branches as stored in the branch table. Returns the committed ones.
-    pub(crate) fn mark_stored(&self, transactions: &[TransactionId]) -> Vec<TransactionId> {
+    pub(super) fn mark_stored(&self, transactions: &[TransactionId]) -> Vec<TransactionId> {
         let mut committed = Vec::new();
         for transaction in transactions {
             let mut shard = self.shards.lock(*transaction);
@@ -401,10 +332,20 @@ impl Branches {
         committed
     }
 
+    /// Announces a caller that may have to wait, so that its timeout is checked.
+    pub(super) fn note_waiter(&self) {
+        self.waiter_added.notify_one();
+    }
+
+    /// Resolves when a caller may wait for a branch. Cancel-safe.
+    pub(crate) async fn waiter_added(&self) {
+        self.waiter_added.notified().await;
+    }
+
     /// Refuses callers whose timeout has passed. True if others still wait.
     pub(crate) fn expire_waiters(&self) -> bool {
         let now = Instant::now();
-        let stuck = &self.calls.stuck;
+        let stuck = &self.stuck;
         let mut others_wait = false;
         for mut shard in self.shards.each() {
             for (transaction, entry) in shard.iter_mut() {
@@ -417,51 +358,62 @@ impl Branches {
         others_wait
     }
 
-    /// Retries, once each, the branches that failed in an earlier generation and wait for an operator. Only at shutdown: after a failure
-    /// the resource manager is not called again (R10), and no traffic is affected.
-    pub(crate) async fn retry_at_shutdown(self: &Arc<Self>) {
-        // The participant has stopped, perhaps because the resource manager failed.
-        if self.lifecycle.check_running().is_err() {
-            return;
-        }
-        let mut untried = self.calls.stuck.untried();
-        // A failure ends the loop, so each generation starts with another branch.
-        let first = self.start.generation.starts() as usize % untried.len().max(1);
-        untried.rotate_left(first);
-        for transaction in untried {
-            let Some(decision) = self.pending_decision(transaction) else {
-                continue;
-            };
-            let tried = self.calls.try_once(transaction, decision.call, decision.redo);
-            match tried.await {
-                Some(true) => self.step(transaction, BranchInput::Applied, Requester::Internal),
-                Some(false) => {}
-                None => return,
-            }
-        }
+    /// Reads the entry of a branch that is in memory, under the lock of its shard.
+    pub(super) fn inspect<T>(&self, transaction: TransactionId, read: impl FnOnce(Option<&Entry>) -> T) -> T {
+        read(self.shards.lock(transaction).get(&transaction).map(Box::as_ref))
     }
 
-    /// Marks the decision of a branch as applied. Returns when that is durable. None if the participant stops before that.
-    pub(crate) async fn settle(
-        self: &Arc<Self>,
+    /// Adds a branch in doubt from an earlier generation.
+    pub(super) fn insert_recovered(&self, entry: Entry) {
+        let transaction = entry.branch.transaction();
+        let Some(since) = entry.prepared_at() else {
+            unreachable!("a promise is in doubt after a restart");
+        };
+        self.shards.lock(transaction).insert(transaction, Box::new(entry));
+        self.in_flight.add_recovered();
+        self.counters.recovered_in_doubt.increment();
+        self.in_doubt.recovered(transaction, since);
+    }
+
+    /// Replaces or removes the entry of a branch without an input, unless `keep` breaks for it.
+    pub(super) fn replace<B>(
+        &self,
         transaction: TransactionId,
-    ) -> Option<Result<(), StopReason>> {
-        // An Aborted record is usually not synced (R4), but after a crash an operator would have to settle the branch again.
-        if let Some(decision) = self.pending_decision(transaction) {
-            self.calls.share_settled(&decision.end).await?;
-            if let Err(reason) = self.store.record_end(&decision.end).await {
-                return Some(Err(reason));
-            }
+        keep: impl FnOnce(&Entry) -> ControlFlow<B>,
+        with: impl FnOnce(Option<Entry>) -> Option<Entry>,
+    ) -> ControlFlow<B> {
+        let mut shard = self.shards.lock(transaction);
+        if let Some(known) = shard.get(&transaction) {
+            keep(known)?;
         }
-        self.step(transaction, BranchInput::Applied, Requester::Internal);
-        Some(Ok(()))
+        let known = shard.remove(&transaction).map(|known| *known);
+        if let Some(known) = &known
+            && let Some(since) = known.prepared_at()
+        {
+            tracing::debug!(%transaction, %since, "promise outdated; replaced by the state in the shared journal");
+            self.in_doubt.resolved(transaction);
+            let unknown = Branch::unknown(transaction);
+            self.in_flight.update(known.branch.is_in_flight(), &unknown);
+        }
+        if let Some(entry) = with(known) {
+            if let Some(since) = entry.prepared_at() {
+                self.in_flight.add_recovered();
+                self.in_doubt.prepared(transaction, since);
+            }
+            shard.insert(transaction, Box::new(entry));
+        }
+        ControlFlow::Continue(())
     }
 
-    fn pending_decision(&self, transaction: TransactionId) -> Option<PendingDecision> {
-        self.shards
-            .lock(transaction)
-            .get(&transaction)?
-            .pending_decision()
+    /// Marks every promise as outdated, so that it is read from the shared journal again before its vote is repeated. For a cluster that
+    /// replaces a lost one: another process may know a decision that the new cluster lacks, and this process must not vote without it.
+    pub(crate) fn doubt_promises(&self) {
+        for mut shard in self.shards.each() {
+            let promises = shard
+                .values_mut()
+                .filter(|entry| entry.branch.in_doubt().is_some());
+            promises.for_each(|entry| entry.promised_at = None);
+        }
     }
 
     /// Fails all pending calls. For a participant that has stopped.
@@ -473,9 +425,12 @@ impl Branches {
 
     /// Resolves when every branch has finished, except those that wait for an operator.
     pub(crate) async fn all_finished(&self) {
-        self.in_flight
-            .drained_to(|| self.calls.stuck.set_aside_count())
-            .await;
+        self.in_flight.drained_to(|| self.stuck.set_aside_count()).await;
+    }
+
+    /// Branches that the resource manager cannot finish.
+    pub(crate) fn stuck(&self) -> usize {
+        self.stuck.list().len()
     }
 
     /// Branches that are not finished.

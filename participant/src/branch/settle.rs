@@ -1,31 +1,63 @@
-//! Branches whose decision an operator has applied by hand.
+//! Branches that are set aside: an operator has them retried, or applies their decision by hand.
 
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
-use unanimo_core::TransactionId;
+use tokio_util::task::TaskTracker;
+use unanimo_core::{BranchInput, Generation, ParticipantId, TransactionId};
 
+use super::dependencies::Dependencies;
+use super::entry::{PendingDecision, Requester};
 use super::registry::Branches;
+use crate::StopReason;
 use crate::error::Refusal;
-use crate::lifecycle::watched;
-use crate::resource_manager::{Release, SettleError, StuckCall};
+use crate::lifecycle::{Lifecycle, watched};
+use crate::resource_manager::{NotSetAside, Release, ResourceCalls, SettleError, StuckCall};
+use crate::storage::Store;
 
-impl Branches {
+#[derive(Clone)]
+pub(crate) struct SetAsideBranches {
+    branches: Arc<Branches>,
+    calls: Arc<ResourceCalls>,
+    store: Arc<Store>,
+    participant: ParticipantId,
+    generation: Generation,
+    lifecycle: Arc<Lifecycle>,
+    tasks: TaskTracker,
+}
+
+impl SetAsideBranches {
+    pub(crate) fn new(branches: &Arc<Branches>, dependencies: &Dependencies) -> Self {
+        Self {
+            branches: Arc::clone(branches),
+            calls: Arc::clone(&dependencies.calls),
+            store: Arc::clone(&dependencies.store),
+            participant: dependencies.options.name.clone(),
+            generation: dependencies.start.generation,
+            lifecycle: Arc::clone(&dependencies.lifecycle),
+            tasks: dependencies.tasks.clone(),
+        }
+    }
+
+    /// Has the resource manager called again for a branch that was set aside.
+    pub(crate) fn retry(&self, transaction: TransactionId) -> Result<(), NotSetAside> {
+        self.calls.stuck.release(transaction, Release::Retry)?;
+        self.log_release(transaction, Release::Retry);
+        Ok(())
+    }
+
     /// Marks the decision of a branch that was set aside as applied. Returns when that is durable.
-    pub(crate) async fn settle_set_aside(
-        self: &Arc<Self>,
-        transaction: TransactionId,
-    ) -> Result<(), SettleError> {
+    pub(crate) async fn settle(&self, transaction: TransactionId) -> Result<(), SettleError> {
         if let Err(Refusal::Stopped(reason)) = self.lifecycle.check_running() {
             return Err(SettleError::Stopped(reason));
         }
         self.calls.settle(transaction).await?;
         self.log_release(transaction, Release::Settled);
         let (sender, settled) = oneshot::channel();
-        let branches = Arc::clone(self);
+        let this = self.clone();
         // A task of its own, so that a cancelled caller does not interrupt it. A shutdown waits for it.
         self.tasks.spawn(watched(&self.lifecycle, async move {
-            if let Some(settled) = branches.settle(transaction).await {
+            if let Some(settled) = this.record_settled(transaction).await {
                 // The caller may have been cancelled.
                 let _ = sender.send(settled);
             }
@@ -37,10 +69,10 @@ impl Branches {
         }
     }
 
-    /// As [`settle_set_aside`](Self::settle_set_aside), for a coordinator that delivers this decision on behalf of an operator. A
+    /// As [`settle`](Self::settle), for a coordinator that delivers this decision on behalf of an operator. A
     /// branch that is not set aside gets the decision as usual.
-    pub(crate) async fn settle_delivered(
-        self: &Arc<Self>,
+    pub(super) async fn settle_delivered(
+        &self,
         transaction: TransactionId,
         decision: StuckCall,
     ) -> Result<(), Refusal> {
@@ -49,13 +81,58 @@ impl Branches {
         if stuck.is_none() {
             return Ok(());
         }
-        match self.settle_set_aside(transaction).await {
+        match self.settle(transaction).await {
             Ok(()) | Err(SettleError::NotSetAside(_)) => Ok(()),
             Err(SettleError::Stopped(reason)) => Err(Refusal::Stopped(reason)),
         }
     }
 
-    pub(crate) fn log_release(&self, transaction: TransactionId, release: Release) {
-        tracing::warn!(participant = %self.options.name, %transaction, ?release, "operator released a branch that was set aside");
+    /// Retries, once each, the branches that failed in an earlier generation and wait for an operator. Only at shutdown: after a failure
+    /// the resource manager is not called again (R10), and no traffic is affected.
+    pub(crate) async fn retry_at_shutdown(&self) {
+        // The participant has stopped, perhaps because the resource manager failed.
+        if self.lifecycle.check_running().is_err() {
+            return;
+        }
+        let mut untried = self.calls.stuck.untried();
+        // A failure ends the loop, so each generation starts with another branch.
+        let first = self.generation.starts() as usize % untried.len().max(1);
+        untried.rotate_left(first);
+        for transaction in untried {
+            let Some(decision) = self.pending_decision(transaction) else {
+                continue;
+            };
+            let tried = self.calls.try_once(transaction, decision.call, decision.redo);
+            match tried.await {
+                Some(true) => self
+                    .branches
+                    .step(transaction, BranchInput::Applied, Requester::Internal),
+                Some(false) => {}
+                None => return,
+            }
+        }
+    }
+
+    /// Marks the decision of a branch as applied. Returns when that is durable. None if the participant stops before that.
+    async fn record_settled(&self, transaction: TransactionId) -> Option<Result<(), StopReason>> {
+        // An Aborted record is usually not synced (R4), but after a crash an operator would have to settle the branch again.
+        if let Some(decision) = self.pending_decision(transaction) {
+            self.calls.share_settled(&decision.end).await?;
+            if let Err(reason) = self.store.record_end(&decision.end).await {
+                return Some(Err(reason));
+            }
+        }
+        self.branches
+            .step(transaction, BranchInput::Applied, Requester::Internal);
+        Some(Ok(()))
+    }
+
+    fn pending_decision(&self, transaction: TransactionId) -> Option<PendingDecision> {
+        self.branches
+            .inspect(transaction, |entry| entry?.pending_decision())
+    }
+
+    fn log_release(&self, transaction: TransactionId, release: Release) {
+        tracing::warn!(participant = %self.participant, %transaction, ?release, "operator released a branch that was set aside");
     }
 }

@@ -1,34 +1,69 @@
 //! Branches of which another process of the participant may know more: it may have promised or committed them, or work on them.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
+use tokio_util::task::TaskTracker;
 use unanimo_core::participant::Backoff;
 use unanimo_core::table::Witness;
-use unanimo_core::{Branch, BranchInput, BranchPhase, Finish, Prepared, TransactionId, Vote};
+use unanimo_core::{Branch, BranchInput, BranchPhase, Finish, ParticipantId, Prepared, TransactionId, Vote};
 use unanimo_trace::Span;
 
+use super::dependencies::Dependencies;
 use super::entry::{Entry, Requester};
 use super::registry::Branches;
-use super::shards::Shard;
 use crate::error::Refusal;
-use crate::lifecycle::watched;
+use crate::lifecycle::{Lifecycle, watched};
 use crate::peers::Answer;
-use crate::resource_manager::{JournaledBranch, POLL_EVERY, Release, SharedCalls, StuckCall};
+use crate::resource_manager::{JournaledBranch, POLL_EVERY, Release, ResourceCalls, SharedCalls, StuckCall};
+use crate::storage::Store;
 
 /// Maximum pause between two lookups of a promise.
 const MAX_POLL_PAUSE: Duration = Duration::from_millis(500);
 
-impl Branches {
-    /// Whether the shared journal has to be read before the input. A tombstone is a hint of this process only, and a promise may be
-    /// [outdated](Entry::is_outdated).
-    pub(super) fn others_may_know(
-        &self,
-        shared: &SharedCalls,
+/// The branches of a participant whose processes share a journal.
+pub(crate) struct SharedBranches {
+    branches: Arc<Branches>,
+    shared: Arc<SharedCalls>,
+    calls: Arc<ResourceCalls>,
+    store: Arc<Store>,
+    participant: ParticipantId,
+    lifecycle: Arc<Lifecycle>,
+    tasks: TaskTracker,
+}
+
+impl SharedBranches {
+    /// None for a participant with a data folder.
+    pub(crate) fn new(branches: &Arc<Branches>, dependencies: &Dependencies) -> Option<Self> {
+        Some(Self {
+            shared: dependencies.calls.shared.clone()?,
+            branches: Arc::clone(branches),
+            calls: Arc::clone(&dependencies.calls),
+            store: Arc::clone(&dependencies.store),
+            participant: dependencies.options.name.clone(),
+            lifecycle: Arc::clone(&dependencies.lifecycle),
+            tasks: dependencies.tasks.clone(),
+        })
+    }
+
+    /// As [`Branches::step`], after a lookup in the shared journal if another process may know more.
+    pub(super) fn step(
+        self: &Arc<Self>,
         transaction: TransactionId,
-        input: &BranchInput,
-    ) -> bool {
+        input: BranchInput,
+        requester: Requester,
+    ) {
+        match self.others_may_know(transaction, &input) {
+            true => self.look_up(transaction, input, requester),
+            false => self.branches.step(transaction, input, requester),
+        }
+    }
+
+    /// Whether the shared journal has to be read before the input. A tombstone is a hint of this process only, and a promise may be
+    /// [outdated](Self::is_outdated).
+    fn others_may_know(&self, transaction: TransactionId, input: &BranchInput) -> bool {
         let (asks, is_vote) = match input {
             BranchInput::Commit { .. } | BranchInput::Abort => (true, false),
             // An operation needs no lookup: it locks the transaction in the database.
@@ -41,37 +76,32 @@ impl Branches {
             | BranchInput::Applied
             | BranchInput::TimerFired => return false,
         };
-        let shard = self.shards.lock(transaction);
-        let Some(entry) = shard.get(&transaction) else {
-            return asks || matches!(self.store.branch(transaction), Ok(Some(_)));
-        };
-        match entry.branch.phase() {
-            BranchPhase::Unknown => asks,
-            // Another process may hold joined work, or have promised.
-            BranchPhase::Finished(Finish::Aborted { .. } | Finish::ReadOnly { .. }) => true,
-            BranchPhase::Joining { done: None, .. } => !is_vote,
-            BranchPhase::Prepared(_) => is_vote && entry.is_outdated(shared),
-            // Another process may have promised while this one works on a repeated Prepare.
-            phase => is_unresolved(phase) && matches!(input, BranchInput::Commit { .. }),
-        }
+        self.branches.inspect(transaction, |entry| {
+            let Some(entry) = entry else {
+                return asks || matches!(self.store.branch(transaction), Ok(Some(_)));
+            };
+            match entry.branch.phase() {
+                BranchPhase::Unknown => asks,
+                // Another process may hold joined work, or have promised.
+                BranchPhase::Finished(Finish::Aborted { .. } | Finish::ReadOnly { .. }) => true,
+                BranchPhase::Joining { done: None, .. } => !is_vote,
+                BranchPhase::Prepared(_) => is_vote && self.is_outdated(entry),
+                // Another process may have promised while this one works on a repeated Prepare.
+                phase => is_unresolved(phase) && matches!(input, BranchInput::Commit { .. }),
+            }
+        })
     }
 
     /// Reads the shared journal, and then gives the input to the branch, or passes it on to the process that works on it.
-    pub(super) fn look_up(
-        self: &Arc<Self>,
-        shared: &Arc<SharedCalls>,
-        transaction: TransactionId,
-        input: BranchInput,
-        requester: Requester,
-    ) {
-        let (this, shared, span) = (Arc::clone(self), Arc::clone(shared), Span::current());
+    fn look_up(self: &Arc<Self>, transaction: TransactionId, input: BranchInput, requester: Requester) {
+        let (this, span) = (Arc::clone(self), Span::current());
         self.tasks.spawn(watched(&self.lifecycle, async move {
             let until = requester.waits_until().unwrap_or_else(Instant::now);
             // Both are cancel-safe; the caller retries.
             let asked = tokio::select! {
                 biased;
                 reason = this.lifecycle.stopped() => Err(Refusal::Stopped(reason)),
-                asked = timeout_at(until, this.ask_others(&shared, transaction, &input)) => {
+                asked = timeout_at(until, this.ask_others(transaction, &input)) => {
                     asked.map_err(|_| Refusal::NotYet)
                 }
             };
@@ -82,13 +112,13 @@ impl Branches {
                     if let (Vote::ReadOnly, BranchInput::Prepare(request)) = (&vote.vote, &input) {
                         let request_hash = request.request_hash;
                         let branch = Branch::finished(transaction, Finish::ReadOnly { request_hash });
-                        this.replace(&shared, transaction, |_| Some(Entry::new(branch, false)));
-                        this.remember_read_only(transaction, request.deadline);
+                        this.replace(transaction, |_| Some(Entry::new(branch, false)));
+                        this.branches.remember_read_only(transaction, request.deadline);
                     }
                     _ = requester.answer_vote(&vote);
                 }
                 Ok(Some(Some(Answer::Acknowledged))) => _ = requester.answer_acknowledged(),
-                Ok(Some(None)) => span.enter(|| this.step_known(transaction, input, requester)),
+                Ok(Some(None)) => span.enter(|| this.branches.step(transaction, input, requester)),
                 Ok(None) => requester.refuse(Refusal::ShuttingDown),
                 Err(refused) => requester.refuse(refused),
             }
@@ -97,12 +127,8 @@ impl Branches {
 
     /// The answer of the process that works on the branch, or of the shared journal. The inner option is none if the branch of this
     /// process has to answer, the outer one if the participant stops.
-    async fn ask_others(
-        self: &Arc<Self>,
-        shared: &SharedCalls,
-        transaction: TransactionId,
-        input: &BranchInput,
-    ) -> Option<Option<Answer>> {
+    async fn ask_others(&self, transaction: TransactionId, input: &BranchInput) -> Option<Option<Answer>> {
+        let shared = &*self.shared;
         let mut backoff = Backoff::new(POLL_EVERY, MAX_POLL_PAUSE);
         loop {
             match self.calls.find(shared, transaction).await? {
@@ -133,23 +159,23 @@ impl Branches {
                         }
                     }
                     let branch = Branch::finished(transaction, Finish::Committed { request_hash });
-                    self.replace(shared, transaction, |_| Some(Entry::new(branch, true)));
+                    self.replace(transaction, |_| Some(Entry::new(branch, true)));
                     return Some(None);
                 }
                 JournaledBranch::Unprepared { .. } if !matches!(input, BranchInput::Commit { .. }) => {
-                    self.forget_outdated(shared, transaction);
+                    self.forget_outdated(transaction);
                     return Some(None);
                 }
                 JournaledBranch::Nothing => {
                     // Another process may have closed the transaction since the last heartbeat.
-                    self.raise_watermark(shared.closed());
-                    self.forget_outdated(shared, transaction);
+                    self.branches.raise_watermark(shared.closed());
+                    self.forget_outdated(transaction);
                     return Some(None);
                 }
                 // A Commit needs a Yes, so an unprepared promise is lost. The resource manager reports that, and an operator has to help.
                 JournaledBranch::Promised { promise, witness }
                 | JournaledBranch::Unprepared { promise, witness } => {
-                    if !self.adopt(shared, transaction, promise, witness) {
+                    if !self.adopt(transaction, promise, witness) {
                         return Some(None);
                     }
                     // The branch can take over the promise once the call of this process has ended.
@@ -160,27 +186,21 @@ impl Branches {
     }
 
     /// Forgets an outdated promise, which is lost, or which another process has aborted.
-    fn forget_outdated(&self, shared: &SharedCalls, transaction: TransactionId) {
-        self.replace(shared, transaction, |known| {
+    fn forget_outdated(&self, transaction: TransactionId) {
+        self.replace(transaction, |known| {
             known.filter(|known| known.branch.is_finished())
         });
     }
 
     fn is_in_flight(&self, transaction: TransactionId) -> bool {
-        let shard = self.shards.lock(transaction);
-        let known = shard.get(&transaction);
-        known.is_some_and(|known| known.branch.is_in_flight())
+        self.branches.inspect(transaction, |known| {
+            known.is_some_and(|known| known.branch.is_in_flight())
+        })
     }
 
     /// Takes over a promise of another process, unless the branch is in flight here. True if this process still works on the branch.
-    pub(super) fn adopt(
-        &self,
-        shared: &SharedCalls,
-        transaction: TransactionId,
-        promise: Prepared,
-        witness: Witness,
-    ) -> bool {
-        self.replace(shared, transaction, |_| {
+    fn adopt(&self, transaction: TransactionId, promise: Prepared, witness: Witness) -> bool {
+        self.replace(transaction, |_| {
             let mut entry = Entry::new(Branch::promised(transaction, promise), false);
             entry.promised_at = Some(witness);
             Some(entry)
@@ -189,77 +209,55 @@ impl Branches {
 
     /// Replaces what this process knows of a branch, unless that is newer than what the journal had. True if this process still works on
     /// the branch, and may vote No although the journal has a promise.
-    fn replace(
-        &self,
-        shared: &SharedCalls,
-        transaction: TransactionId,
-        with: impl FnOnce(Option<Entry>) -> Option<Entry>,
-    ) -> bool {
-        let mut shard = self.shards.lock(transaction);
-        if let Some(known) = shard.get(&transaction)
-            && !known.is_hint(shared)
-        {
-            return is_unresolved(known.branch.phase());
-        }
-        let known = shard.remove(&transaction).map(|known| *known);
-        if let Some(known) = &known
-            && let Some(since) = known.prepared_at()
-        {
-            tracing::debug!(%transaction, %since, "promise outdated; replaced by the state in the shared journal");
-            self.in_doubt.resolved(transaction);
-            let unknown = Branch::unknown(transaction);
-            self.in_flight.update(known.branch.is_in_flight(), &unknown);
-        }
-        if let Some(entry) = with(known) {
-            self.insert_known(&mut shard, entry);
-        }
-        false
+    fn replace(&self, transaction: TransactionId, with: impl FnOnce(Option<Entry>) -> Option<Entry>) -> bool {
+        let keep = |known: &Entry| match self.is_hint(known) {
+            true => ControlFlow::Continue(()),
+            false => ControlFlow::Break(is_unresolved(known.branch.phase())),
+        };
+        self.branches.replace(transaction, keep, with) == ControlFlow::Break(true)
     }
 
-    fn insert_known(&self, shard: &mut Shard, entry: Entry) {
-        let transaction = entry.branch.transaction();
-        if let Some(since) = entry.prepared_at() {
-            self.in_flight.add_recovered();
-            self.in_doubt.prepared(transaction, since);
+    /// Whether the shared journal may have a newer state.
+    fn is_hint(&self, entry: &Entry) -> bool {
+        match entry.branch.phase() {
+            BranchPhase::Unknown => true,
+            BranchPhase::Finished(finish) => !matches!(finish, Finish::Committed { .. }),
+            BranchPhase::Prepared(_) => self.is_outdated(entry),
+            _ => false,
         }
-        shard.insert(transaction, Box::new(entry));
     }
 
-    /// Marks every promise as outdated, so that it is read again before its vote is repeated. For a cluster that replaces a lost
-    /// one: another process may know a decision that the new cluster lacks, and this process must not vote without it.
-    pub(crate) fn doubt_promises(&self) {
-        for mut shard in self.shards.each() {
-            let promises = shard
-                .values_mut()
-                .filter(|entry| entry.branch.in_doubt().is_some());
-            promises.for_each(|entry| entry.promised_at = None);
-        }
+    /// Whether a promise has to be read again before a vote: one of an earlier generation may be missing in the data, and one from before
+    /// a [restore](Branches::doubt_promises) may be decided.
+    fn is_outdated(&self, entry: &Entry) -> bool {
+        let generation = entry.promised_at.map(|witness| witness.generation);
+        generation != Some(self.shared.generation())
     }
 
     /// Takes over promises whose process may have died, and commits that were settled elsewhere. None if the participant stops.
-    pub(crate) async fn adopt_open_promises(self: &Arc<Self>, shared: &SharedCalls) -> Option<()> {
+    pub(crate) async fn adopt_open_promises(&self) -> Option<()> {
         // While the database is unavailable there is nothing to take over.
-        let open = shared.journal.open_promises().await;
+        let open = self.shared.journal.open_promises().await;
         for transaction in open.unwrap_or_default() {
             if self.is_in_flight(transaction) {
                 continue;
             }
             if let JournaledBranch::Promised { promise, witness } =
-                self.calls.find(shared, transaction).await?
+                self.calls.find(&self.shared, transaction).await?
             {
-                tracing::info!(%transaction, participant = %self.options.name, "took over a promise in doubt");
-                self.adopt(shared, transaction, promise, witness);
+                tracing::info!(%transaction, participant = %self.participant, "took over a promise in doubt");
+                self.adopt(transaction, promise, witness);
             }
         }
-        self.retry_settled(shared).await
+        self.retry_settled().await
     }
 
     /// Retries the commits that are set aside here, and that an operator has settled at another process. None if the participant stops.
-    async fn retry_settled(&self, shared: &SharedCalls) -> Option<()> {
+    async fn retry_settled(&self) -> Option<()> {
         let stuck = self.calls.stuck.list().into_iter();
         let commits = stuck.filter(|branch| branch.set_aside && branch.call == StuckCall::Commit);
         for transaction in commits.map(|branch| branch.transaction) {
-            if let JournaledBranch::Committed { .. } = self.calls.find(shared, transaction).await? {
+            if let JournaledBranch::Committed { .. } = self.calls.find(&self.shared, transaction).await? {
                 // An operator may have released it here as well.
                 let _ = self.calls.stuck.release(transaction, Release::Retry);
             }
@@ -277,23 +275,4 @@ fn is_unresolved(phase: &BranchPhase) -> bool {
             | BranchPhase::Preparing(_)
             | BranchPhase::Aborting { .. }
     )
-}
-
-impl Entry {
-    /// Whether the shared journal may have a newer state.
-    fn is_hint(&self, shared: &SharedCalls) -> bool {
-        match self.branch.phase() {
-            BranchPhase::Unknown => true,
-            BranchPhase::Finished(finish) => !matches!(finish, Finish::Committed { .. }),
-            BranchPhase::Prepared(_) => self.is_outdated(shared),
-            _ => false,
-        }
-    }
-
-    /// Whether its promise has to be read again before a vote: one of an earlier generation may be missing in the data, and one from before
-    /// a [restore](Branches::doubt_promises) may be decided.
-    fn is_outdated(&self, shared: &SharedCalls) -> bool {
-        let generation = self.promised_at.map(|witness| witness.generation);
-        generation != Some(shared.generation())
-    }
 }

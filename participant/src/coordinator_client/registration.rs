@@ -11,8 +11,9 @@ use unanimo_proto::transport::Credentials;
 use unanimo_proto::{ErrorReason, Registering};
 
 use crate::backoff::Jitter;
-use crate::branch::Branches;
+use crate::branch::Recovery;
 use crate::lifecycle::Lifecycle;
+use crate::resource_manager::ResourceCalls;
 use crate::storage::Store;
 use crate::{ParticipantOptions, StopReason};
 use unanimo_core::participant::Backoff;
@@ -115,7 +116,8 @@ pub(crate) struct Registrar {
     /// The end of the journal when this generation started: see [`Reach`](unanimo_core::Reach).
     pub(crate) reach: Position,
     pub(crate) store: Arc<Store>,
-    pub(crate) branches: Arc<Branches>,
+    pub(crate) calls: Arc<ResourceCalls>,
+    pub(crate) recovery: Arc<Recovery>,
     /// Transactions that the resource manager has prepared without a Prepared record.
     pub(crate) unpromised: Vec<TransactionId>,
     pub(crate) lifecycle: Arc<Lifecycle>,
@@ -179,7 +181,7 @@ impl Registrar {
         tokio::select! {
             biased;
             _ = self.lifecycle.stopped() => {}
-            () = self.branches.abort_unpromised(&self.unpromised) => self.lifecycle.register(),
+            () = self.recovery.abort_unpromised(&self.unpromised) => self.lifecycle.register(),
         }
     }
 
@@ -202,7 +204,7 @@ impl Registrar {
                 continue;
             }
             // In this order, so that the position covers every branch that has ended.
-            let ended = self.branches.calls.ended.end();
+            let ended = self.calls.ended.end();
             let reached = self.store.durable();
             let registered = tokio::select! {
                 () = self.lifecycle.stopping() => return,
@@ -244,7 +246,7 @@ impl Registrar {
                     self.identity.set(identity);
                     early.reset();
                 }
-                Ok(_) => self.branches.calls.ended.confirm(ended),
+                Ok(_) => self.calls.ended.confirm(ended),
                 Err(_) => {}
             }
         }

@@ -19,9 +19,9 @@ use super::registration::{
     register_once,
 };
 use crate::backoff::Jitter;
-use crate::branch::Branches;
+use crate::branch::{Branches, SharedBranches};
 use crate::lifecycle::Lifecycle;
-use crate::resource_manager::SharedCalls;
+use crate::resource_manager::{ResourceCalls, SharedCalls};
 use crate::shared_journal::SharedState;
 use crate::{ParticipantOptions, StopReason};
 
@@ -36,7 +36,9 @@ pub(crate) struct SharedRegistrar {
     pub(crate) identity: IdentityHeader,
     pub(crate) options: Arc<ParticipantOptions>,
     pub(crate) shared: Arc<SharedCalls>,
+    pub(crate) calls: Arc<ResourceCalls>,
     pub(crate) branches: Arc<Branches>,
+    pub(crate) shared_branches: Arc<SharedBranches>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) jitter: Arc<Jitter>,
     /// Whether the last call of the shared journal has failed.
@@ -159,8 +161,8 @@ impl SharedRegistrar {
     /// Adopts promises whose process may be dead, until the participant stops. A loop of its own, because it waits while the data is
     /// not registered.
     async fn keep_adopting(&self) {
-        while self.branches.adopt_open_promises(&self.shared).await.is_some()
-            && self.branches.calls.wait(EVERY).await.is_some()
+        while self.shared_branches.adopt_open_promises().await.is_some()
+            && self.calls.wait(EVERY).await.is_some()
         {}
     }
 
@@ -200,7 +202,7 @@ impl SharedRegistrar {
         }
         let journal = &self.shared.journal;
         let confirm = || journal.confirm(generation, identity);
-        self.branches.calls.retry_until_done("confirm", confirm).await?;
+        self.calls.retry_until_done("confirm", confirm).await?;
         note_replaced(&self.options, &self.identity, identity);
         self.belong_to(identity);
         // The server may have restarted meanwhile. Then the next round registers its data again.

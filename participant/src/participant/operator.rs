@@ -3,13 +3,13 @@
 use unanimo_core::TransactionId;
 
 use super::Participant;
-use crate::resource_manager::{NotSetAside, Release, SettleError, StuckBranch};
+use crate::resource_manager::{NotSetAside, SettleError, StuckBranch};
 
 impl Participant {
     /// Branches that the resource manager cannot finish. Any entry is an alarm; `docs/operations/runbook.md`, "Branches changed
     /// by hand", has the remedy.
     pub fn stuck_branches(&self) -> Vec<StuckBranch> {
-        self.inner.branches.calls.stuck.list()
+        self.inner.calls.stuck.list()
     }
 
     /// Retries a branch that was [set aside](StuckBranch::set_aside), after its data has been repaired.
@@ -18,10 +18,7 @@ impl Participant {
     ///
     /// [`NotSetAside`]; nothing was done.
     pub fn retry_branch(&self, transaction: TransactionId) -> Result<(), NotSetAside> {
-        let stuck = &self.inner.branches.calls.stuck;
-        stuck.release(transaction, Release::Retry)?;
-        self.inner.branches.log_release(transaction, Release::Retry);
-        Ok(())
+        self.inner.set_aside.retry(transaction)
     }
 
     /// Marks the decision of a branch that was [set aside](StuckBranch::set_aside) as applied, without calling the resource
@@ -32,6 +29,6 @@ impl Participant {
     ///
     /// [`SettleError::NotSetAside`] if nothing was done, and [`SettleError::Stopped`] if the participant has stopped.
     pub async fn settle_branch(&self, transaction: TransactionId) -> Result<(), SettleError> {
-        self.inner.branches.settle_set_aside(transaction).await
+        self.inner.set_aside.settle(transaction).await
     }
 }

@@ -58,7 +58,7 @@ impl Participant {
         // Both are cancel-safe; a dropped call ends as in a crash.
         let recovered = tokio::select! {
             biased;
-            recovered = inner.branches.recover(promises) => recovered,
+            recovered = inner.recovery.recover(promises) => recovered,
             _ = inner.lifecycle.stopped() => None,
         };
         let unpromised = match recovered {
@@ -83,13 +83,15 @@ impl Participant {
         inner.lifecycle.serve();
         // Before any task starts that may stop the participant.
         inner.recovered.send_replace(true);
-        if let Some(shared) = &inner.branches.calls.shared {
+        if let (Some(shared), Some(shared_branches)) = (&inner.calls.shared, &inner.shared_branches) {
             let registrar = SharedRegistrar {
                 client: inner.client.clone(),
                 credentials: inner.credentials.clone(),
                 identity: inner.identity.clone(),
                 options: Arc::clone(&inner.options),
                 shared: Arc::clone(shared),
+                calls: Arc::clone(&inner.calls),
+                shared_branches: Arc::clone(shared_branches),
                 branches: Arc::clone(&inner.branches),
                 lifecycle: Arc::clone(&inner.lifecycle),
                 jitter: Arc::clone(&inner.jitter),
@@ -126,7 +128,8 @@ impl Participant {
                 generation: inner.generation,
                 reach: inner.reach,
                 store: Arc::clone(&inner.store),
-                branches: Arc::clone(&inner.branches),
+                calls: Arc::clone(&inner.calls),
+                recovery: Arc::clone(&inner.recovery),
                 unpromised,
                 lifecycle: Arc::clone(&inner.lifecycle),
                 jitter: Arc::clone(&inner.jitter),

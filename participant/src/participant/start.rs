@@ -19,12 +19,15 @@ use super::{Inner, Participant};
 use crate::background::spawn_tasks;
 use crate::backoff::Jitter;
 use crate::blocking::{on_blocking_thread, run_blocking};
-use crate::branch::{Branches, BranchesInDoubt, Dependencies};
+use crate::branch::{
+    Branches, BranchesInDoubt, CommitSyncer, Dependencies, Inbound, Recovery, SetAsideBranches,
+    SharedBranches,
+};
 use crate::lifecycle::{Lifecycle, StartGuard, spawn_watched};
 use crate::observer::observe;
 use crate::peers::Peers;
 use crate::resource_manager::{
-    AnyResourceManager, EndedTransactions, FailureLog, ResourceCalls, SharedCalls, StuckBranches,
+    AnyResourceManager, EndedTransactions, FailureLog, PendingSync, ResourceCalls, SharedCalls, StuckBranches,
 };
 use crate::statistics::Counters;
 use crate::storage::{BranchTable, RecentEnds, Store, VolatileDisk};
@@ -247,11 +250,11 @@ impl Participant {
                 .iter()
                 .map(|promise| promise.branch.transaction());
             let stuck = StuckBranches::new(options.name.clone(), recovered.collect(), replayed.failed_before);
-            let branches = Arc::new(Branches::new(Dependencies {
+            let dependencies = Dependencies {
                 options: Arc::clone(&options),
                 start,
                 store: Arc::clone(&store),
-                calls: ResourceCalls {
+                calls: Arc::new(ResourceCalls {
                     manager,
                     shared: journal.map(|journal| {
                         let (name, clock) = (options.name.clone(), Arc::clone(&parts.clock));
@@ -272,14 +275,17 @@ impl Participant {
                     lacks_prepared: AtomicBool::new(false),
                     ended: EndedTransactions::default(),
                     missing_holds: tokio::sync::Mutex::default(),
-                },
+                }),
+                pending_sync: Arc::new(PendingSync::new(options.in_flight)),
                 in_doubt: Arc::clone(&in_doubt),
                 lifecycle: Arc::clone(&lifecycle),
                 counters: Arc::clone(&counters),
                 clock: Arc::clone(&parts.clock),
                 tasks: tasks.clone(),
-            }));
-            spawn_tasks(&branches, parts.writing);
+            };
+            let branches = Arc::new(Branches::new(&dependencies));
+            let shared_branches = SharedBranches::new(&branches, &dependencies).map(Arc::new);
+            spawn_tasks(&branches, &dependencies, parts.writing);
             spawn_watched(
                 &lifecycle,
                 observe(
@@ -298,7 +304,13 @@ impl Participant {
                     generation,
                     reach: start.position,
                     store,
+                    inbound: Arc::new(Inbound::new(&branches, shared_branches.clone(), &dependencies)),
+                    set_aside: SetAsideBranches::new(&branches, &dependencies),
+                    commit_syncer: CommitSyncer::new(&branches, &dependencies),
+                    recovery: Arc::new(Recovery::new(&branches, &dependencies)),
+                    calls: dependencies.calls,
                     branches,
+                    shared_branches,
                     in_doubt,
                     lifecycle,
                     counters,

@@ -119,11 +119,11 @@ impl Inner {
         self.tasks.close();
         let ending = async {
             // Pending commits may hold locks that running calls wait for, and some calls may never end.
-            self.branches.sync_commits().await;
+            self.commit_syncer.sync().await;
             self.tasks.wait().await;
-            self.branches.sync_commits().await;
-            self.branches.retry_at_shutdown().await;
-            self.branches.calls.leave().await;
+            self.commit_syncer.sync().await;
+            self.set_aside.retry_at_shutdown().await;
+            self.calls.leave().await;
         };
         // A separate deadline, because one branch in doubt uses up that of the drain.
         if timeout(patience, ending).await.is_err() {

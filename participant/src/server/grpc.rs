@@ -36,7 +36,7 @@ impl Participant {
         let handlers = Arc::new(EndpointHandlers {
             options: Arc::clone(self.options()),
             checks_callers: self.credentials().is_some(),
-            branches: Arc::clone(self.branches()),
+            inbound: Arc::clone(self.inbound()),
             lifecycle: Arc::clone(self.lifecycle()),
             clock: Arc::clone(self.clock()),
             identity: self.identity().clone(),

@@ -7,7 +7,6 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
-use unanimo_core::table::Witness;
 use unanimo_core::{BranchInput, Operation, ParticipantId, PrepareRequest, TransactionId};
 use unanimo_proto::exchange::{Participants, Responder};
 use unanimo_proto::identity::IdentityHeader;
@@ -21,7 +20,7 @@ use unanimo_proto::{
 use unanimo_trace::{Span, TraceContext};
 
 use crate::ParticipantOptions;
-use crate::branch::{Branches, ReplyHandle, Requester, Waiter};
+use crate::branch::{Inbound, ReplyHandle, Requester, Waiter};
 use crate::error::Refusal;
 use crate::lifecycle::Lifecycle;
 use crate::metrics::{self, Metrics};
@@ -33,7 +32,7 @@ pub(crate) struct EndpointHandlers {
     pub(crate) options: Arc<ParticipantOptions>,
     /// Whether callers need a certificate.
     pub(crate) checks_callers: bool,
-    pub(crate) branches: Arc<Branches>,
+    pub(crate) inbound: Arc<Inbound>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) clock: Arc<dyn Clock>,
     /// Identity of the cluster that this participant belongs to.
@@ -124,7 +123,7 @@ impl EndpointHandlers {
             }
             ParticipantMessage::Commit(message) => {
                 let committed = |this: &Self, ()| {
-                    let reached = Some(this.reached()?);
+                    let reached = Some(this.inbound.reached()?);
                     Ok(ParticipantReply::Committed { reached })
                 };
                 let span = self.span("Participant/Commit", trace, message.transaction);
@@ -190,14 +189,13 @@ impl EndpointHandlers {
             self.check(&request.cluster, &request.participant)?;
             let message = CommitMessage::try_from(request)?;
             if applied_by == Applier::Operator {
-                let settled = self
-                    .branches
-                    .settle_delivered(message.transaction, StuckCall::Commit);
-                settled.await?;
+                self.inbound
+                    .settle(message.transaction, StuckCall::Commit)
+                    .await?;
             }
             self.ask_and_wait(|handle| self.begin_commit(&message, handle))
                 .await?;
-            let reached = self.reached()?;
+            let reached = self.inbound.reached()?;
             Ok(v1::CommitReply {
                 cluster: self.options.cluster.as_str().into(),
                 transaction: message.transaction.into(),
@@ -220,10 +218,7 @@ impl EndpointHandlers {
             self.check(&request.cluster, &request.participant)?;
             let message = AbortMessage::try_from(request)?;
             if applied_by == Applier::Operator {
-                let settled = self
-                    .branches
-                    .settle_delivered(message.transaction, StuckCall::Abort);
-                settled.await?;
+                self.inbound.settle(message.transaction, StuckCall::Abort).await?;
             }
             self.ask_and_wait(|handle| self.begin_abort(&message, handle))
                 .await?;
@@ -243,7 +238,7 @@ impl EndpointHandlers {
     ) -> Result<v1::GetBranchReply, Status> {
         self.check(&request.cluster, &request.participant)?;
         let transaction = transaction_from_wire(&request.transaction)?;
-        let branch = self.branches.describe(transaction).await;
+        let branch = self.inbound.describe(transaction).await;
         Ok(v1::GetBranchReply {
             cluster: self.options.cluster.as_str().into(),
             transaction: transaction.into(),
@@ -274,44 +269,30 @@ impl EndpointHandlers {
         }
     }
 
-    /// The end of the journal in the acknowledgement of a commit. The decision may be forgotten after that, so the cluster has
-    /// to recognise an older copy of the journal (R7, R11).
-    fn reached(&self) -> Result<Witness, Refusal> {
-        self.branches.reached().ok_or(Refusal::Unconfirmed)
-    }
-
     fn begin_prepare(&self, message: PrepareMessage, handle: Box<dyn ReplyHandle<PrepareVote>>) {
-        self.branches.raise_watermark(message.watermark);
-        let (transaction, timeout) = (message.transaction, message.remaining + self.options.vote_margin);
+        let (transaction, watermark) = (message.transaction, message.watermark);
+        let requester = Requester::Vote(waiter(handle, message.remaining + self.options.vote_margin));
         let input = BranchInput::Prepare(self.to_input(message));
-        self.ask(transaction, input, Requester::Vote(waiter(handle, timeout)));
+        self.inbound.deliver(transaction, watermark, input, requester);
     }
 
     fn begin_commit(&self, message: &CommitMessage, handle: Box<dyn ReplyHandle<()>>) {
-        self.branches.raise_watermark(message.watermark);
         let input = BranchInput::Commit {
             request_hash: message.request_hash,
         };
-        let meant = self.branches.in_doubt.commit_target(message.transaction);
-        let waiter = waiter(handle, self.options.acknowledge_within);
-        self.ask(meant, input, Requester::Acknowledgement(waiter));
+        let requester = Requester::Acknowledgement(waiter(handle, self.options.acknowledge_within));
+        self.inbound
+            .deliver(message.transaction, message.watermark, input, requester);
     }
 
     fn begin_abort(&self, message: &AbortMessage, handle: Box<dyn ReplyHandle<()>>) {
-        self.branches.raise_watermark(message.watermark);
-        let waiter = waiter(handle, self.options.acknowledge_within);
-        self.ask(
+        let requester = Requester::Acknowledgement(waiter(handle, self.options.acknowledge_within));
+        self.inbound.deliver(
             message.transaction,
+            message.watermark,
             BranchInput::Abort,
-            Requester::Acknowledgement(waiter),
+            requester,
         );
-    }
-
-    /// Passes the input to the branch, which answers when it can, or refuses when the caller's timeout has
-    /// passed.
-    fn ask(&self, transaction: TransactionId, input: BranchInput, requester: Requester) {
-        self.branches.step(transaction, input, requester);
-        self.branches.waiter_added.notify_one();
     }
 
     /// Counts a refusal. An error without a reason is not a refusal: the branch continues, and its caller retries.

@@ -1,0 +1,73 @@
+//! Admission control: refuses new branches above a limit, and callers of a branch for which too many wait (R14).
+
+use std::sync::Arc;
+
+use unanimo_core::{BranchInput, BranchPhase};
+
+use super::dependencies::Dependencies;
+use super::entry::{Entry, Requester};
+use super::in_flight::InFlightLimit;
+use crate::ParticipantOptions;
+use crate::error::Refusal;
+use crate::lifecycle::Lifecycle;
+use crate::storage::Store;
+
+pub(super) struct AdmissionControl {
+    options: Arc<ParticipantOptions>,
+    store: Arc<Store>,
+    lifecycle: Arc<Lifecycle>,
+}
+
+impl AdmissionControl {
+    pub(super) fn new(dependencies: &Dependencies) -> Self {
+        Self {
+            options: Arc::clone(&dependencies.options),
+            store: Arc::clone(&dependencies.store),
+            lifecycle: Arc::clone(&dependencies.lifecycle),
+        }
+    }
+
+    /// Admits an input. True if it has reserved a place among the branches in flight.
+    pub(super) fn admit(
+        &self,
+        in_flight: &InFlightLimit,
+        entry: &mut Entry,
+        input: &BranchInput,
+        requester: &Requester,
+    ) -> Result<bool, Refusal> {
+        let limit = self.options.waiters_per_branch;
+        if entry.count_waiters(requester) >= limit {
+            let what = "callers wait for this branch";
+            return Err(Refusal::Overloaded { what, limit });
+        }
+        let is_new = matches!(entry.branch.phase(), BranchPhase::Unknown);
+        let begins = input.begins();
+        let leaves_a_trace = begins || matches!(input, BranchInput::Abort);
+        if !(is_new && leaves_a_trace) {
+            return Ok(false);
+        }
+        let limit = self.options.unremembered;
+        if self.store.awaiting_table() >= limit {
+            let what = "finished branches await the branch table";
+            return Err(Refusal::Overloaded { what, limit });
+        }
+        if !begins {
+            return Ok(false);
+        }
+        self.lifecycle.admit_promise()?;
+        // A Prepare without an operation takes no holds: its answer is No.
+        let brings_work = match input {
+            BranchInput::Prepare(request) => request.operation.is_some(),
+            _ => true,
+        };
+        if brings_work {
+            self.lifecycle.admit_operation()?;
+        }
+        if let Some(limit) = self.store.queue_limit_exceeded() {
+            let what = "bytes are queued for the journal";
+            return Err(Refusal::Overloaded { what, limit });
+        }
+        in_flight.reserve()?;
+        Ok(true)
+    }
+}

@@ -1,0 +1,29 @@
+//! The handles from which the parts around the branches are built. Each part keeps those that it needs.
+
+use std::sync::Arc;
+
+use tokio_util::task::TaskTracker;
+use unanimo_core::table::Witness;
+use unanimo_proto::transport::Clock;
+
+use super::in_doubt::BranchesInDoubt;
+use crate::ParticipantOptions;
+use crate::lifecycle::Lifecycle;
+use crate::resource_manager::{PendingSync, ResourceCalls};
+use crate::statistics::Counters;
+use crate::storage::Store;
+
+pub(crate) struct Dependencies {
+    pub(crate) options: Arc<ParticipantOptions>,
+    /// The generation of this start, and the end of the journal before it.
+    pub(crate) start: Witness,
+    pub(crate) store: Arc<Store>,
+    pub(crate) calls: Arc<ResourceCalls>,
+    pub(crate) pending_sync: Arc<PendingSync>,
+    pub(crate) in_doubt: Arc<BranchesInDoubt>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) counters: Arc<Counters>,
+    pub(crate) clock: Arc<dyn Clock>,
+    /// Tasks that a shutdown waits for.
+    pub(crate) tasks: TaskTracker,
+}

@@ -1,0 +1,126 @@
+//! Finished branches: they move from memory to the branch table, and are forgotten once they are closed (R7).
+
+use std::sync::Arc;
+
+use tokio::time::sleep;
+use unanimo_core::TransactionId;
+
+use super::dependencies::Dependencies;
+use super::positions::JournalPositions;
+use super::registry::Branches;
+use crate::blocking::run_blocking;
+use crate::lifecycle::Lifecycle;
+use crate::resource_manager::ResourceCalls;
+use crate::storage::Store;
+use crate::{DiskExecutor, ParticipantOptions, StopReason};
+
+pub(crate) struct FinishedBranches {
+    branches: Arc<Branches>,
+    store: Arc<Store>,
+    positions: JournalPositions,
+    calls: Arc<ResourceCalls>,
+    options: Arc<ParticipantOptions>,
+    lifecycle: Arc<Lifecycle>,
+    writing: DiskExecutor,
+}
+
+impl FinishedBranches {
+    pub(crate) fn new(branches: &Arc<Branches>, dependencies: &Dependencies, writing: DiskExecutor) -> Self {
+        Self {
+            branches: Arc::clone(branches),
+            store: Arc::clone(&dependencies.store),
+            positions: JournalPositions::new(dependencies),
+            calls: Arc::clone(&dependencies.calls),
+            options: Arc::clone(&dependencies.options),
+            lifecycle: Arc::clone(&dependencies.lifecycle),
+            writing,
+        }
+    }
+
+    /// Moves finished branches from memory to the branch table: those of one forced write together.
+    pub(crate) async fn flush_finished(self: Arc<Self>) {
+        let (store, lifecycle) = (&self.store, &self.lifecycle);
+        loop {
+            // Both are cancel-safe.
+            tokio::select! {
+                () = lifecycle.stopping() => return,
+                () = store.finished() => {}
+            }
+            if let Err(reason) = self.flush_all().await {
+                return lifecycle.stop(reason);
+            }
+        }
+    }
+
+    /// Moves all branches whose end is durable.
+    async fn flush_all(&self) -> Result<(), StopReason> {
+        loop {
+            let flushing = Arc::clone(&self.store);
+            let transactions = run_blocking(self.writing, move || flushing.flush_finished()).await?;
+            if transactions.is_empty() {
+                return Ok(());
+            }
+            let committed = self.branches.mark_stored(&transactions);
+            self.calls.ended.add(&committed);
+            if self.calls.shared.is_some() {
+                // Confirmed immediately: a copy of the database with the promise also has the mark of the commit, or else the cluster
+                // refuses the copy.
+                self.calls.ended.confirm(self.calls.ended.end());
+            }
+        }
+    }
+
+    /// Forgets closed transactions, at most once per `forget_pause` (R7): makes the watermark durable, then drops
+    /// finished branches below it from the branch table, then releases their journal segments. Starts when the
+    /// cluster has confirmed this start.
+    pub(crate) async fn forget_closed(self: Arc<Self>) {
+        let lifecycle = &self.lifecycle;
+        let mut watermark = self.branches.watermark();
+        tokio::select! {
+            () = lifecycle.stopping() => return,
+            () = lifecycle.registered() => {}
+        }
+        loop {
+            let below = watermark.borrow_and_update().below();
+            if let Some(below) = below {
+                let forgotten = tokio::select! {
+                    () = lifecycle.stopping() => return,
+                    forgotten = self.forget_below(below) => forgotten,
+                };
+                if let Err(reason) = forgotten {
+                    return lifecycle.stop(reason);
+                }
+            }
+            tokio::select! {
+                () = lifecycle.stopping() => return,
+                // Fails only without a sender, and `branches` owns it.
+                _ = watermark.changed() => {}
+            }
+            // Transactions that are closed meanwhile share the next round.
+            tokio::select! {
+                () = lifecycle.stopping() => return,
+                () = sleep(self.options.forget_pause) => {}
+            }
+        }
+    }
+
+    /// Cancel-safe: the next round forgets the rest.
+    async fn forget_below(&self, below: TransactionId) -> Result<(), StopReason> {
+        if self.calls.close_below(below).await.is_none() {
+            return Ok(());
+        }
+        let (store, generation) = (&self.store, self.positions.start().generation);
+        store
+            .close_below(&self.options.cluster, generation, below)
+            .await?;
+        // Branches that reach the branch table later would stay there until the next round.
+        self.flush_all().await?;
+        let mut from = Some(Vec::new());
+        while let Some(key) = from {
+            let dropping = Arc::clone(store);
+            from = run_blocking(self.writing, move || dropping.drop_closed(&key)).await?;
+        }
+        store.release_closed();
+        Ok(())
+    }
+}

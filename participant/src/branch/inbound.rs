@@ -1,0 +1,85 @@
+//! Routes the messages of coordinators to their branches.
+
+use std::sync::Arc;
+
+use unanimo_core::table::Witness;
+use unanimo_core::{BranchInput, TransactionId};
+use unanimo_proto::v1;
+
+use super::dependencies::Dependencies;
+use super::describe::describe;
+use super::entry::Requester;
+use super::in_doubt::BranchesInDoubt;
+use super::positions::JournalPositions;
+use super::registry::Branches;
+use super::settle::SetAsideBranches;
+use super::shared::SharedBranches;
+use crate::error::Refusal;
+use crate::resource_manager::{ResourceCalls, StuckCall};
+
+pub(crate) struct Inbound {
+    branches: Arc<Branches>,
+    shared: Option<Arc<SharedBranches>>,
+    set_aside: SetAsideBranches,
+    in_doubt: Arc<BranchesInDoubt>,
+    calls: Arc<ResourceCalls>,
+    positions: JournalPositions,
+}
+
+impl Inbound {
+    pub(crate) fn new(
+        branches: &Arc<Branches>,
+        shared: Option<Arc<SharedBranches>>,
+        dependencies: &Dependencies,
+    ) -> Self {
+        Self {
+            branches: Arc::clone(branches),
+            shared,
+            set_aside: SetAsideBranches::new(branches, dependencies),
+            in_doubt: Arc::clone(&dependencies.in_doubt),
+            calls: Arc::clone(&dependencies.calls),
+            positions: JournalPositions::new(dependencies),
+        }
+    }
+
+    /// Applies the watermark of a message (R7), and passes its input to the branch. The branch answers when it can, or refuses when the
+    /// caller's timeout has passed.
+    pub(crate) fn deliver(
+        &self,
+        transaction: TransactionId,
+        watermark: Option<TransactionId>,
+        input: BranchInput,
+        requester: Requester,
+    ) {
+        self.branches.raise_watermark(watermark);
+        let transaction = match input {
+            BranchInput::Commit { .. } => self.in_doubt.commit_target(transaction),
+            _ => transaction,
+        };
+        match &self.shared {
+            Some(shared) => shared.step(transaction, input, requester),
+            None => self.branches.step(transaction, input, requester),
+        }
+        self.branches.note_waiter();
+    }
+
+    /// See [`SetAsideBranches::settle_delivered`].
+    pub(crate) async fn settle(
+        &self,
+        transaction: TransactionId,
+        decision: StuckCall,
+    ) -> Result<(), Refusal> {
+        self.set_aside.settle_delivered(transaction, decision).await
+    }
+
+    /// The state of a branch, for an operator.
+    pub(crate) async fn describe(&self, transaction: TransactionId) -> v1::BranchStatus {
+        describe(&self.branches, &self.calls, transaction).await
+    }
+
+    /// The end of the journal in the acknowledgement of a commit. The decision may be forgotten after that, so the cluster has
+    /// to recognise an older copy of the journal (R7, R11).
+    pub(crate) fn reached(&self) -> Result<Witness, Refusal> {
+        self.positions.reached().ok_or(Refusal::Unconfirmed)
+    }
+}

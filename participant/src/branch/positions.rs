@@ -1,0 +1,51 @@
+//! How far the participant's journal reaches, and what it has closed, whether it is in a folder or shared in a database.
+
+use std::sync::Arc;
+
+use unanimo_core::participant::commit_witness;
+use unanimo_core::table::Witness;
+use unanimo_core::{Position, TransactionId};
+
+use super::dependencies::Dependencies;
+use crate::lifecycle::Lifecycle;
+use crate::resource_manager::SharedCalls;
+use crate::storage::Store;
+
+pub(super) struct JournalPositions {
+    start: Witness,
+    store: Arc<Store>,
+    shared: Option<Arc<SharedCalls>>,
+    lifecycle: Arc<Lifecycle>,
+}
+
+impl JournalPositions {
+    pub(super) fn new(dependencies: &Dependencies) -> Self {
+        Self {
+            start: dependencies.start,
+            store: Arc::clone(&dependencies.store),
+            shared: dependencies.calls.shared.clone(),
+            lifecycle: Arc::clone(&dependencies.lifecycle),
+        }
+    }
+
+    /// The current generation, and a durable position of the journal.
+    pub(super) fn start(&self) -> Witness {
+        self.shared.as_ref().map_or(self.start, |shared| shared.reached())
+    }
+
+    /// The witness of an acknowledged Commit (R11).
+    pub(super) fn reached(&self) -> Option<Witness> {
+        let is_registered = self.lifecycle.is_registered();
+        if let Some(shared) = &self.shared {
+            return is_registered.then(|| shared.reached());
+        }
+        let durable = Position(self.store.durable().get());
+        commit_witness(is_registered, self.start.generation, durable)
+    }
+
+    /// Transactions below it are closed, and perhaps forgotten.
+    pub(super) fn closed_below(&self) -> Option<TransactionId> {
+        let shared = self.shared.as_ref().and_then(|shared| shared.closed());
+        self.store.closed_below().max(shared)
+    }
+}
