@@ -23,7 +23,7 @@ pub(crate) async fn observe(
 ) {
     loop {
         let registered = lifecycle.is_registered();
-        let counts = |branches: Arc<Branches>| (branches.in_flight(), branches.stuck());
+        let counts = |branches: Arc<Branches>| (branches.in_flight(), branches.stuck_count());
         let (in_flight, stuck) = branches.upgrade().map_or((0, 0), counts);
         let (in_doubt, oldest) = in_doubt.count_and_oldest();
         let levels = Levels {

@@ -19,7 +19,7 @@ use unanimo_proto::transport::{Clock, Credentials};
 
 use crate::backoff::Jitter;
 use crate::branch::{
-    Branches, BranchesInDoubt, CommitSyncer, Inbound, Recovery, SetAsideBranches, SharedBranches,
+    BranchRecovery, Branches, BranchesInDoubt, CommitSyncer, MessageRouter, SetAsideBranches, SharedBranches,
 };
 use crate::lifecycle::Lifecycle;
 use crate::resource_manager::ResourceCalls;
@@ -47,10 +47,10 @@ struct Inner {
     branches: Arc<Branches>,
     /// None with a data folder.
     shared_branches: Option<Arc<SharedBranches>>,
-    inbound: Arc<Inbound>,
+    router: Arc<MessageRouter>,
     set_aside: SetAsideBranches,
     commit_syncer: CommitSyncer,
-    recovery: Arc<Recovery>,
+    recovery: Arc<BranchRecovery>,
     in_doubt: Arc<BranchesInDoubt>,
     lifecycle: Arc<Lifecycle>,
     counters: Arc<Counters>,
@@ -121,8 +121,8 @@ impl Participant {
         self.inner.credentials.as_ref()
     }
 
-    pub(crate) fn inbound(&self) -> &Arc<Inbound> {
-        &self.inner.inbound
+    pub(crate) fn router(&self) -> &Arc<MessageRouter> {
+        &self.inner.router
     }
 
     pub(crate) fn lifecycle(&self) -> &Arc<Lifecycle> {

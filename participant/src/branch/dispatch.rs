@@ -34,7 +34,7 @@ impl Dispatcher {
     }
 
     /// Makes a shutdown wait for a call that is about to start.
-    pub(super) fn announce(&self) -> TaskTrackerToken {
+    pub(super) fn shutdown_token(&self) -> TaskTrackerToken {
         self.tasks.token()
     }
 

@@ -21,7 +21,7 @@ use crate::{ParticipantOptions, StartError};
 /// Maximum time for which the aborts of unrecorded branches delay new transactions.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(crate) struct Recovery {
+pub(crate) struct BranchRecovery {
     branches: Arc<Branches>,
     calls: Arc<ResourceCalls>,
     store: Arc<Store>,
@@ -31,7 +31,7 @@ pub(crate) struct Recovery {
     tasks: TaskTracker,
 }
 
-impl Recovery {
+impl BranchRecovery {
     pub(crate) fn new(branches: &Arc<Branches>, dependencies: &Dependencies) -> Self {
         Self {
             branches: Arc::clone(branches),

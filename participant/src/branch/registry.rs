@@ -125,7 +125,7 @@ impl Branches {
         let next_call = entry
             .next_call
             .take()
-            .map(|call| (call, self.dispatcher.announce()));
+            .map(|call| (call, self.dispatcher.shutdown_token()));
         if entry.is_evictable() {
             shard.remove(&transaction);
         }
@@ -375,16 +375,16 @@ impl Branches {
         self.in_doubt.recovered(transaction, since);
     }
 
-    /// Replaces or removes the entry of a branch without an input, unless `keep` breaks for it.
-    pub(super) fn replace<B>(
+    /// Replaces or removes the entry of a branch without an input, unless `veto` returns a value for it, which is then returned.
+    pub(super) fn replace<V>(
         &self,
         transaction: TransactionId,
-        keep: impl FnOnce(&Entry) -> ControlFlow<B>,
+        veto: impl FnOnce(&Entry) -> Option<V>,
         with: impl FnOnce(Option<Entry>) -> Option<Entry>,
-    ) -> ControlFlow<B> {
+    ) -> Option<V> {
         let mut shard = self.shards.lock(transaction);
-        if let Some(known) = shard.get(&transaction) {
-            keep(known)?;
+        if let Some(veto) = shard.get(&transaction).and_then(|known| veto(known)) {
+            return Some(veto);
         }
         let known = shard.remove(&transaction).map(|known| *known);
         if let Some(known) = &known
@@ -402,7 +402,7 @@ impl Branches {
             }
             shard.insert(transaction, Box::new(entry));
         }
-        ControlFlow::Continue(())
+        None
     }
 
     /// Marks every promise as outdated, so that it is read from the shared journal again before its vote is repeated. For a cluster that
@@ -429,7 +429,7 @@ impl Branches {
     }
 
     /// Branches that the resource manager cannot finish.
-    pub(crate) fn stuck(&self) -> usize {
+    pub(crate) fn stuck_count(&self) -> usize {
         self.stuck.list().len()
     }
 

@@ -1,6 +1,5 @@
 //! Branches of which another process of the participant may know more: it may have promised or committed them, or work on them.
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,6 +45,11 @@ impl SharedBranches {
             lifecycle: Arc::clone(&dependencies.lifecycle),
             tasks: dependencies.tasks.clone(),
         })
+    }
+
+    /// The calls of the shared journal.
+    pub(crate) fn journal_calls(&self) -> Arc<SharedCalls> {
+        Arc::clone(&self.shared)
     }
 
     /// As [`Branches::step`], after a lookup in the shared journal if another process may know more.
@@ -210,11 +214,8 @@ impl SharedBranches {
     /// Replaces what this process knows of a branch, unless that is newer than what the journal had. True if this process still works on
     /// the branch, and may vote No although the journal has a promise.
     fn replace(&self, transaction: TransactionId, with: impl FnOnce(Option<Entry>) -> Option<Entry>) -> bool {
-        let keep = |known: &Entry| match self.is_hint(known) {
-            true => ControlFlow::Continue(()),
-            false => ControlFlow::Break(is_unresolved(known.branch.phase())),
-        };
-        self.branches.replace(transaction, keep, with) == ControlFlow::Break(true)
+        let veto = |known: &Entry| (!self.is_hint(known)).then(|| is_unresolved(known.branch.phase()));
+        self.branches.replace(transaction, veto, with).unwrap_or(false)
     }
 
     /// Whether the shared journal may have a newer state.

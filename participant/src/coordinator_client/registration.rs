@@ -11,7 +11,7 @@ use unanimo_proto::transport::Credentials;
 use unanimo_proto::{ErrorReason, Registering};
 
 use crate::backoff::Jitter;
-use crate::branch::Recovery;
+use crate::branch::BranchRecovery;
 use crate::lifecycle::Lifecycle;
 use crate::resource_manager::ResourceCalls;
 use crate::storage::Store;
@@ -117,7 +117,7 @@ pub(crate) struct Registrar {
     pub(crate) reach: Position,
     pub(crate) store: Arc<Store>,
     pub(crate) calls: Arc<ResourceCalls>,
-    pub(crate) recovery: Arc<Recovery>,
+    pub(crate) recovery: Arc<BranchRecovery>,
     /// Transactions that the resource manager has prepared without a Prepared record.
     pub(crate) unpromised: Vec<TransactionId>,
     pub(crate) lifecycle: Arc<Lifecycle>,

@@ -83,13 +83,13 @@ impl Participant {
         inner.lifecycle.serve();
         // Before any task starts that may stop the participant.
         inner.recovered.send_replace(true);
-        if let (Some(shared), Some(shared_branches)) = (&inner.calls.shared, &inner.shared_branches) {
+        if let Some(shared_branches) = &inner.shared_branches {
             let registrar = SharedRegistrar {
                 client: inner.client.clone(),
                 credentials: inner.credentials.clone(),
                 identity: inner.identity.clone(),
                 options: Arc::clone(&inner.options),
-                shared: Arc::clone(shared),
+                shared: shared_branches.journal_calls(),
                 calls: Arc::clone(&inner.calls),
                 shared_branches: Arc::clone(shared_branches),
                 branches: Arc::clone(&inner.branches),

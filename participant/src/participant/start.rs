@@ -20,7 +20,7 @@ use crate::background::spawn_tasks;
 use crate::backoff::Jitter;
 use crate::blocking::{on_blocking_thread, run_blocking};
 use crate::branch::{
-    Branches, BranchesInDoubt, CommitSyncer, Dependencies, Inbound, Recovery, SetAsideBranches,
+    BranchRecovery, Branches, BranchesInDoubt, CommitSyncer, Dependencies, MessageRouter, SetAsideBranches,
     SharedBranches,
 };
 use crate::lifecycle::{Lifecycle, StartGuard, spawn_watched};
@@ -304,10 +304,14 @@ impl Participant {
                     generation,
                     reach: start.position,
                     store,
-                    inbound: Arc::new(Inbound::new(&branches, shared_branches.clone(), &dependencies)),
+                    router: Arc::new(MessageRouter::new(
+                        &branches,
+                        shared_branches.clone(),
+                        &dependencies,
+                    )),
                     set_aside: SetAsideBranches::new(&branches, &dependencies),
                     commit_syncer: CommitSyncer::new(&branches, &dependencies),
-                    recovery: Arc::new(Recovery::new(&branches, &dependencies)),
+                    recovery: Arc::new(BranchRecovery::new(&branches, &dependencies)),
                     calls: dependencies.calls,
                     branches,
                     shared_branches,

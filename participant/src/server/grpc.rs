@@ -36,7 +36,7 @@ impl Participant {
         let handlers = Arc::new(EndpointHandlers {
             options: Arc::clone(self.options()),
             checks_callers: self.credentials().is_some(),
-            inbound: Arc::clone(self.inbound()),
+            router: Arc::clone(self.router()),
             lifecycle: Arc::clone(self.lifecycle()),
             clock: Arc::clone(self.clock()),
             identity: self.identity().clone(),

@@ -20,7 +20,7 @@ use unanimo_proto::{
 use unanimo_trace::{Span, TraceContext};
 
 use crate::ParticipantOptions;
-use crate::branch::{Inbound, ReplyHandle, Requester, Waiter};
+use crate::branch::{MessageRouter, ReplyHandle, Requester, Waiter};
 use crate::error::Refusal;
 use crate::lifecycle::Lifecycle;
 use crate::metrics::{self, Metrics};
@@ -32,7 +32,7 @@ pub(crate) struct EndpointHandlers {
     pub(crate) options: Arc<ParticipantOptions>,
     /// Whether callers need a certificate.
     pub(crate) checks_callers: bool,
-    pub(crate) inbound: Arc<Inbound>,
+    pub(crate) router: Arc<MessageRouter>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) clock: Arc<dyn Clock>,
     /// Identity of the cluster that this participant belongs to.
@@ -123,7 +123,7 @@ impl EndpointHandlers {
             }
             ParticipantMessage::Commit(message) => {
                 let committed = |this: &Self, ()| {
-                    let reached = Some(this.inbound.reached()?);
+                    let reached = Some(this.router.reached()?);
                     Ok(ParticipantReply::Committed { reached })
                 };
                 let span = self.span("Participant/Commit", trace, message.transaction);
@@ -189,13 +189,11 @@ impl EndpointHandlers {
             self.check(&request.cluster, &request.participant)?;
             let message = CommitMessage::try_from(request)?;
             if applied_by == Applier::Operator {
-                self.inbound
-                    .settle(message.transaction, StuckCall::Commit)
-                    .await?;
+                self.router.settle(message.transaction, StuckCall::Commit).await?;
             }
             self.ask_and_wait(|handle| self.begin_commit(&message, handle))
                 .await?;
-            let reached = self.inbound.reached()?;
+            let reached = self.router.reached()?;
             Ok(v1::CommitReply {
                 cluster: self.options.cluster.as_str().into(),
                 transaction: message.transaction.into(),
@@ -218,7 +216,7 @@ impl EndpointHandlers {
             self.check(&request.cluster, &request.participant)?;
             let message = AbortMessage::try_from(request)?;
             if applied_by == Applier::Operator {
-                self.inbound.settle(message.transaction, StuckCall::Abort).await?;
+                self.router.settle(message.transaction, StuckCall::Abort).await?;
             }
             self.ask_and_wait(|handle| self.begin_abort(&message, handle))
                 .await?;
@@ -238,7 +236,7 @@ impl EndpointHandlers {
     ) -> Result<v1::GetBranchReply, Status> {
         self.check(&request.cluster, &request.participant)?;
         let transaction = transaction_from_wire(&request.transaction)?;
-        let branch = self.inbound.describe(transaction).await;
+        let branch = self.router.describe(transaction).await;
         Ok(v1::GetBranchReply {
             cluster: self.options.cluster.as_str().into(),
             transaction: transaction.into(),
@@ -273,7 +271,7 @@ impl EndpointHandlers {
         let (transaction, watermark) = (message.transaction, message.watermark);
         let requester = Requester::Vote(waiter(handle, message.remaining + self.options.vote_margin));
         let input = BranchInput::Prepare(self.to_input(message));
-        self.inbound.deliver(transaction, watermark, input, requester);
+        self.router.deliver(transaction, watermark, input, requester);
     }
 
     fn begin_commit(&self, message: &CommitMessage, handle: Box<dyn ReplyHandle<()>>) {
@@ -281,13 +279,13 @@ impl EndpointHandlers {
             request_hash: message.request_hash,
         };
         let requester = Requester::Acknowledgement(waiter(handle, self.options.acknowledge_within));
-        self.inbound
+        self.router
             .deliver(message.transaction, message.watermark, input, requester);
     }
 
     fn begin_abort(&self, message: &AbortMessage, handle: Box<dyn ReplyHandle<()>>) {
         let requester = Requester::Acknowledgement(waiter(handle, self.options.acknowledge_within));
-        self.inbound.deliver(
+        self.router.deliver(
             message.transaction,
             message.watermark,
             BranchInput::Abort,

@@ -17,7 +17,7 @@ use super::shared::SharedBranches;
 use crate::error::Refusal;
 use crate::resource_manager::{ResourceCalls, StuckCall};
 
-pub(crate) struct Inbound {
+pub(crate) struct MessageRouter {
     branches: Arc<Branches>,
     shared: Option<Arc<SharedBranches>>,
     set_aside: SetAsideBranches,
@@ -26,7 +26,7 @@ pub(crate) struct Inbound {
     positions: JournalPositions,
 }
 
-impl Inbound {
+impl MessageRouter {
     pub(crate) fn new(
         branches: &Arc<Branches>,
         shared: Option<Arc<SharedBranches>>,
