@@ -98,6 +98,8 @@ transcripts! {
     acknowledgement_lost
     all_read_only
     answer_after_the_decision
+    cluster_time_and_wrong_clocks
+    closed_transaction
     commit
     commit_for_another_request_refused
     commit_of_aborted_refused
@@ -138,7 +140,11 @@ transcripts! {
     interactive_vote_refused
     interactive_vote_without_changes
     inquiry_adopts_half_prepared
+    inquiry_when_due
     inquiry_while_running
+    key_at_two_leaders
+    key_of_another_request
+    key_outlives_its_leader
     late_prepare_after_abort
     late_prepare_after_restart
     leader_dies_after_proposing

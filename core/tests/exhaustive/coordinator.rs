@@ -4,20 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use unanimo_core::coordinator::{
-    self, AbortStep, CommitRequest, CommitStep, Freshness, InquiryStep, Refusal, other_generation,
-    recorded_answer,
+    self, AbortStep, ClusterClock, CommitRequest, CommitStep, Freshness, InquiryStep, KeyStep, Refusal,
+    WallClocks, bind_key, other_generation, recorded_answer, resolve_key,
 };
 use unanimo_core::table::{
-    Command, CommandResult, DecisionRecord, DecisionTable, Horizon, Proposal, View as _,
+    Binding, Command, CommandResult, DecisionRecord, DecisionTable, Proposal, View as _, retained_for,
 };
 use unanimo_core::{
-    AbortReason, Decision, Limits, Members, Timestamp, Transaction, TransactionEffect, TransactionId,
-    TransactionInput, TransactionPhase, Vote,
+    AbortReason, Decision, IdempotencyKey, Limits, Members, Timestamp, Transaction, TransactionEffect,
+    TransactionId, TransactionInput, TransactionPhase, Vote,
 };
 
 use super::Protocol;
 use super::message::{Envelope, InquiryAnswer, MemberVote, Message};
-use super::names::{DEADLINE, HORIZON, NOW};
+use super::names::{DEADLINE, HORIZON, NOW, WINDOW};
 use super::rule::{Outcome, Rule, StepKind};
 use super::state::State;
 
@@ -80,6 +80,41 @@ impl State {
 
     /// An initiator submits a request.
     pub(crate) fn submit(&mut self, model: &Protocol, node: u8, request: u8) {
+        if !model.scope.one_key {
+            return self.join_or_start(model, node, request);
+        }
+        let key = IdempotencyKey::new("key").unwrap();
+        let (id, asked) = (
+            model.names.id(model.names.transaction_of(request)),
+            model.names.request(request),
+        );
+        match bind_key(
+            &self.rules(model, node),
+            (&key, None),
+            id,
+            asked,
+            Freshness::Confirmed,
+        ) {
+            Ok(KeyStep::Bound(binding)) => self.submit_bound(model, node, request, &binding),
+            Ok(KeyStep::Bind { binding, .. }) => self.propose(node, Command::Bind { key, binding }),
+            step @ (Ok(KeyStep::ReadBarrier) | Err(_)) => unreachable!("{step:?}"),
+        }
+    }
+
+    /// Runs a request if its key is bound to it (R12).
+    fn submit_bound(&mut self, model: &Protocol, node: u8, request: u8, binding: &Binding) {
+        let (id, asked) = (
+            model.names.id(model.names.transaction_of(request)),
+            model.names.request(request),
+        );
+        match resolve_key(&self.rules(model, node), binding, id, asked) {
+            Ok(None) => self.join_or_start(model, node, request),
+            Err(Refusal::Mismatch { .. }) => model.tally.met(StepKind::KeyOfAnother),
+            other => unreachable!("scopes with a key forget nothing: {other:?}"),
+        }
+    }
+
+    fn join_or_start(&mut self, model: &Protocol, node: u8, request: u8) {
         let transaction = model.names.transaction_of(request);
         let asked = CommitRequest::one_shot(model.names.id(transaction), model.names.request(request));
         match coordinator::commit(&self.rules(model, node), &asked, Freshness::Confirmed) {
@@ -298,6 +333,11 @@ impl State {
                 let confirmed = applied == CommandResult::Registered;
                 self.registered(model, member, &registration, confirmed);
             }
+            (Command::Bind { binding, .. }, CommandResult::Bound(bound)) if self.node(proposed.by).leads => {
+                let request = model.names.number_of_request(binding.request_hash);
+                let request = request.expect("only known requests are bound");
+                self.submit_bound(model, proposed.by, request, &bound);
+            }
             _ => {}
         }
     }
@@ -318,6 +358,9 @@ impl State {
                 model.tally.met(StepKind::DecisionLost);
             }
             return;
+        }
+        if model.scope.one_key && !self.facts.decided.is_empty() {
+            self.breaks(Rule::Once, "two transactions are decided under one key");
         }
         let facts = std::sync::Arc::make_mut(&mut self.facts);
         facts.decided.insert(transaction, outcome);
@@ -489,11 +532,16 @@ impl State {
 
     /// Time passes: all transactions that have begun are closed.
     pub(crate) fn close_all(&mut self, by: u8) {
-        let watermark = TransactionId::first_at(HORIZON);
-        let horizon = Horizon {
-            time: HORIZON,
-            watermark,
+        let (Ok(known), Ok(settings)) = (self.raft.table.horizon(), self.raft.table.settings());
+        let now = HORIZON.after(retained_for(WINDOW));
+        let clocks = WallClocks {
+            own: now,
+            others: vec![now],
+            voters: 3,
         };
+        let horizon =
+            ClusterClock::default().next_horizon(&clocks, known, (settings, WINDOW), Duration::ZERO);
+        let horizon = horizon.expect("a majority's clocks are read");
         self.propose(by, Command::Advance(horizon));
     }
 

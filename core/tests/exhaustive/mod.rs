@@ -17,14 +17,13 @@ mod state;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use stateright::{Model, Property};
 use unanimo_core::table::{ClusterIdentity, Command, Level, Registration, Setting, View as _, Witness};
 use unanimo_core::{Generation, Position, TransactionInput, TransactionPhase};
 
 use message::Envelope;
-use names::{MEMBERS, Names};
+use names::{MEMBERS, Names, WINDOW};
 use participant::{End, Member, Work};
 use rule::Tally;
 use state::{Faults, Raft, State};
@@ -128,11 +127,10 @@ impl Protocol {
 
     fn first_state(&self) -> State {
         let mut raft = Raft::default();
-        // The window ends as soon as a transaction is closed, because the model has no durations.
         raft.table.apply(&Command::Configure(Setting::Level {
             level: Level::HIGHEST,
             identity: ClusterIdentity::from_u128(1),
-            window: Duration::ZERO,
+            window: WINDOW,
         }));
         let new = Member::new(self);
         for member in 0..MEMBERS as u8 {

@@ -1,5 +1,7 @@
 //! Small numbers for the ids of a scope, so that states are small and ordered.
 
+use std::time::Duration;
+
 use unanimo_core::{
     ClusterId, Limits, Members, Operation, ParticipantId, Request, RequestHash, Timestamp, TransactionId,
 };
@@ -15,6 +17,9 @@ pub(crate) const DEADLINE: Timestamp = Timestamp::from_unix_ms(2_000);
 
 /// The watermark once transactions are closed: all ids of a scope are below it.
 pub(crate) const HORIZON: Timestamp = Timestamp::from_unix_ms(100_000);
+
+/// The retention window. It ends as soon as a transaction is closed, because the model has no durations.
+pub(crate) const WINDOW: Duration = Duration::ZERO;
 
 /// The participants and requests of a scope.
 #[derive(Debug)]

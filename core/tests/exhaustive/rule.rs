@@ -65,6 +65,7 @@ pub(crate) enum StepKind {
     HoldRefused,
     InquiryOfClosed,
     KeptForMember,
+    KeyOfAnother,
     LateAcknowledgement,
     LateInquiry,
     Mismatch,
@@ -78,7 +79,7 @@ pub(crate) enum StepKind {
 }
 
 impl StepKind {
-    pub(crate) const ALL: [Self; 26] = [
+    pub(crate) const ALL: [Self; 27] = [
         Self::AbortOvertookPrepare,
         Self::AbortWhileWorking,
         Self::AbortWhilePromising,
@@ -95,6 +96,7 @@ impl StepKind {
         Self::HoldRefused,
         Self::InquiryOfClosed,
         Self::KeptForMember,
+        Self::KeyOfAnother,
         Self::LateAcknowledgement,
         Self::LateInquiry,
         Self::Mismatch,

@@ -36,6 +36,8 @@ pub(crate) struct Scope {
     pub(crate) leader: LeaderChange,
     /// Whether initiators submit requests at any time, also repeatedly.
     pub(crate) retries: bool,
+    /// Whether all requests have the same idempotency key.
+    pub(crate) one_key: bool,
     /// Whether voting deadlines pass.
     pub(crate) deadlines: bool,
     /// Whether initiators request aborts.
@@ -63,6 +65,7 @@ impl Scope {
             lost_processes: 0,
             leader: LeaderChange::Never,
             retries: false,
+            one_key: false,
             deadlines: false,
             abort_requests: false,
             forgetting: false,

@@ -12,6 +12,13 @@ pub(crate) enum Action {
         branches: Vec<(usize, String)>,
         blind: bool,
     },
+    /// `submit-keyed c1 t1 order-7 p1=yes`: as `submit`, under an idempotency key.
+    SubmitWithKey {
+        node: usize,
+        transaction: u64,
+        key: String,
+        branches: Vec<(usize, String)>,
+    },
     /// `join p1 t1 yes`: the application sends an operation of an interactive transaction.
     Join {
         participant: usize,
@@ -71,6 +78,16 @@ pub(crate) enum Action {
     SetParticipantClock { participant: usize, at_ms: u64 },
     /// `clock c1 5000`.
     SetCoordinatorClock { node: usize, at_ms: u64 },
+    /// `tick c1 250`: that many milliseconds pass for a leader, and it advances the cluster time.
+    TickCoordinator { node: usize, elapsed_ms: u64 },
+    /// `tick p1 250 c1`: that many milliseconds pass for a participant, and the branches that are due inquire at that node.
+    TickParticipant {
+        participant: usize,
+        elapsed_ms: u64,
+        node: usize,
+    },
+    /// `watermark p1`: the participant receives the cluster's watermark.
+    SendWatermark { participant: usize },
     /// `register p1 c1 host-a`: the participant registers this address through that node.
     Register {
         participant: usize,
@@ -118,16 +135,25 @@ impl Action {
                 .and_then(|word| word.parse().ok())
                 .ok_or_else(malformed)
         };
+        let branches = |from: usize| -> Result<Vec<_>, String> {
+            let words = words.iter().skip(from);
+            words
+                .map(|word| parse_branch(word).ok_or_else(malformed))
+                .collect()
+        };
         let of_coordinator = words.first().is_some_and(|word| word.starts_with('c'));
         Ok(match verb {
             "submit" | "submit-blind" => Self::Submit {
                 node: node(0)?,
                 transaction: transaction(1)?,
-                branches: words[2..]
-                    .iter()
-                    .map(|word| parse_branch(word).ok_or_else(malformed))
-                    .collect::<Result<_, _>>()?,
+                branches: branches(2)?,
                 blind: verb == "submit-blind",
+            },
+            "submit-keyed" => Self::SubmitWithKey {
+                node: node(0)?,
+                transaction: transaction(1)?,
+                key: (*words.get(2).ok_or_else(malformed)?).to_owned(),
+                branches: branches(3)?,
             },
             "join" => Self::Join {
                 participant: participant(0)?,
@@ -195,6 +221,18 @@ impl Action {
                 participant: participant(0)?,
                 at_ms: plain(1)?,
             },
+            "tick" if of_coordinator => Self::TickCoordinator {
+                node: node(0)?,
+                elapsed_ms: plain(1)?,
+            },
+            "tick" => Self::TickParticipant {
+                participant: participant(0)?,
+                elapsed_ms: plain(1)?,
+                node: node(2)?,
+            },
+            "watermark" => Self::SendWatermark {
+                participant: participant(0)?,
+            },
             "register" => Self::Register {
                 participant: participant(0)?,
                 node: node(1)?,
@@ -225,6 +263,12 @@ fn parse_branch(word: &str) -> Option<(usize, String)> {
     Some((participant.strip_prefix('p')?.parse().ok()?, operation.to_owned()))
 }
 
+fn write_branches(f: &mut fmt::Formatter<'_>, branches: &[(usize, String)]) -> fmt::Result {
+    branches
+        .iter()
+        .try_for_each(|(participant, operation)| write!(f, " p{participant}={operation}"))
+}
+
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -236,9 +280,16 @@ impl fmt::Display for Action {
             } => {
                 let verb = if *blind { "submit-blind" } else { "submit" };
                 write!(f, "{verb} c{node} t{transaction}")?;
-                branches
-                    .iter()
-                    .try_for_each(|(participant, operation)| write!(f, " p{participant}={operation}"))
+                write_branches(f, branches)
+            }
+            Self::SubmitWithKey {
+                node,
+                transaction,
+                key,
+                branches,
+            } => {
+                write!(f, "submit-keyed c{node} t{transaction} {key}")?;
+                write_branches(f, branches)
             }
             Self::Join {
                 participant,
@@ -291,6 +342,13 @@ impl fmt::Display for Action {
             Self::RestartCoordinator { node } => write!(f, "restart c{node}"),
             Self::SetParticipantClock { participant, at_ms } => write!(f, "clock p{participant} {at_ms}"),
             Self::SetCoordinatorClock { node, at_ms } => write!(f, "clock c{node} {at_ms}"),
+            Self::TickCoordinator { node, elapsed_ms } => write!(f, "tick c{node} {elapsed_ms}"),
+            Self::TickParticipant {
+                participant,
+                elapsed_ms,
+                node,
+            } => write!(f, "tick p{participant} {elapsed_ms} c{node}"),
+            Self::SendWatermark { participant } => write!(f, "watermark p{participant}"),
             Self::Register {
                 participant,
                 node,

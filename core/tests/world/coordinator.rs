@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use unanimo_core::coordinator::{
-    self, AbortStep, CommitRequest, CommitStep, Freshness, InquiryStep, Node, Refusal, recorded_answer,
+    self, AbortStep, ClusterClock, CommitRequest, CommitStep, Freshness, InquiryStep, Node, Refusal,
+    recorded_answer,
 };
 use unanimo_core::table::{
     Addresses, Command, CommandResult, DecisionRecord, DecisionTable, Registration, Witness,
@@ -16,6 +17,7 @@ use unanimo_core::{
 
 use super::World;
 use super::event::Event;
+use super::keys::KeyedRequest;
 use super::message::{Address, Envelope, InquiryAnswer, Message};
 use super::names::{NodeRun, transaction_name};
 
@@ -43,7 +45,12 @@ pub(crate) struct Coordinator {
     pub(crate) node_run: NodeRun,
     pub(crate) up: bool,
     pub(crate) now: Timestamp,
+    /// Its monotonic clock.
+    pub(crate) uptime: Duration,
+    pub(crate) cluster_clock: ClusterClock,
     pub(crate) running: BTreeMap<TransactionId, RunningTransaction>,
+    /// Requests that wait for the binding of their key.
+    pub(crate) awaiting_binding: Vec<KeyedRequest>,
 }
 
 impl Coordinator {
@@ -52,15 +59,25 @@ impl Coordinator {
             node_run: NodeRun { node, run: 1 },
             up: true,
             now: Timestamp::from_unix_ms(0),
+            uptime: Duration::ZERO,
+            cluster_clock: ClusterClock::default(),
             running: BTreeMap::new(),
+            awaiting_binding: Vec::new(),
         }
     }
 }
 
 /// The state of a node for the rules. Ids are never too far ahead.
-struct Rules<'a> {
+pub(super) struct Rules<'a> {
     table: &'a DecisionTable,
     running: &'a BTreeMap<TransactionId, RunningTransaction>,
+}
+
+impl<'a> Rules<'a> {
+    pub(super) fn new(table: &'a DecisionTable, node: &'a Coordinator) -> Self {
+        let running = &node.running;
+        Self { table, running }
+    }
 }
 
 impl Node for Rules<'_> {
@@ -113,10 +130,10 @@ impl World {
         let node_run = self.coordinator(node).node_run;
         self.names.learn(id, hash);
         let nothing = DecisionTable::new();
-        let rules = Rules {
-            table: if blind { &nothing } else { self.raft.table() },
-            running: &self.coordinator(node).running,
-        };
+        let rules = Rules::new(
+            if blind { &nothing } else { self.raft.table() },
+            self.coordinator(node),
+        );
         match coordinator::commit(&rules, request, Freshness::Applied) {
             Ok(CommitStep::Answer(decision)) => return self.answer(node_run, id, hash, Ok(decision)),
             Err(refusal) => return self.answer(node_run, id, hash, Err(refusal)),
@@ -157,13 +174,17 @@ impl World {
                 transaction,
                 request_hash: asked,
             },
+            Err(Refusal::Expired { .. }) => Event::Remark(format!(
+                "{at} → initiator {} Expired",
+                transaction_name(transaction)
+            )),
             Err(refusal) => unreachable!("{refusal:?}"),
         });
     }
 
     /// The table with all these members registered. Scripts register members only where generations matter, but the rules refuse
     /// transactions of unknown participants.
-    fn table_with(&self, members: &Members) -> DecisionTable {
+    pub(super) fn table_with(&self, members: &Members) -> DecisionTable {
         let mut table = self.raft.table().clone();
         for participant in members {
             // Outdated, and so without effect, if the participant has registered.
@@ -184,10 +205,7 @@ impl World {
         let (now, at) = (self.coordinator(node).now, self.coordinator(node).node_run);
         self.happened(Event::AbortRequested { at, transaction: id });
         let table = self.table_with(&members);
-        let rules = Rules {
-            table: &table,
-            running: &self.coordinator(node).running,
-        };
+        let rules = Rules::new(&table, self.coordinator(node));
         match coordinator::abort(&rules, id, &members, now, Freshness::Confirmed) {
             Ok(AbortStep::Answer(decision)) => {
                 let record = table.records().get(&id);
@@ -268,10 +286,7 @@ impl World {
         members: Members,
     ) {
         let table = self.table_with(&members);
-        let rules = Rules {
-            table: &table,
-            running: &self.coordinator(node).running,
-        };
+        let rules = Rules::new(&table, self.coordinator(node));
         let answer = match coordinator::inquire(&rules, id, hash, &members, Freshness::Confirmed) {
             Ok(InquiryStep::Answer(Decision::Commit)) => InquiryAnswer::Committed,
             Ok(InquiryStep::Answer(Decision::Abort(_))) => InquiryAnswer::Aborted,
@@ -386,6 +401,9 @@ impl World {
                 },
                 CommandResult::Registered,
             ) => self.registration_confirmed(participant, registration.witness.generation),
+            (Command::Bind { binding, .. }, CommandResult::Bound(bound)) => {
+                self.key_bound(by.node, binding.transaction, &bound);
+            }
             _ => {}
         }
     }
@@ -485,7 +503,7 @@ impl World {
         }
     }
 
-    fn propose(&mut self, by: NodeRun, command: Command) {
+    pub(super) fn propose(&mut self, by: NodeRun, command: Command) {
         self.happened(Event::Proposed {
             by,
             command: command.clone(),

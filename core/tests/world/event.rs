@@ -322,7 +322,10 @@ pub(crate) fn command_line(command: &Command, names: &Names) -> String {
             "registration of {participant} at {} as {}{}",
             registration.addresses, registration.witness.generation, registration.witness.position
         ),
-        Command::Advance(horizon) => format!("watermark {}", transaction_name(horizon.watermark)),
+        Command::Advance(horizon) => {
+            let (time, closed) = (horizon.time.unix_ms(), horizon.watermark.timestamp().unix_ms());
+            format!("cluster time {time}, closed before {closed}")
+        }
         Command::Forget { transactions } => {
             let names: Vec<String> = transactions.iter().map(|id| transaction_name(*id)).collect();
             format!("{} forgotten", names.join(", "))
@@ -358,6 +361,10 @@ fn applied_line(command: &Command, applied: &CommandResult, names_of: &Names) ->
             } else {
                 format!("table keeps {held} against {proposed}")
             }
+        }
+        CommandResult::Bound(kept) if matches!(command, Command::Bind { binding, .. } if binding != kept) => {
+            let kept = names_of.request(kept.transaction, kept.request_hash);
+            format!("table keeps {kept} against {}", command_line(command, names_of))
         }
         CommandResult::Expired { .. } => {
             format!("table refuses {}: it is closed", command_line(command, names_of))

@@ -14,20 +14,24 @@ mod action;
 mod coordinator;
 mod event;
 mod journal;
+mod keys;
 mod message;
 mod names;
 mod participant;
 mod pending;
 mod raft;
 mod resource;
+mod time;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use unanimo_core::{ParticipantId, RequestHash, Timestamp, TransactionId};
+use unanimo_core::{IdempotencyKey, ParticipantId, RequestHash, Timestamp, TransactionId};
 
 pub(crate) use action::{Action, ForgedMessage};
 pub(crate) use coordinator::Coordinator;
 pub(crate) use event::Event;
+use keys::KeyedRequest;
 pub(crate) use message::{Address, Envelope, InquiryAnswer, Message};
 pub(crate) use names::{Names, NodeRun, participant, request, transaction, transaction_name};
 pub(crate) use participant::{Participant, Presence};
@@ -99,6 +103,19 @@ impl World {
                 branches,
                 blind,
             } => self.submit(*node, transaction(*id), &request(branches), *blind),
+            Action::SubmitWithKey {
+                node,
+                transaction: id,
+                key,
+                branches,
+            } => {
+                let asked = KeyedRequest {
+                    key: IdempotencyKey::new(key).expect("scripts have valid keys"),
+                    transaction: transaction(*id),
+                    request: request(branches),
+                };
+                self.submit_with_key(*node, asked);
+            }
             Action::Join {
                 participant: number,
                 transaction: id,
@@ -164,6 +181,17 @@ impl World {
             Action::SetCoordinatorClock { node, at_ms } => {
                 self.coordinator_mut(*node).now = Timestamp::from_unix_ms(*at_ms);
             }
+            Action::TickCoordinator { node, elapsed_ms } => {
+                self.tick_coordinator(*node, Duration::from_millis(*elapsed_ms));
+            }
+            Action::TickParticipant {
+                participant: number,
+                elapsed_ms,
+                node,
+            } => {
+                self.tick_participant(&participant(*number), Duration::from_millis(*elapsed_ms), *node);
+            }
+            Action::SendWatermark { participant: number } => self.send_watermark(&participant(*number)),
             Action::Register {
                 participant: number,
                 node,
@@ -188,6 +216,8 @@ impl World {
         let presence = |number: &usize| self.participant(&participant(*number)).presence;
         let (allowed, why) = match action {
             Action::Submit { node, .. }
+            | Action::SubmitWithKey { node, .. }
+            | Action::TickCoordinator { node, .. }
             | Action::Commit { node, .. }
             | Action::AskForAbort { node, .. }
             | Action::Deadline { node, .. }
@@ -197,6 +227,8 @@ impl World {
             | Action::CrashCoordinator { node } => (self.coordinator(*node).up, "the node is down"),
             Action::RestartCoordinator { node } => (!self.coordinator(*node).up, "the node runs"),
             Action::Ask { participant, .. }
+            | Action::TickParticipant { participant, .. }
+            | Action::SendWatermark { participant }
             | Action::Join { participant, .. }
             | Action::Expire { participant, .. }
             | Action::Register { participant, .. } => (
@@ -267,6 +299,8 @@ impl World {
         let coordinator = self.coordinator_mut(node);
         coordinator.up = false;
         coordinator.running.clear();
+        coordinator.awaiting_binding.clear();
+        (coordinator.cluster_clock, coordinator.uptime) = Default::default();
         let node_run = coordinator.node_run;
         self.happened(Event::CoordinatorCrashed(node_run));
     }

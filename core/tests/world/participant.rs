@@ -1,8 +1,11 @@
 //! The participant's driver around [`Branch`].
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use unanimo_core::participant::{JournalState, Recovery, commit_witness, vote_witness};
+use unanimo_core::participant::{
+    InquirySchedule, JournalState, Recovery, Watermark, commit_witness, vote_witness,
+};
 use unanimo_core::table::Witness;
 use unanimo_core::{
     AbortReason, Branch, BranchEffect, BranchEffects, BranchInput, Decision, Generation, JoinRequest,
@@ -15,9 +18,10 @@ use super::journal::Journal;
 use super::message::{Address, Envelope, InquiryAnswer, Message};
 use super::names::{NodeRun, cluster};
 use super::resource::{Resource, Work, WorkResult};
+use super::time::INQUIRY_AFTER;
 
 /// How long joined work is held without a promise.
-const JOINED_TIME: std::time::Duration = std::time::Duration::from_millis(1000);
+const JOINED_TIME: Duration = Duration::from_millis(1000);
 
 /// Whether a participant accepts messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +73,10 @@ struct DeferredEffects {
 pub(crate) struct Participant {
     pub(crate) presence: Presence,
     pub(crate) now: Timestamp,
+    /// Its monotonic clock.
+    pub(crate) uptime: Duration,
+    pub(crate) watermark: Watermark,
+    pub(crate) in_doubt: InquirySchedule,
     /// The generation, and the end of the journal with which it registers.
     pub(crate) start: Witness,
     pub(crate) journal: Journal,
@@ -90,6 +98,9 @@ impl Participant {
         Self {
             presence: Presence::Serving,
             now: Timestamp::from_unix_ms(0),
+            uptime: Duration::ZERO,
+            watermark: Watermark::default(),
+            in_doubt: InquirySchedule::new(INQUIRY_AFTER),
             start: Witness {
                 generation,
                 position: Position(0),
@@ -123,7 +134,7 @@ impl World {
                     members,
                     request_hash,
                     operation,
-                    deadline: now.after(std::time::Duration::from_millis(remaining_ms)),
+                    deadline: now.after(Duration::from_millis(remaining_ms)),
                 };
                 (BranchInput::Prepare(request), caller(Some(request_hash)))
             }
@@ -145,7 +156,9 @@ impl World {
                 unreachable!("these go to coordinators")
             }
         };
-        self.step_branch(&at, envelope.transaction, input, caller, None);
+        if self.admits(&at, &envelope.from, envelope.transaction, &input) {
+            self.step_branch(&at, envelope.transaction, input, caller, None);
+        }
     }
 
     /// The application sends an operation.
@@ -217,6 +230,8 @@ impl World {
         participant.resource.crash();
         participant.branches.clear();
         participant.gated.clear();
+        participant.watermark = Watermark::default();
+        participant.in_doubt = InquirySchedule::new(INQUIRY_AFTER);
         self.happened(Event::ParticipantCrashed {
             at: at.clone(),
             kept,
@@ -265,8 +280,14 @@ impl World {
                 });
             }
             let promised_at = recovered.branch.in_doubt().map(|_| recovered.position);
+            let participant = self.participant_mut(at);
+            if let Some(promise) = recovered.branch.in_doubt() {
+                participant
+                    .in_doubt
+                    .recovered(transaction, promise.prepared_at, participant.uptime);
+            }
             let entry = Entry::new(recovered.branch, promised_at);
-            self.participant_mut(at).branches.insert(transaction, entry);
+            participant.branches.insert(transaction, entry);
         }
         let started = Record::Started {
             cluster: cluster(),
@@ -317,6 +338,15 @@ impl World {
         let from = entry.branch.phase().clone();
         let (branch, effects) = entry.branch.clone().step(input, now);
         let to = branch.phase().clone();
+        match (entry.branch.in_doubt(), branch.in_doubt()) {
+            (None, Some(promise)) => {
+                participant
+                    .in_doubt
+                    .prepared(id, promise.prepared_at, participant.uptime)
+            }
+            (Some(_), None) => participant.in_doubt.resolved(id),
+            (Some(_), Some(_)) | (None, None) => {}
+        }
         entry.branch = branch;
         // A refused call has its answer; the others wait for a vote or an acknowledgement.
         let refused = effects
@@ -457,7 +487,13 @@ impl World {
         commit_witness(is_registered, generation, Position(durable.len() as u64))
     }
 
-    fn reply(&mut self, at: &ParticipantId, to: Address, transaction: TransactionId, message: Message) {
+    pub(super) fn reply(
+        &mut self,
+        at: &ParticipantId,
+        to: Address,
+        transaction: TransactionId,
+        message: Message,
+    ) {
         self.send(Envelope {
             from: Address::Participant(at.clone()),
             to,

@@ -1,0 +1,76 @@
+//! Requests under idempotency keys (R12).
+
+use unanimo_core::coordinator::{Freshness, KeyStep, Refusal, bind_key, resolve_key};
+use unanimo_core::table::{Binding, Command};
+use unanimo_core::{IdempotencyKey, Request, TransactionId};
+
+use super::World;
+use super::coordinator::Rules;
+use super::names::transaction_name;
+
+/// A request under a key.
+#[derive(Clone, Debug)]
+pub(crate) struct KeyedRequest {
+    pub(crate) key: IdempotencyKey,
+    pub(crate) transaction: TransactionId,
+    pub(crate) request: Request,
+}
+
+impl World {
+    /// An initiator submits a request under a key.
+    pub(crate) fn submit_with_key(&mut self, node: usize, asked: KeyedRequest) {
+        self.names.learn(asked.transaction, asked.request.hash());
+        let table = self.table_with(asked.request.members());
+        let rules = Rules::new(&table, self.coordinator(node));
+        let key = (&asked.key, None);
+        match bind_key(
+            &rules,
+            key,
+            asked.transaction,
+            &asked.request,
+            Freshness::Confirmed,
+        ) {
+            Ok(KeyStep::Bound(binding)) => self.submit_bound(node, &asked, &binding),
+            Ok(KeyStep::Bind { binding, .. }) => {
+                let key = asked.key.clone();
+                self.propose(self.coordinator(node).node_run, Command::Bind { key, binding });
+                self.coordinator_mut(node).awaiting_binding.push(asked);
+            }
+            step @ (Ok(KeyStep::ReadBarrier) | Err(_)) => unreachable!("{step:?}"),
+        }
+    }
+
+    /// The table has applied the binding that this node proposed for a transaction, or has kept an earlier one.
+    pub(crate) fn key_bound(&mut self, node: usize, proposed_for: TransactionId, binding: &Binding) {
+        let waiting = &mut self.coordinator_mut(node).awaiting_binding;
+        let place = waiting.iter().position(|asked| asked.transaction == proposed_for);
+        let asked = waiting.remove(place.expect("a request waits for each proposed binding"));
+        self.submit_bound(node, &asked, binding);
+    }
+
+    fn submit_bound(&mut self, node: usize, asked: &KeyedRequest, binding: &Binding) {
+        let rules = Rules::new(self.raft.table(), self.coordinator(node));
+        let resolved = resolve_key(&rules, binding, asked.transaction, &asked.request);
+        let (at, key) = (self.coordinator(node).node_run, &asked.key);
+        let (name, bound) = (
+            transaction_name(asked.transaction),
+            transaction_name(binding.transaction),
+        );
+        match resolved {
+            Ok(None) => {
+                if name != bound {
+                    self.remark(format!(
+                        "{at} continues {bound} for {name}, because it has the key {key}"
+                    ));
+                }
+                self.submit(node, binding.transaction, &asked.request, false);
+            }
+            Err(Refusal::Mismatch { .. }) => {
+                self.remark(format!(
+                    "{at} → initiator {name} Mismatch: {bound} has the key {key} for another request"
+                ));
+            }
+            other => unreachable!("scripts forget nothing: {other:?}"),
+        }
+    }
+}
