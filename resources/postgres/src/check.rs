@@ -15,6 +15,9 @@ use crate::names::identifier;
 /// The first version with `pg_current_xact_id_if_assigned`.
 const VERSION: usize = 130_000;
 
+/// The tables whose clean-ups delete rows by `ctid`, which is unique within one partition only.
+const DELETED_BY_CTID: [&str; 3] = [marks::TABLE, "unanimo_promises", "unanimo_reservations"];
+
 /// The server cannot keep promises with its current settings.
 #[derive(Debug, Error)]
 pub enum ServerError {
@@ -34,6 +37,15 @@ pub enum ServerError {
         reason: String,
         /// The missing statements.
         sql: String,
+    },
+    /// The table of marks, promises or reservations is partitioned, or has child tables.
+    #[error(
+        "the table {table} is partitioned or has child tables, so a clean-up could delete rows that are still needed. Copy its rows \
+         into a plain table of this name"
+    )]
+    Partitioned {
+        /// The table.
+        table: &'static str,
     },
     /// The check itself failed.
     #[error("cannot check the server's settings: {}", error_chain(.0))]
@@ -156,7 +168,7 @@ pub(crate) async fn check_pooler(connection: &Connection, role: Option<&str>) ->
     }
 }
 
-/// Creates a table if it is missing, and checks that the role may use it.
+/// Creates a table if it is missing, and checks that the role may use it, and that its clean-up is safe.
 pub(crate) async fn create(
     connection: &Connection,
     table: &'static str,
@@ -169,7 +181,15 @@ pub(crate) async fn create(
             let allowed = ["select", "insert", "update", "delete"]
                 .map(|right| format!("has_table_privilege('{table}', '{right}')"))
                 .join(" and ");
-            if column(connection.rows(&format!("select {allowed}")).await?.first(), 0) == "t" {
+            let query = format!(
+                "select {allowed}, relkind = 'p' or exists (select from pg_inherits where inhparent = pg_class.oid) \
+                 from pg_class where oid = to_regclass('{table}')"
+            );
+            let rows = connection.rows(&query).await?;
+            if column(rows.first(), 1) == "t" && DELETED_BY_CTID.contains(&table) {
+                return Err(ServerError::Partitioned { table });
+            }
+            if column(rows.first(), 0) == "t" {
                 return Ok(());
             }
             reason = "privileges are missing";

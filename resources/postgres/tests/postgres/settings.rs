@@ -85,6 +85,28 @@ async fn missing_rights_come_with_the_sql_that_grants_them() {
     Postgres::connect_with(options).await.unwrap();
 }
 
+#[tokio::test]
+async fn a_table_of_the_library_with_partitions_or_children_is_refused() {
+    let world = World::new("partitioned_marks").await;
+    let columns = "(participant text, transaction uuid, prepared_by text, request text)";
+    for layout in [
+        "partition by hash (transaction)",
+        "; create table old_marks () inherits (unanimo_marks)",
+    ] {
+        let create =
+            format!("drop table if exists unanimo_marks; create table unanimo_marks {columns} {layout}");
+        world.client.batch_execute(&create).await.unwrap();
+        let error = refused(world.options()).await;
+        let is_named = matches!(
+            error,
+            ConnectError::Server(ServerError::Partitioned {
+                table: "unanimo_marks"
+            })
+        );
+        assert!(is_named, "{layout}: {error}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pooler_is_refused_where_it_would_break_promises() {
     let (_pooler, world) = Pooler::start("pooled_session", "session").await;
