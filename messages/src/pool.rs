@@ -15,6 +15,10 @@ use crate::statement::Statement;
 /// Timeout for a few statements, including the wait for a connection.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
+/// A first statement for sessions on MariaDB. With its default isolation level a locking read or a delete locks the gaps between rows, and
+/// transactions that insert into them would wait or deadlock.
+pub(crate) const READ_COMMITTED: &str = "set session transaction isolation level read committed";
+
 /// A connection pool, whose limit includes connections in use.
 pub struct Pool<D: Database> {
     database: D,

@@ -1,6 +1,7 @@
 //! The inbox deduplicates messages: it stores a mark in the transaction of a message's effects.
 
 mod mark;
+mod offset_table;
 mod offsets;
 #[cfg(feature = "transactions")]
 mod submit;
@@ -100,7 +101,7 @@ impl Inbox {
         let is_new = self.insert_mark(sql, mark).await?;
         // Also for a repeated message, which a relay may have sent again, to another offset.
         if let Some(offset) = mark.offset() {
-            offsets::store(sql, &self.consumer, offset).await?;
+            offset_table::store(sql, &self.consumer, offset).await?;
         }
         Ok(is_new)
     }
@@ -203,5 +204,5 @@ impl Inbox {
 /// The statements that create the tables of all inboxes.
 pub(crate) fn create(dialect: Dialect) -> impl Iterator<Item = &'static str> {
     let marks = tables::all(dialect).iter().map(|table| &*table.create);
-    marks.chain([windows::create(dialect), offsets::create(dialect)])
+    marks.chain([windows::create(dialect), offset_table::create(dialect)])
 }

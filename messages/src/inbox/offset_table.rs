@@ -1,0 +1,228 @@
+//! The table of a consumer's offsets, and its SQL.
+//!
+//! Each message adds a row with the range of offsets that it covers. A single row for each partition would allow only one transaction at a
+//! time, and a branch in doubt would block the partition. A periodic checkpoint replaces the rows of acknowledged messages, and covers
+//! messages without a row, such as dead letters. A consumer resumes at the first offset after the checkpoint that no row covers.
+
+use std::ops::Range;
+
+use futures::future::BoxFuture;
+
+use crate::database::{Connection, Database};
+use crate::offset::Offset;
+use crate::pool::{Pool, in_time};
+use crate::sql::{BoxError, Dialect, Sql, Value};
+use crate::statement::Statement;
+
+const POSTGRES: &str = "create table if not exists unanimo_inbox_offsets (
+    consumer text collate \"C\" not null,
+    log text collate \"C\" not null,
+    next_offset bigint not null,
+    from_offset bigint not null,
+    primary key (consumer, log, next_offset)
+)";
+
+const MARIADB: &str = "create table if not exists unanimo_inbox_offsets (
+    consumer varbinary(200) not null,
+    log varbinary(200) not null,
+    next_offset bigint not null,
+    from_offset bigint not null,
+    primary key (consumer, log, next_offset)
+) engine = InnoDB";
+
+const POSTGRES_ADD: &str = "insert into unanimo_inbox_offsets values ($1, $2, $3, $4) on conflict do nothing";
+
+const MARIADB_ADD: &str =
+    "insert into unanimo_inbox_offsets values (?, ?, ?, ?) on duplicate key update from_offset = from_offset";
+
+/// A checkpoint is the row whose `next_offset` is -1, which no handler locks. It covers all offsets before its `from_offset`.
+const POSTGRES_CHECKPOINT: &str = "insert into unanimo_inbox_offsets as known values ($1, $2, -1, $3) \
+     on conflict (consumer, log, next_offset) do update set from_offset = greatest(known.from_offset, excluded.from_offset)";
+
+const MARIADB_CHECKPOINT: &str = "insert into unanimo_inbox_offsets values (?, ?, -1, ?) \
+     on duplicate key update from_offset = greatest(from_offset, values(from_offset))";
+
+static READ_CHECKPOINT: Statement = Statement::new(
+    "select from_offset from unanimo_inbox_offsets where consumer = $1 and log = $2 and next_offset = -1",
+);
+
+/// Rows beyond the limit are left out. Their messages are delivered again, which the marks detect.
+static READ_RANGES: Statement = Statement::new(
+    "select from_offset, next_offset from unanimo_inbox_offsets where consumer = $1 and log = $2 and next_offset > $3 \
+     order by next_offset limit 10000",
+);
+
+static DELETE_ALL: Statement =
+    Statement::new("delete from unanimo_inbox_offsets where consumer = $1 and log = $2");
+
+const POSTGRES_COMPACT: &str =
+    "delete from unanimo_inbox_offsets where consumer = $1 and log = $2 and next_offset between 0 and $3";
+
+/// Deletes one run of adjacent ranges, because a gap may hide the locked row of a dead letter whose branch is in doubt. The limit is their
+/// number: without it the statement would lock the next row, too.
+const MARIADB_COMPACT: &str = "set statement innodb_lock_wait_timeout = 0 for delete from unanimo_inbox_offsets \
+     where consumer = ? and log = ? and next_offset between ? and ? limit ?";
+
+/// The consumer and the partition of some rows.
+pub(super) type Key<'a> = [Value<'a>; 2];
+
+pub(super) type TableFuture<'a, T> = BoxFuture<'a, Result<T, BoxError>>;
+
+/// Hides the type of the database from subscribers.
+pub(super) trait OffsetTable: Send + Sync {
+    fn has_checkpoint<'a>(&'a self, key: Key<'a>) -> TableFuture<'a, bool>;
+
+    /// Advances the checkpoint over the ranges that follow it, and returns it.
+    fn resume<'a>(&'a self, key: Key<'a>) -> TableFuture<'a, Option<i64>>;
+
+    fn checkpoint<'a>(&'a self, key: Key<'a>, next: i64) -> TableFuture<'a, ()>;
+
+    /// Deletes the ranges that a checkpoint covers.
+    fn compact<'a>(&'a self, key: Key<'a>, next: i64) -> TableFuture<'a, ()>;
+
+    fn reset<'a>(&'a self, key: Key<'a>, next: i64) -> TableFuture<'a, ()>;
+}
+
+/// Adds the row of an offset within an SQL transaction, if the offset belongs to this consumer.
+pub(super) async fn store(sql: &mut impl Sql, consumer: &str, offset: &Offset) -> Result<(), BoxError> {
+    if offset.consumer != consumer {
+        return Ok(());
+    }
+    let add = match sql.dialect() {
+        Dialect::Postgres => POSTGRES_ADD,
+        Dialect::MariaDb => MARIADB_ADD,
+    };
+    let [next, from] = [offset.next, offset.from].map(Value::Integer);
+    let values = [Value::Text(consumer), Value::Text(&offset.log), next, from];
+    sql.execute(add, &values).await.map(drop)
+}
+
+impl<D: Database> OffsetTable for Pool<D> {
+    fn has_checkpoint<'a>(&'a self, key: Key<'a>) -> TableFuture<'a, bool> {
+        Box::pin(async move { Ok(!self.query(&READ_CHECKPOINT, &key).await?.is_empty()) })
+    }
+
+    fn resume<'a>(&'a self, key: Key<'a>) -> TableFuture<'a, Option<i64>> {
+        Box::pin(in_time(async move {
+            let mut lease = self.take().await?;
+            let sql = &mut lease.connection;
+            let found = sql.query(READ_CHECKPOINT.text(sql.dialect()), &key).await?;
+            let mut next = found.first().map(|row| row.integer(0));
+            if let Some(next) = &mut next {
+                *next = first_uncovered(*next, &read_ranges(sql, key, *next).await?);
+                // A range may be visible before it is durable. This write on the same connection returns only when it is durable, too.
+                write_checkpoint(sql, key, *next).await?;
+            }
+            lease.give_back();
+            Ok(next)
+        }))
+    }
+
+    fn checkpoint<'a>(&'a self, key: Key<'a>, next: i64) -> TableFuture<'a, ()> {
+        Box::pin(in_time(async move {
+            let mut lease = self.take().await?;
+            write_checkpoint(&mut lease.connection, key, next).await?;
+            lease.give_back();
+            Ok(())
+        }))
+    }
+
+    fn compact<'a>(&'a self, key @ [consumer, log]: Key<'a>, next: i64) -> TableFuture<'a, ()> {
+        Box::pin(in_time(async move {
+            let mut lease = self.take().await?;
+            let sql = &mut lease.connection;
+            match sql.dialect() {
+                Dialect::Postgres => {
+                    _ = sql
+                        .execute(POSTGRES_COMPACT, &[consumer, log, Value::Integer(next)])
+                        .await?
+                }
+                Dialect::MariaDb => {
+                    let mut ranges = read_ranges(sql, key, 0).await?;
+                    ranges.retain(|range| range.end <= next);
+                    for run in ranges.chunk_by(follows) {
+                        let (first, last) = (run[0].end, run[run.len() - 1].end);
+                        let [first, last, count] =
+                            [first, last, i64::try_from(run.len())?].map(Value::Integer);
+                        sql.execute(MARIADB_COMPACT, &[consumer, log, first, last, count])
+                            .await?;
+                    }
+                }
+            }
+            lease.give_back();
+            Ok(())
+        }))
+    }
+
+    fn reset<'a>(&'a self, key: Key<'a>, next: i64) -> TableFuture<'a, ()> {
+        Box::pin(in_time(async move {
+            let mut lease = self.take().await?;
+            let sql = &mut lease.connection;
+            sql.begin().await?;
+            sql.execute(DELETE_ALL.text(sql.dialect()), &key).await?;
+            write_checkpoint(sql, key, next).await?;
+            sql.commit().await?;
+            lease.give_back();
+            Ok(())
+        }))
+    }
+}
+
+/// The ranges that end after this offset, in order.
+async fn read_ranges(
+    sql: &mut impl Connection,
+    [consumer, log]: Key<'_>,
+    after: i64,
+) -> Result<Vec<Range<i64>>, BoxError> {
+    let values = [consumer, log, Value::Integer(after)];
+    let rows = sql.query(READ_RANGES.text(sql.dialect()), &values).await?;
+    Ok(rows.iter().map(|row| row.integer(0)..row.integer(1)).collect())
+}
+
+async fn write_checkpoint(sql: &mut impl Sql, [consumer, log]: Key<'_>, next: i64) -> Result<(), BoxError> {
+    let write = match sql.dialect() {
+        Dialect::Postgres => POSTGRES_CHECKPOINT,
+        Dialect::MariaDb => MARIADB_CHECKPOINT,
+    };
+    sql.execute(write, &[consumer, log, Value::Integer(next)])
+        .await
+        .map(drop)
+}
+
+pub(super) fn create(dialect: Dialect) -> &'static str {
+    match dialect {
+        Dialect::Postgres => POSTGRES,
+        Dialect::MariaDb => MARIADB,
+    }
+}
+
+/// The first offset from the checkpoint on that no range covers. The ranges end after the checkpoint, and are in order.
+fn first_uncovered(checkpoint: i64, ranges: &[Range<i64>]) -> i64 {
+    let run = ranges
+        .chunk_by(follows)
+        .next()
+        .filter(|run| run[0].start <= checkpoint);
+    run.and_then(<[_]>::last).map_or(checkpoint, |last| last.end)
+}
+
+/// Whether there is no gap between two ranges.
+fn follows(earlier: &Range<i64>, later: &Range<i64>) -> bool {
+    later.start <= earlier.end
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_consumer_resumes_at_the_first_gap_after_the_checkpoint() {
+        for (ranges, expected) in [
+            (&[][..], 5),
+            (&[5..6, 6..10], 10),
+            (&[6..7, 7..8], 5),
+            (&[3..7, 8..9], 7),
+        ] {
+            assert_eq!(first_uncovered(5, ranges), expected, "{ranges:?}");
+        }
+    }
+}
