@@ -4,7 +4,7 @@
 //! * `driver` runs transactions on the leader; a new leader continues those of the old one.
 //! * `raft` replicates the decision table: openraft on our journal and tables. Only this folder names openraft.
 //! * `cluster` forms a cluster of new nodes, adds nodes to it, and refuses those that have lost their data.
-//! * `node` puts these together, starts them and stops them in order; `config` is the file that describes a node.
+//! * `node` assembles these, starts them and shuts them down gracefully; `config` is the file that describes a node.
 //! * `commands` has the commands of an operator, and `audit_log` writes them to the log.
 //! * `metrics` has the names and meanings of all metrics.
 //! * `page` shows a cluster in a browser.

@@ -17,7 +17,7 @@ pub enum MessagesCommand {
     /// Send the messages of a service's outbox to its broker: see `unanimo relay --help`.
     #[command(disable_help_flag = true)]
     Relay(PassedArguments),
-    /// List, explain, retry or drop messages that were set aside: see `unanimo messages --help`.
+    /// List, explain, retry or drop dead letters: see `unanimo messages --help`.
     #[command(disable_help_flag = true)]
     Messages(PassedArguments),
 }

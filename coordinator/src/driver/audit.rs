@@ -138,8 +138,8 @@ impl Driver {
         Ok(trail.map_err(DriverError::storage)?)
     }
 
-    /// Retries until the entry is recorded. False if the cluster has no audit trail yet. The leader is asked, because it applies a new
-    /// level first.
+    /// Retries until the entry is recorded. False if the cluster has no audit trail yet. The leader decides that, because it applies a
+    /// new level first.
     async fn record_at_leader(&self, entry: &AuditEntry) -> bool {
         let shared = &self.shared;
         loop {

@@ -13,7 +13,7 @@ use crate::raft::{Leadership, Replica};
 /// Interval of the leader's quorum check.
 const CHECK: Duration = Duration::from_millis(100);
 /// Pause between two sweeps of the table for unacknowledged decisions that no task delivers. A sweep reads one page at each check, to bound
-/// its cost. It does not pause after a takeover, and when an unreachable member is reachable again.
+/// its cost. It skips the pauses after a takeover, and when a member becomes reachable again.
 const SWEEP: Duration = Duration::from_secs(2);
 /// Records in a page.
 const PAGE: usize = 256;

@@ -1,4 +1,4 @@
-//! One coordinator node: starts its parts, runs until it is stopped or fails, and stops them in order.
+//! One coordinator node: starts its parts, runs until it is stopped or fails, and shuts them down.
 
 mod error;
 mod handover;
@@ -188,7 +188,7 @@ struct Node {
 }
 
 impl Node {
-    /// Stops the parts in order. `result` says why the node stops; only a node that has not failed hands over its leadership.
+    /// Shuts the node down. `result` says why it stops; only a node that has not failed hands over its leadership.
     async fn stop(self, result: Result<(), RunError>) -> Result<(), RunError> {
         self.readiness.stop();
         let timeout = if result.is_ok() {

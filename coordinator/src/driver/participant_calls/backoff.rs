@@ -8,7 +8,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(20);
 /// Short, because other transactions wait for the locks of a participant that restarts.
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
-/// A backoff whose first pause follows the first failed call.
+/// A new backoff. Its initial delay follows the first failed call.
 pub(super) fn call_backoff() -> Backoff {
     Backoff::new(FIRST_PAUSE, LONGEST_PAUSE)
 }

@@ -328,7 +328,7 @@ impl Participants {
         Ok(known.is_some_and(|known| known.is_lost()))
     }
 
-    /// Drops the connections to addresses that the participant no longer has.
+    /// Drops the connections to addresses that are missing from the participant's registration.
     pub(crate) fn moved(&self, participant: &ParticipantId, addresses: &Addresses) {
         if let Some(known) = self.connections().get_mut(participant) {
             known.retain(|connection| addresses.iter().any(|address| address == connection.address()));
@@ -346,7 +346,7 @@ impl Participants {
     }
 
     /// Marks an address as failing, because its process could not serve a call. If another address of the participant does not fail, the
-    /// returned error [lets the caller repeat the call there](failing_address::can_be_repeated).
+    /// returned error [lets the caller retry there](failing_address::can_be_repeated).
     fn fail_over(
         &self,
         participant: &ParticipantId,

@@ -1,5 +1,5 @@
 //! Failover between the addresses of a participant: an address that fails while others answer, and the errors of calls that can be
-//! repeated at another address.
+//! retried at another address.
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ impl Drop for FailingAddress {
     }
 }
 
-/// Marks the error of a call that can be repeated at another address.
+/// Marks the error of a call that can be retried at another address.
 #[derive(Clone, Copy, Debug, Error)]
 #[error("other processes of the participant can be called")]
 struct OthersServe;
@@ -46,7 +46,7 @@ pub(super) fn others_serve(mut error: Status) -> Status {
     error
 }
 
-/// Whether the call can be repeated at another address, without a backoff.
+/// Whether the call can be retried at another address, without a backoff.
 pub(super) fn can_be_repeated(error: &Status) -> bool {
     let source = std::error::Error::source(error);
     source.is_some_and(|source| source.is::<OthersServe>())

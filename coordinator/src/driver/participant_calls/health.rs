@@ -21,8 +21,8 @@ use crate::metrics::{self, ParticipantGauges, Reply};
 const BETWEEN_WARNINGS: Duration = Duration::from_secs(10);
 /// Maximum length of an error in reports and logs, because a participant may send any text.
 const ERROR_CHARACTERS: usize = 500;
-/// How long a participant counts as failing after a missed vote, if it then acknowledges decisions and misses no other vote. Shorter than
-/// an alert tolerates, and long enough that a participant that misses every vote does not seem to recover in between.
+/// How long a participant counts as failing after a missed vote, if it then acknowledges decisions and misses no other vote. Too short to
+/// fire an alert, and long enough that a participant that misses every vote does not seem to recover in between.
 const MISSED_VOTE: Duration = Duration::from_secs(10);
 /// If requests for a vote failed for less than this, the vote counts as missed, because the transaction may have been aborted before the
 /// next attempt. After longer failures, only a vote shows that the participant works.

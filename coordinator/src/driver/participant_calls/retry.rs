@@ -23,7 +23,7 @@ pub(super) struct FailedAttempt {
     pub(super) error: Status,
 }
 
-/// Repeats a call to one member until it succeeds.
+/// Retries a call to one member until it succeeds.
 pub(super) struct Retry {
     pub(super) participants: Arc<Participants>,
     pub(super) messages: Messages,

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use unanimo_core::{Members, ParticipantId, TransactionId};
 use unanimo_proto::Inquiry;
 
-/// How long a participant may be silent before its branch no longer counts as in doubt. Refused inquiries are repeated every 30 seconds,
+/// How long a participant may be silent before its branch no longer counts as in doubt. Refused inquiries are retried every 30 seconds,
 /// others much sooner.
 pub(in crate::driver) const SILENCE: Duration = Duration::from_secs(90);
 /// Maximum number of transactions (R14). Beyond it the ones with the smallest ids are kept, because they are the oldest.

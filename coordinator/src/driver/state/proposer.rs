@@ -163,7 +163,7 @@ fn add(entry: &mut Vec<Pending>, next: Pending) {
     entry.push(next);
 }
 
-/// Collects commands until one has lingered, or the entry has enough. False once the queue is closed and no command is left.
+/// Collects commands until the linger of one expires, or the entry has enough. False once the queue is closed and no command is left.
 async fn collect(pending: &mut mpsc::Receiver<Pending>, entry: &mut Vec<Pending>) -> bool {
     let (mut due, mut awaited): (Option<Instant>, usize) = (None, 0);
     loop {

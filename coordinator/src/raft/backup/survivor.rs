@@ -20,7 +20,7 @@ use crate::raft::snapshot::store::SnapshotStore;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::{NodeId, StartError};
 
-/// Most bytes of entries in memory.
+/// Maximum size of the entries in memory, in bytes.
 const CACHED_BYTES: usize = 4 * 1024 * 1024;
 
 /// The state of a node whose cluster has lost its majority, with its whole log applied.

@@ -159,7 +159,7 @@ impl LogStore {
         appended
     }
 
-    /// Repeats an append, under the index's lock, until the journal's queue has room.
+    /// Retries an append, under the index's lock, until the journal's queue has room.
     async fn append_when_free<T>(
         &self,
         mut attempt: impl FnMut(&mut LogIndex) -> Result<T, AppendError>,

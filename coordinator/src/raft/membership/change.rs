@@ -201,7 +201,7 @@ impl Replica {
         let metrics = self.leading()?;
         let membership = &metrics.membership_config;
         if membership.get_node(&node.0).is_none() {
-            // Another leader may have changed the members since. The proof also brings the known nodes up to date.
+            // Another leader may have changed the members since. Confirming the leadership also updates the known nodes.
             self.prove_leadership(metrics.current_term).await?;
             return match self.shared.storage.applied().known_nodes.contains(&node.0) {
                 true => Ok(()),

@@ -16,7 +16,7 @@ use crate::raft::adapter::type_config::TypeConfig;
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
-/// Harmless: only reads on the follower are affected, which asks the leader about decisions that it has not applied.
+/// The delay affects only follower reads, and a follower asks the leader about decisions that it has not applied.
 const MAX_DELAY: Duration = Duration::from_millis(20);
 
 pub(in crate::raft) struct CoalesceCommits<S> {

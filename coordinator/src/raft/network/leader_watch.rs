@@ -38,9 +38,9 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 /// A dying process may close its listener after its connections, so a single probe may still be accepted.
 const PROBES: u32 = 5;
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
-/// Timeout for the log of another voter. Short, because its host may be down, too.
+/// Timeout for reading another voter's last log position. Short, because its host may be down, too.
 const LOG_TIMEOUT: Duration = Duration::from_millis(100);
-/// Maximum number of times that a voter reads the logs of the others.
+/// Maximum number of times that a voter reads the last log positions of the others.
 const LOG_READS: u32 = 5;
 /// Delay of an election for each voter that precedes this one, so that elections do not collide.
 const STAGGER: Duration = Duration::from_millis(100);
@@ -69,8 +69,8 @@ struct Candidate {
 }
 
 impl Candidate {
-    /// The order of elections. A voter with a longer log comes first, because it refuses its vote to the others. After their election it
-    /// could lose its own, because they have already voted in that term.
+    /// The order of elections. A voter with a longer log comes first, because it refuses its vote to the others. If they ran first, it
+    /// could lose its own election, because they would already have voted in that term.
     fn precedes(self, other: Self) -> bool {
         (self.last_log, Reverse(self.node)) > (other.last_log, Reverse(other.node))
     }

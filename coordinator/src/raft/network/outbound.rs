@@ -82,8 +82,8 @@ impl Network {
         &self.addresses
     }
 
-    /// Refuses to send under a vote that this node no longer holds. Only a complete request may be checked: openraft saves a vote
-    /// before it acts on it, so everything in the request that was learnt under a later vote is detected.
+    /// Refuses to send under a vote that this node no longer holds. To be called after the request is built: openraft saves a vote
+    /// before it acts on it, so the check then detects any request with data from a later vote.
     pub(super) fn check_vote(&self, vote: &Vote) -> Result<(), String> {
         let held = self.log.vote();
         if held.is_some_and(|held| held.leader_id == vote.leader_id) || mutants::is_on(Mutant::M34) {

@@ -152,7 +152,7 @@ impl SnapshotReader {
         let header = wire::SnapshotHeader::decode(payload.as_slice()).map_err(|error| wrong(&error))?;
         let state = header.state.ok_or_else(|| damaged("the header has no state"))?;
         let state = AppliedState::from_wire(state).map_err(|error| wrong(&error))?;
-        // Not `InvalidData`: a snapshot of a later version is intact and must not be set aside.
+        // Not `InvalidData`: a snapshot of a later version is intact and must not be quarantined as damaged.
         state.check().map_err(io::Error::other)?;
         Ok(Self {
             chunks,

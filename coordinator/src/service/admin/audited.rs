@@ -53,12 +53,12 @@ impl RunningCommand {
     async fn end<A>(mut self, reply: GrpcResult<A>) -> GrpcResult<A> {
         if let Some((caller, command)) = self.command.take() {
             let failure = failure(&reply);
-            // A node that is listed at a wrong address repeats its command until an operator corrects the address.
+            // A node that is listed at a wrong address retries its command until an operator corrects the address.
             if self.is_by_node && matches!(failure, Some(CommandFailure::Refused(_))) {
                 return reply;
             }
             let recording = self.driver.audit(caller, command, failure);
-            // Refusals are answered without a delay, which would hold connections.
+            // A refusal does not wait for its audit entry, because the wait would hold the connection.
             if let Some(recording) = recording.filter(|_| reply.is_ok()) {
                 drop(timeout(LONGEST_DELAY, recording).await);
             }
@@ -120,7 +120,7 @@ impl Admin for AuditedAdmin {
         let arguments = format!("node={node} address={address}");
         let mut running = self.begin(Call::AddNode, &request, &arguments);
         let added = self.admin.add_node(request).await;
-        // A node repeats this call until its own log has its address.
+        // A node retries this call until its own log has its address.
         if running.is_by_node && matches!(added, Ok(false)) {
             running.command = None;
         }

@@ -26,7 +26,7 @@ async fn a_node_is_added_and_removed_and_its_id_is_not_used_again() {
     cluster.nodes.insert(4, node);
     cluster.sites.insert(4, site);
     let replica = cluster.nodes[&leader].replica.clone();
-    // Callers repeat a change if its reply is lost.
+    // Callers retry a change if its reply is lost.
     for _ in 0..2 {
         let added = replica.add_node(NodeId(4), address.clone(), Level::HIGHEST).await;
         added.unwrap();

@@ -49,7 +49,7 @@ async fn a_leader_keeps_leading_if_the_successor_does_not_take_over() {
             TransferReply::LogBehind => matches!(error, MembershipError::Lagging { .. }),
         };
         let refused = timeout(DEADLINE, async {
-            // Repeated, because the replies of the successor may be late after a stall.
+            // Retried, because the replies of the successor may be late after a stall.
             loop {
                 let error = node.replica.transfer_leader(NodeId(2)).await.unwrap_err();
                 if is_expected(&error) {
