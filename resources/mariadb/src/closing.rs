@@ -4,7 +4,7 @@
 //! returns OK, but only removes the branch from the server's list of XA ids, and the rows stay locked. Clients cannot observe the second
 //! step, which directly follows the removal of the connection from the process list. So another connection waits for this removal, and
 //! then for `SECOND_STEP`, before it ends the branch. A stalled server may need longer, so that connection also checks that the rows are
-//! free. If they are not, it adds the branch to the list again, and repeats the statement.
+//! free. If they are not, it adds the branch to the list again, and retries the statement.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use crate::session::Session;
 
-/// How long to wait for the second step. It takes far less time, unless the server's thread does not get a CPU. The pause only saves
-/// repeated statements.
+/// How long to wait for the second step. It takes far less time, unless the server's thread does not get a CPU. The wait only avoids
+/// retries.
 pub(crate) const SECOND_STEP: Duration = Duration::from_millis(30);
 
 /// Timeout for the server to detach a branch from its closed connection.

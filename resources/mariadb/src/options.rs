@@ -37,7 +37,7 @@ pub struct MariaDbOptions {
     pub idle_timeout: Duration,
     /// A file with the password, read for each new connection, so that a changed one needs no restart. Default none.
     pub password_file: Option<PathBuf>,
-    /// Pause between two searches for old or lost promises, and between two for expired holds. Default 10 s.
+    /// Interval between sweeps for old or lost promises, and between sweeps for expired holds. Default 10 s.
     pub sweep_pause: Duration,
 }
 

@@ -100,7 +100,7 @@ impl Pool {
         drop(idle);
     }
 
-    /// Whether the next user has to wait.
+    /// Whether all connections are in use.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.permits.available_permits() == 0
     }

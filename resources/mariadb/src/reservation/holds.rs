@@ -59,7 +59,7 @@ impl<R: Reservation> Holds<R> {
     ///
     /// # Errors
     ///
-    /// It is unknown whether the hold exists. Repeat the call.
+    /// It is unknown whether the hold exists. The caller may retry.
     pub async fn hold(
         &self,
         hold: &HoldId,
