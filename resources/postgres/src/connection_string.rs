@@ -28,7 +28,7 @@ pub enum UrlError {
 /// The checks of a server's certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trust {
-    /// Nothing; the connection may be encrypted.
+    /// No checks; the connection may be encrypted.
     Anyone,
     /// The certificate's issuer.
     Issuer(Roots),

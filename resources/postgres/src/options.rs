@@ -45,7 +45,7 @@ pub struct PostgresOptions {
     pub role: Option<String>,
     /// A file with the password, read for each new connection, so that a changed one needs no restart. Default none.
     pub password_file: Option<PathBuf>,
-    /// Pause between two searches for interrupted calls, lost promises and expired holds. Default 10 s.
+    /// Interval between sweeps for interrupted calls, lost promises and expired holds. Default 10 s.
     pub sweep_pause: Duration,
 }
 

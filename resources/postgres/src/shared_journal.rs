@@ -25,7 +25,7 @@ use crate::session::{PrepareResult, Session};
 /// Maximum rows that one statement deletes, so that it does not delay concurrent promises for long.
 const DELETE_BATCH: u32 = 10_000;
 
-/// Pause between attempts to record a promise.
+/// Retry interval for writing the record of a promise.
 const RETRY_EVERY: Duration = Duration::from_millis(10);
 
 /// Age at which a promise counts as orphaned, because a healthy cluster decides earlier.

@@ -58,7 +58,7 @@ impl Journal {
         self.state().generation
     }
 
-    /// Whether the records that crashed processes have left are to be deleted. If so, the next interval begins.
+    /// Whether the clean-up of records left by crashed processes is due. If so, the next interval begins.
     pub(crate) fn is_clean_up_due(&self) -> bool {
         let mut state = self.state();
         let is_due = state

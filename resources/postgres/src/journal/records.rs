@@ -40,7 +40,7 @@ struct QueuedRecord {
     record: Bytes,
     written: oneshot::Sender<RecordResult>,
     since: Instant,
-    /// The number of other branches that had no record at that time.
+    /// The number of other branches that had no record when this one was queued.
     others: usize,
 }
 

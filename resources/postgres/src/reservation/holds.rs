@@ -47,7 +47,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
     ///
     /// # Errors
     ///
-    /// It is unknown whether the hold exists. Repeat the call.
+    /// It is unknown whether the hold exists. The caller may retry.
     pub async fn hold(
         &self,
         hold: &HoldId,

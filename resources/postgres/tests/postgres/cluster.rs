@@ -68,7 +68,7 @@ impl Shop {
         let (name, address) = (name.parse().unwrap(), self.ports.address(port));
         let mut options = ParticipantOptions::new(cluster, name, address, [self.ports.address(0)], data);
         options.in_flight = SLOTS;
-        // Marks are deleted after thirty of these pauses.
+        // Marks are deleted after thirty times the maximum backoff.
         options.retry_pause_max = Duration::from_millis(10);
         options
     }

@@ -48,12 +48,12 @@ async fn expired_holds_are_released_by_the_sweep() {
         .await;
 }
 
-/// The holds that cannot be released are the oldest, so each search for expired holds finds them first.
+/// The holds that cannot be released are the oldest, so each sweep for expired holds finds them first.
 #[tokio::test]
 async fn a_hold_that_cannot_be_given_back_keeps_no_others() {
     let world = World::with_one_lamp("hanging_holds").await;
     let mut options = world.options();
-    // This is also the timeout of a search for expired holds.
+    // This is also the timeout of a sweep for expired holds.
     options.operation_timeout = Duration::from_secs(1);
     options.sweep_pause = Duration::from_millis(10);
     let holds = world.reserving_with(options).await.holds().await.unwrap();

@@ -135,7 +135,7 @@ async fn a_promoted_standby_that_lacks_something_is_refused() {
     let url = servers.world.url.clone();
     let sharing = Process::start(&url, shop.without_folder("sharing", 1)).await;
     let mut options = shop.options("with_folder", 2);
-    // Marks are kept for thirty of these pauses.
+    // Marks are kept for thirty times the maximum backoff.
     options.retry_pause_max = Duration::from_secs(20);
     let alone = Process::start(&url, options).await;
     let other = Process::start(&elsewhere.url, shop.without_folder("not_behind", 3)).await;
