@@ -178,7 +178,7 @@ impl<S: Service> Run<S> {
         }
     }
 
-    /// Sends a message until it is answered, as a coordinator does.
+    /// Sends a message, and retries until the participant replies, as a coordinator does.
     fn send(&mut self, message: Message) -> Result<Answer, String> {
         let mut refusal = String::new();
         for _ in 0..ATTEMPTS {
@@ -237,7 +237,7 @@ impl<S: Service> Run<S> {
         self.schedule.waits_for_a_promise() && !self.trapped && self.interventions == 0
     }
 
-    /// Prepares, and aborts while the resource manager is held at this point of the call. The abort is repeated until it is
+    /// Prepares, and aborts while the resource manager is held at this point of the call. The abort is retried until it is
     /// acknowledged, whatever the result of the Prepare.
     pub(crate) fn abort_while_at_work(
         &mut self,

@@ -76,7 +76,7 @@ impl Schedule {
         matches!(self, Self::AfterAnswers) || self.is_at_a_start()
     }
 
-    /// Whether it waits for a prepared branch: the first start has nothing to recover.
+    /// Whether the schedule crashes only after a branch is prepared: the first start has nothing to recover.
     pub(crate) const fn waits_for_a_promise(self) -> bool {
         matches!(
             self,

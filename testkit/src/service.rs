@@ -22,7 +22,7 @@ pub trait Service: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// Any error that prevents it. During power cuts the kit retries at the next start.
+    /// The data cannot be opened. During power cuts the kit retries at the next start.
     fn open(&self, storage: &Storage) -> impl Future<Output = Result<Self::Manager, OpenError>> + Send;
 
     /// The durable effects on the data as text: balances, stock, bookings. Holds are not part of it. Equal effects have equal

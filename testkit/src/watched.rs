@@ -96,7 +96,7 @@ impl CrashTrigger {
         gate.take_if(|gate| gate.point == point)
     }
 
-    /// Takes the crash at this point. True if it was set.
+    /// Disarms this crash point. True if it was armed.
     fn trigger(&self, point: Point) -> bool {
         let mut armed = self.lock();
         let is_set = *armed == Some(point);
