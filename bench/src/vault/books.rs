@@ -24,7 +24,7 @@ pub(super) struct Totals {
 /// A bank's persistent accounts and changes. A clone is another handle.
 ///
 /// The table holds `a<account>` with its balance, and `c<id>` with the change that a transaction or a plain call of that
-/// id has made. Both are written in one batch, so a repeated change has no effect, and a crash leaves both or
+/// id has made. Both are written in one batch, so changes are idempotent, and a crash leaves both or
 /// neither.
 #[derive(Clone)]
 pub(super) struct Books {
