@@ -19,8 +19,8 @@ use crate::{CallError, ClientOptions};
 /// Upper limit for timeouts, so that adding one to an instant cannot overflow.
 pub(crate) const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Consecutive failures because of TLS or certificates that end a call if there is only one address. Fewer are not enough, because several
-/// nodes may be behind it.
+/// With only one address, a call ends after this many consecutive TLS or certificate failures. Fewer are not enough, because several
+/// nodes may be behind the address.
 const REFUSALS_AT_ONE_ADDRESS: usize = 3;
 
 /// Why the retry loop ended without an answer.
@@ -237,7 +237,7 @@ impl RetryFailure {
         }
     }
 
-    /// What follows for a transaction that the call may have started.
+    /// What the failure proves about a transaction that the call may have started.
     pub(crate) fn call_end(&self, earlier: EarlierCall) -> CallEnd {
         match self {
             Self::Refused {

@@ -125,8 +125,8 @@ impl Client {
         &self.options.cluster
     }
 
-    /// A new transaction id, from the local clock and random bits. For five seconds, the first [`submit`](Self::submit) of this
-    /// process with the id counts as the first of all, so do not let another process submit it in that time.
+    /// A new transaction id, from the local clock and random bits. For five seconds, this process's first
+    /// [`submit`](Self::submit) with the id assumes that there was no earlier call, so do not let another process submit it in that time.
     pub fn new_transaction(&self) -> TransactionId {
         NEW_IDS.make()
     }

@@ -195,7 +195,7 @@ impl Connection {
     }
 }
 
-/// Adds the timeout to the request, so that the server stops when the caller does, and the current trace.
+/// Propagates the deadline and the current trace in the request, so that the server stops when the caller does.
 pub(crate) fn within<M>(message: M, until: Instant) -> Request<M> {
     let mut request = Request::new(message);
     request.set_timeout(until.saturating_duration_since(Instant::now()));

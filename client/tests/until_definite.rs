@@ -38,7 +38,7 @@ use unanimo_proto::{
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of calls that get no answer. Long enough to send them.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Answers for a call that [`before_timeout`] repeats for three minutes, with about ten attempts each time.
+/// Enough answers for a call that [`before_timeout`] retries for three minutes, with about ten attempts each time.
 const MANY: usize = 3000;
 
 /// The reaction of the coordinator to one call.
