@@ -101,7 +101,7 @@ impl<E: Exchange> StreamClient<E> {
         }
     }
 
-    /// Sets a timeout for each call, exact to a tenth. A call without an answer by then fails with `DEADLINE_EXCEEDED`, and its
+    /// Sets a timeout for each call, accurate to 10%. A call without an answer by then fails with `DEADLINE_EXCEEDED`, and its
     /// outcome is unknown.
     #[must_use]
     pub fn with_timeout(mut self, timeout: Duration) -> Self {

@@ -1,4 +1,4 @@
-//! The accept loop of every server, with a connection limit and a pause after resource errors.
+//! The accept loop of every server, with a connection limit and a backoff after resource errors.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use super::connection_slots::ConnectionSlots;
 use super::log_limiter::LogLimiter;
 use super::{Connection, PlainText, descriptor_limit};
 
-/// Pause after a failed accept, for example without a free file descriptor. The connection stays in the queue, so an immediate
+/// Backoff after a failed accept, for example without a free file descriptor. The connection stays in the queue, so an immediate
 /// retry would spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 

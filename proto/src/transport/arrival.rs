@@ -125,7 +125,7 @@ impl Budget {
         Arc::new(Self { limit, used })
     }
 
-    /// Replaces the counted bytes of a message. Returns whether all fit into the limit, and those of its caller into the caller's part.
+    /// Replaces the counted bytes of a message. Returns whether the total is within the limit, and the caller within its quota.
     fn replace(&self, caller: Option<&str>, before: usize, after: usize) -> bool {
         let mut used = self.used();
         used.all = used.all + after - before;

@@ -2,7 +2,7 @@
 //!
 //! Before the handshake a server cannot tell a node from any other peer. So a new connection takes a slot as unfinished. Once half
 //! of all slots are taken, one address may have only a few unfinished connections; up to then it may have any number, because a
-//! proxy may connect for many clients at once. After the handshake a node always keeps its slot. All other peers share the slots
+//! proxy may connect for many clients concurrently. After the handshake a node always keeps its slot. All other peers share the slots
 //! that are not reserved for nodes, and one address gets at most three quarters of them.
 
 use std::collections::HashMap;

@@ -123,8 +123,8 @@ impl TlsConfig {
     }
 }
 
-/// Why peers would refuse the certificate of this process. The library's text includes the time of the check, so that the same
-/// problem would be logged at every check.
+/// Why peers would refuse the certificate of this process. Replaces the library's text, which includes the time of the check:
+/// with it, every check would log the same problem again.
 fn explain_refusal(error: &Error) -> String {
     let date = |time: UnixTime| Timestamp::from_unix_ms(time.as_secs().saturating_mul(1000)).date();
     match error {

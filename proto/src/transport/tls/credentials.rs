@@ -209,7 +209,7 @@ impl CredentialsState {
         Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Warns in time: otherwise operators would notice the expiry when new connections fail. Returns whether a renewal is due.
+    /// Warns before the expiry: otherwise operators would notice it only when new connections fail. Returns whether a renewal is due.
     fn warn_of_expiry(&self) -> bool {
         let (current, now) = (self.current(), SystemTime::now());
         let is_due = current.renewal_due <= now;
