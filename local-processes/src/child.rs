@@ -74,7 +74,7 @@ impl ChildProcess {
             .stdin(Stdio::piped())
             .stdout(log.try_clone()?)
             .stderr(log)
-            // Ctrl-C in a terminal reaches only the parent, which ends its children in order.
+            // Ctrl-C in a terminal reaches only the parent, which then stops its children itself.
             .process_group(0)
             .spawn()?;
         self.state = State::Running(child);
@@ -90,8 +90,8 @@ impl ChildProcess {
         Ok(())
     }
 
-    /// Like [`kill`](Self::kill), but the process has to run, or to have received SIGKILL already. Returns the status of a process that had
-    /// exited before.
+    /// Like [`kill`](Self::kill), but the process must be running, or have received SIGKILL already. Returns the status of a process that
+    /// had exited before.
     pub(crate) fn kill_running(&mut self) -> io::Result<Option<ExitStatus>> {
         let status = match std::mem::replace(&mut self.state, State::Stopped) {
             State::Stopped => return Err(not_running()),

@@ -14,10 +14,10 @@ const INTERRUPTED: u8 = 130;
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
-/// The `main` of an example: serves as one of its processes, or demonstrates all of them in a new folder.
+/// The `main` of an example: runs as one of its child processes, or runs the whole demonstration in a new folder.
 ///
 /// `demonstrate` starts the processes with their data in that folder, and returns whether the audit holds. If not, the exit code is 1, and
-/// the folder is kept. A signal drops its future, which has to end the processes.
+/// the folder is kept. A signal drops the future of `demonstrate`, and that drop must end the processes.
 pub async fn run_example<Role>(
     name: &str,
     role: Option<Role>,

@@ -33,7 +33,7 @@ pub trait Product: Sized {
     const TIMEOUT: Duration = Duration::from_secs(60);
     /// How many lines of the log an error reports.
     const REPORTED_LINES: usize = 20;
-    /// The signal for an orderly end.
+    /// The signal for a graceful shutdown.
     const STOP: Signal = Signal::SIGTERM;
     /// The signal with which the server ends when it is dropped, and when this process ends.
     const END: Signal = Signal::SIGKILL;
@@ -93,7 +93,7 @@ impl<P: Product> Server<P> {
         P::launch(self)
     }
 
-    /// Shuts the server down in an orderly way, and waits for its end.
+    /// Shuts the server down gracefully, and waits for its exit.
     pub fn stop(&mut self) -> Result<(), ServerError> {
         self.shut_down(P::STOP)
     }
