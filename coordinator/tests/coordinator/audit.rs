@@ -188,7 +188,7 @@ async fn every_node_has_the_commands_of_operators_and_their_results() {
     let now = new_transaction().timestamp().unix_ms();
     assert!(dated <= now + 60_000, "{dated} {now}");
 
-    // Nor can callers fill the trail: a node records few refusals a minute.
+    // Nor can callers fill the trail: a node rate-limits the refusals that it records.
     let mut stranger = connect("client/billing", 0);
     for _ in 0..50 {
         stranger.remove_node(removal.clone()).await.unwrap_err();
@@ -359,7 +359,7 @@ async fn a_revoked_certificate_is_refused_by_all_nodes_and_its_connections_end()
     .await;
     assert!(undone.is_err(), "{undone:?}");
 
-    // The clients of a revoked node continue with another node.
+    // The clients of a revoked node fail over to another node.
     let folder = authority.folder("node/2");
     let node = TlsConnector::new(Credentials::open(&folder).unwrap(), PlainText::Refused);
     let request = revocation(&folder);

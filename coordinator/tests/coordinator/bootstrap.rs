@@ -268,7 +268,7 @@ async fn an_id_that_was_removed_does_not_join_again_with_an_empty_folder() {
     assert!(error.contains("disk was lost") && error.contains("n4"), "{error}");
 }
 
-/// If the leader knows that the node has confirmed log entries, the node's own marker that it is new does not count.
+/// If the leader knows that the node has confirmed log entries, the node is refused although its own marker says that it is new.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_lost_its_log_but_not_its_markers_is_refused() {
     // A new leader would not know what the stopped node has confirmed.

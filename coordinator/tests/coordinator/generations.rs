@@ -36,8 +36,8 @@ async fn restart_between_vote_and_decision(
     (north, south): (&TestParticipant, &TestParticipant),
     generation: u64,
 ) -> (Decision, bool) {
-    // Votes are processed once all members have replied. South has replied and is retried, so north's vote is processed when it
-    // arrives.
+    // The coordinator processes votes once all members have replied. South's refusal counts as a reply, so the coordinator processes
+    // north's vote when it arrives.
     south.change(|south| south.refuses = Some(ErrorReason::Overloaded));
     let transaction = new_transaction();
     let branches = [(north, "debit"), (south, "credit")];

@@ -82,7 +82,7 @@ impl Node {
         std::fs::read_to_string(path).unwrap()
     }
 
-    /// The log of a node that leads, from its first line on. A thread writes it, which may lag behind the node's replies.
+    /// The log of a node that leads, from its first line on. A background thread writes it, so it may lag behind the node's replies.
     async fn log_of_leader(&self) -> String {
         eventually("the log says that it leads", async || {
             Some(self.log()).filter(|log| log.contains("leading"))

@@ -1,4 +1,4 @@
-//! The table "who may call what" of docs/security.md, cell by cell at real nodes. `certificates` compares the page with the policy.
+//! The permission table of docs/security.md, cell by cell at real nodes. `certificates` compares the page with the policy.
 
 use bytes::{Buf as _, BufMut as _};
 use http::uri::PathAndQuery;

@@ -87,7 +87,7 @@ async fn until_nothing_is_left(cluster: &TestCluster) {
     .await;
 }
 
-/// Runs a scenario until it returns that no decision was delivered twice to a reachable member. A stall of the disk may lose an
+/// Retries a scenario until it reports no duplicate delivery to a reachable member. A stall of the disk may lose an
 /// acknowledgement, and then the coordinator repeats the delivery.
 async fn without_second_deliveries(mut scenario: impl AsyncFnMut() -> usize) {
     let mut attempts = Attempts::start();
