@@ -8,7 +8,7 @@ x-confined: &confined
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
 
-# Each node mounts this folder: from a mounted file it would not see a change by an editor that replaces the file.
+# Each node mounts the whole folder, because a mounted file keeps its old content when an editor replaces the file.
 x-node: &node
   <<: *confined
   image: unanimo:0.1.0

@@ -1,5 +1,5 @@
 # One file for each pod, so that an empty node can take the place of a lost one under a new id. coordinator/config/node1.toml explains
-# every key; what all nodes have in common stands in the environment of statefulset.yaml.
+# every key; the settings that all nodes share are environment variables in statefulset.yaml.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -13,7 +13,7 @@ class Project:
         self.hosts = {name: Host(name) for name in self.services}
 
     def container(self, name, volumes=()):
-        """The container of a service, with more volumes as by `--volume`, and the words of its main process."""
+        """The container of a service, with extra volumes as with `--volume`, and the command line of its main process."""
         service = self.services[name]
         layers = Layers(self.image.changes)
         for volume in [*service.get("volumes", []), *volumes]:

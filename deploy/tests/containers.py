@@ -45,7 +45,7 @@ class Host:
 
 
 class Layers:
-    """A file system: folders over that of this machine. Changes go into the first one."""
+    """An overlay file system over this machine's root. Writes go to the upper layer, `changes`."""
 
     count = 0
 
@@ -90,7 +90,7 @@ class Node:
         layers.path("/etc/hosts").write_text(f"127.0.0.1 localhost\n{names}")
 
     def inside(self, words, folder="/"):
-        """The command that runs these words in this node."""
+        """Wraps a command line so that it runs in this node."""
         network = f"--net={WORK}/netns/{self.host.namespace}"
         return [NSENTER, network, "chroot", str(self.layers.root), "env", f"--chdir={folder}", *words]
 
@@ -101,7 +101,7 @@ class Node:
         return done.returncode, done.stdout + done.stderr
 
     def until(self, what, condition):
-        """Waits for something that the main process does."""
+        """Polls until the condition holds. Fails if the main process exits or the deadline passes."""
         # A cluster forms in a second. A disk may stall, and other tests run beside this one.
         deadline = time.monotonic() + 120
         while not condition():
@@ -111,7 +111,7 @@ class Node:
 
 
 class Container(Node):
-    """Its processes have this user, and no privileges."""
+    """A node whose processes run as this user, without privileges."""
 
     def __init__(self, layers, host, hosts, user, environment, read_only):
         super().__init__(layers, host, hosts)

@@ -26,7 +26,7 @@ NODES = (1, 2, 3)
 
 
 def check(*words):
-    """Runs a tool that is silent, or successful at least, if all is well."""
+    """Runs a tool and returns its output. Exits if the tool fails."""
     done = subprocess.run(words, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         sys.exit(f"{' '.join(map(str, words))}:\n{done.stdout}{done.stderr}")
@@ -34,9 +34,9 @@ def check(*words):
 
 
 def is_formed(container, words, size=len(NODES)):
-    """Whether this command for the status finds so many nodes, and one that leads."""
+    """Whether this status command reports `size` nodes and a leader."""
     code, output = container.run(words)
-    # 3 if something needs attention, such as this machine's disk.
+    # Exit code 3 means that something needs attention, such as this machine's disk.
     return code in (0, 3) and f" {size} of {size} node" in output
 
 
@@ -138,7 +138,7 @@ def replace_a_lost_node(pods, nodes, unanimo, certificates):
     node = nodes["unanimo-2"] = pods.start("unanimo-2")
 
     def change(words):
-        """Tries each, as nodes name the leader by an address that is unknown here."""
+        """Tries each node, because leader hints have addresses that do not resolve here."""
         for name in ("unanimo-1", "unanimo-3"):
             place = ["--certificates", certificates / "operator", "--node", f"{pods.hosts[name].address}:7101"]
             if subprocess.run([unanimo, *words, *place], capture_output=True, check=False).returncode == 0:
@@ -158,7 +158,7 @@ def restore_kubernetes(pods, nodes, unanimo, certificates, recovery):
     backup = WORK / "demo.backup"
 
     def back_up():
-        """Asks each, as only the leader is known here by an address that leads to it."""
+        """Tries each node, because leader hints have addresses that do not resolve here."""
         for host in pods.hosts.values():
             place = ["--certificates", certificates / "operator", "--node", f"{host.address}:7101"]
             if subprocess.run([unanimo, "backup", backup, *place], capture_output=True, check=False).returncode == 0:
@@ -232,7 +232,7 @@ def debian(programs):
 
 
 def configure(machine, node, certificate):
-    """What README.md has an operator do after the installation."""
+    """The operator's steps in README.md after the installation."""
     script = f"""set -e
         cd /etc/unanimo
         cp node.toml.example node.toml

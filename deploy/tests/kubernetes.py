@@ -29,7 +29,7 @@ class Pods:
         return container
 
     def other(self, pod):
-        """The container of a pod of its own, without its main process."""
+        """The container of a standalone pod, without its main process."""
         name = pod["metadata"]["name"]
         return self._container(name, Host(name), pod["spec"])
 
@@ -68,7 +68,7 @@ class Pods:
         return environment
 
     def _volume(self, pod, volume):
-        """The folder of a volume. The group of the pod owns it, or what is in it."""
+        """The folder of a volume. Secrets and writable volumes belong to the pod's `fsGroup`."""
         group = self.pod["securityContext"]["fsGroup"]
         place = WORK / "volumes" / f"{pod}-{volume['name']}"
         match volume:

@@ -1,6 +1,6 @@
-"""Machines that systemd runs, with the sandbox of its services: containers whose first process it is.
+"""Containers with systemd as PID 1, which runs its services in their sandboxes.
 
-It finds the kernel's settings read-only, and no disks, so it changes nothing outside.
+Kernel settings are read-only and there are no disks, so systemd changes nothing outside the container.
 """
 
 import pathlib
@@ -77,7 +77,7 @@ class Machine(Node):
         return "".join(file.read_text() for file in files if file.exists())
 
     def stop(self):
-        """Nothing else would remove the groups of its processes."""
+        """Kills the machine and removes its cgroups, which would otherwise leak."""
         (self.cgroup / "cgroup.kill").write_text("1")
         self.main.wait()
         while "populated 1" in (self.cgroup / "cgroup.events").read_text():
