@@ -19,7 +19,7 @@ const OF_HOLDS: &str = "unanimo-holds ";
 pub struct Hold {
     /// The transaction that has promised it.
     pub promised_by: Option<TransactionId>,
-    /// Whether its time is over, by the clock of the database.
+    /// Whether its time to live has passed, by the clock of the database.
     pub is_overdue: bool,
 }
 
@@ -37,7 +37,7 @@ impl Hold {
         self.promised_by.is_none()
     }
 
-    /// Whether this transaction may promise the hold. Until the service has released the hold, its time does not matter (R8).
+    /// Whether this transaction may promise the hold. Until the service has released the hold, its expiry does not matter (R8).
     pub fn may_be_promised_by(self, transaction: TransactionId) -> bool {
         self.promised_by.is_none_or(|other| other == transaction)
     }

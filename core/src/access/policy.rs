@@ -95,7 +95,7 @@ impl Call {
             .into_iter()
             .filter(|kind| self.access(*kind) != Access::Never);
         let allowed: Vec<_> = allowed.map(RoleKind::as_str).collect();
-        // The last of several roles, because an operator lacks a certificate more often than a node.
+        // The example names the last allowed role, because operators lack a certificate more often than nodes do.
         let example = allowed.last().copied().unwrap_or_default();
         let remedy = format!("use a certificate for that role, as `unanimo cert {example}` makes it");
         Err(self.forbidden(role, allowed.join(" or "), remedy))

@@ -16,8 +16,8 @@ pub struct FailureQuota {
 }
 
 impl FailureQuota {
-    /// Asks to record a failure at this monotonic time. Returns the number of failures omitted since the last recorded one, or None if the
-    /// quota is used up.
+    /// Takes one failure from the quota at this monotonic time. Returns the number of failures omitted since the last recorded one, or None
+    /// if the quota is used up.
     pub fn take(&mut self, now: Duration) -> Option<u64> {
         if now.saturating_sub(self.since) >= MINUTE {
             self.since = now;

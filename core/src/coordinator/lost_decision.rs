@@ -86,8 +86,8 @@ pub enum ResolveStep {
     Decide(Proposal),
 }
 
-/// Has an operator decide a transaction that the lost cluster may have decided. `requests` are those under its id about which members have
-/// inquired.
+/// Handles an operator's decision for a transaction that the lost cluster may have decided. `requests` are those under its id about which
+/// members have inquired.
 ///
 /// Call this after a read barrier.
 ///

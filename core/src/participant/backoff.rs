@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::mutants::{self, Mutant};
 
-/// Pauses that double from the first to the longest, without jitter.
+/// Exponential backoff without jitter: the delay doubles from `first` up to `longest`.
 #[derive(Clone, Debug, Default)]
 pub struct Backoff {
     first: Duration,
@@ -28,15 +28,15 @@ impl Backoff {
         }
     }
 
-    /// The pause after a failed attempt.
+    /// The delay before the next retry.
     pub fn next_pause(&mut self) -> Duration {
         let pause = self.next;
         self.next = pause.saturating_mul(2).min(self.longest);
         pause
     }
 
-    /// Starts over if there was nothing to attempt for longer than the longest pause. Work that has failed is due again sooner, so all of
-    /// it was done in another way. Returns whether it started over.
+    /// Resets the backoff if the caller was idle for longer than the maximum delay: a retry would have been due sooner, so the failed work
+    /// has completed in another way. Returns whether it was reset.
     pub fn reset_if_idle(&mut self, idle: Duration) -> bool {
         let is_over = idle > self.longest;
         if is_over {
@@ -45,7 +45,7 @@ impl Backoff {
         is_over
     }
 
-    /// Starts over with the first pause, after a success.
+    /// Resets the backoff to its initial delay, after a success.
     pub fn reset(&mut self) {
         self.next = self.first;
     }

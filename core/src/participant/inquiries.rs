@@ -67,7 +67,7 @@ impl InquirySchedule {
         self.branches.remove(&transaction);
     }
 
-    /// A coordinator runs the transaction, so the backoff after refusals starts over.
+    /// A coordinator runs the transaction, so the backoff after refusals is reset.
     pub fn adopted(&mut self, transaction: TransactionId) {
         if let Some(pending) = self.branches.get_mut(&transaction) {
             pending.refusals = 0;

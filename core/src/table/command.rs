@@ -95,7 +95,7 @@ pub enum Command {
     Revoke {
         /// Its serial number.
         serial: SerialNumber,
-        /// When it expires, and who revokes it. An expiry at the epoch undoes an earlier revocation.
+        /// Its expiry, and the revoking operator. An expiry at the epoch undoes an earlier revocation.
         revocation: Revocation,
     },
 }

@@ -494,7 +494,7 @@ impl State {
         let is_latest = registration.addresses == self.member(member).addresses(model);
         let changed = self.member_mut(member);
         if changed.lost_processes > 0 && (confirmed || position < Position(changed.disk.len() as u64)) {
-            // The process repeats its latest registration after a refusal, because another process has written since.
+            // The process retries its latest registration after a refusal, because another process has written since.
             changed.is_unlisted &= !(confirmed && is_latest);
             return;
         }

@@ -24,7 +24,7 @@ pub(crate) struct Schedule {
     choices: Vec<Choice>,
 }
 
-/// The next action; the numbers select among the possible ones, modulo.
+/// The next action; each number selects an option, modulo the number of options.
 #[derive(Clone, Copy, Debug)]
 enum Choice {
     Submit { which: u8, node: u8, blind: bool },

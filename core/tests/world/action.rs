@@ -42,7 +42,7 @@ pub(crate) enum Action {
     },
     /// `deadline c1 t1`: the voting deadline passes.
     Deadline { node: usize, transaction: u64 },
-    /// `resend c1 t1`: repeat the calls without an answer.
+    /// `resend c1 t1`: retry the unanswered calls.
     Resend { node: usize, transaction: u64 },
     /// `read c1 t1`: look the transaction up in the table.
     Read { node: usize, transaction: u64 },

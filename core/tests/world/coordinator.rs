@@ -233,7 +233,7 @@ impl World {
         }
     }
 
-    /// A leader repeats the calls without an answer.
+    /// A leader retries its unanswered calls.
     pub(crate) fn resend(&mut self, node: usize, id: TransactionId) {
         let Some(running) = self.coordinator(node).running.get(&id).cloned() else {
             return self.remark(format!("c{node} does not run {}", transaction_name(id)));

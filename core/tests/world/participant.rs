@@ -32,7 +32,7 @@ pub(crate) enum Presence {
     Serving,
 }
 
-/// The sender of a call without an answer.
+/// The sender of a pending call.
 #[derive(Clone, Debug)]
 struct Caller {
     address: Address,
