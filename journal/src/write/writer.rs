@@ -129,7 +129,7 @@ impl Writer {
         }
     }
 
-    /// The work when the queue is empty: creates and removes segments, writes the seal, and ends a closed journal.
+    /// Idle work: creates and removes segments, writes the seal, and ends a closed journal.
     fn step_idle(&mut self) -> Result<Step, JournalFailure> {
         let closing = self.shared.lock().closing;
         if !closing && self.allocator.step()? {
