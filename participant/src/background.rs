@@ -1,4 +1,4 @@
-//! Background tasks: they confirm durable records, expire callers, store finished branches and forget closed ones.
+//! Background tasks: they confirm durable records, time out callers, store finished branches and forget closed ones.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::storage::Store;
 /// Callers may wait this much longer than their timeout.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Pause after each check of the journal, in multiples of the check's duration: nothing waits for the result.
+/// Throttle: the pause after each check of the journal, in multiples of the check's duration. No caller waits for the result.
 const PAUSE_PER_CHECK: u32 = 20;
 
 /// Minimum of that pause.
@@ -130,7 +130,7 @@ async fn forget_ended(calls: Arc<ResourceCalls>, lifecycle: Arc<Lifecycle>) {
 }
 
 /// Verifies the part of the journal that the start did not read, so that damage is reported while the branch table still covers
-/// it. Reads small pieces with pauses: the journal needs the disk in between, and a stopping participant keeps its data folder
+/// it. Reads are small and throttled: the journal needs the disk in between, and a stopping participant keeps its data folder
 /// until the current piece is read.
 async fn check_unread(
     store: Arc<Store>,

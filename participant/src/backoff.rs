@@ -4,7 +4,7 @@ use std::sync::Mutex;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-/// Deterministic random numbers (splitmix64) for jitter: the same seed gives the same pauses.
+/// Deterministic random numbers (splitmix64) for jitter: the same seed gives the same delays.
 pub(crate) struct Jitter {
     state: Mutex<u64>,
 }

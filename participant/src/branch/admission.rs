@@ -1,4 +1,4 @@
-//! Admission control: refuses new branches above a limit, and callers of a branch for which too many wait (R14).
+//! Admission control: limits the branches in flight, and the callers that wait for one branch (R14).
 
 use std::sync::Arc;
 

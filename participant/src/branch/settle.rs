@@ -1,4 +1,4 @@
-//! Branches that are set aside: an operator has them retried, or applies their decision by hand.
+//! Branches that are set aside: an operator requests a retry, or applies their decision by hand.
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ impl SetAsideBranches {
         }
     }
 
-    /// Has the resource manager called again for a branch that was set aside.
+    /// Retries the resource manager's call for a branch that was set aside.
     pub(crate) fn retry(&self, transaction: TransactionId) -> Result<(), NotSetAside> {
         self.calls.stuck.release(transaction, Release::Retry)?;
         self.log_release(transaction, Release::Retry);

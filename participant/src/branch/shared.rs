@@ -19,7 +19,7 @@ use crate::peers::Answer;
 use crate::resource_manager::{JournaledBranch, POLL_EVERY, Release, ResourceCalls, SharedCalls, StuckCall};
 use crate::storage::Store;
 
-/// Maximum pause between two lookups of a promise.
+/// Maximum backoff while polling the shared journal for a promise.
 const MAX_POLL_PAUSE: Duration = Duration::from_millis(500);
 
 /// The branches of a participant whose processes share a journal.

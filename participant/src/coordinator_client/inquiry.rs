@@ -141,7 +141,7 @@ impl Inquirer {
 /// The rounds of inquiries so far.
 struct Rounds {
     backoff: Backoff,
-    /// Whether an outage lasts: the last round failed, and its branches are still in doubt.
+    /// Whether an outage is ongoing: the last round failed, and its branches are still in doubt.
     is_failing: bool,
     /// The number of failed rounds.
     failures: usize,

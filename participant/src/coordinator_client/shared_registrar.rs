@@ -98,7 +98,7 @@ impl SharedRegistrar {
         }
     }
 
-    /// How long a registration counts without a check.
+    /// Interval after which the process checks its registration again.
     fn check_after(&self) -> Duration {
         self.options.retry_pause_max.saturating_mul(CHECK_PAUSES)
     }

@@ -73,7 +73,7 @@ impl ExpiredHolds {
         Arc::strong_count(database) <= 1 + running
     }
 
-    /// Calls `release` for each hold that `find` returns. Searches take turns, so that a later one finds nothing left to do.
+    /// Calls `release` for each hold that `find` returns. Searches are serialized, so that a later one finds nothing left to do.
     ///
     /// # Errors
     ///

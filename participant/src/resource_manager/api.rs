@@ -325,9 +325,8 @@ pub trait ResourceManager: Send + Sync + 'static {
         ready(Ok(()))
     }
 
-    /// Who holds the locks for which the running `prepare`, `extend` or `vote` of a transaction waits. Called only for `unanimo
-    /// why`, which shows the holders, and concurrently with the running call. A resource manager that wraps another one has to pass
-    /// it on.
+    /// The holders of the locks that block the running `prepare`, `extend` or `vote` of a transaction. Called only for `unanimo why`,
+    /// concurrently with the running call. A resource manager that wraps another one has to pass it on.
     ///
     /// The default implementation reports no holder.
     ///

@@ -1,4 +1,4 @@
-//! Bounds the warnings about failed calls: while a database is down, each open branch fails several times a second.
+//! Rate-limits the warnings about failed calls: while a database is down, each open branch fails several times a second.
 //!
 //! The metric of errors counts all failures, and the stuck branches are listed with their last errors.
 

@@ -1,7 +1,7 @@
 //! Branches that the resource manager cannot finish. They are listed for operators, and other branches are not affected.
 //!
-//! A decision is never given up, and never acknowledged before it is applied. So a stuck branch waits: some are retried, others
-//! are *set aside* until an operator releases them.
+//! The participant never abandons a decision, and never acknowledges it before it is applied. So a stuck branch waits: some are retried,
+//! others are *set aside* until an operator releases them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -139,7 +139,7 @@ enum RetryState {
 /// The operator's choice for a branch that was set aside.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Release {
-    /// The resource manager is called again.
+    /// Retry the call of the resource manager.
     Retry,
     /// An operator has applied the decision.
     Settled,

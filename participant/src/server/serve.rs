@@ -175,7 +175,7 @@ impl Participant {
     fn with_own_methods(&self, routes: Routes, calls: &TaskTracker) -> Routes {
         let endpoint = self.endpoint();
         // Checks the caller before the message is read, so that unfinished messages of other programs do not use up the
-        // memory for those of coordinators. The endpoint then refuses other processes of this participant what only nodes may call.
+        // memory for those of coordinators. The endpoint later refuses node-only calls from other processes of this participant.
         let check = move |request: Request<()>| {
             let checked = endpoint.check_peer(request.extensions(), Callers::NodesAndProcesses);
             checked.map(|()| request)

@@ -11,7 +11,7 @@ async fn committed_transactions_are_forgotten_once_no_call_can_follow() {
     let world = World::new();
     let recorder = &world.recorder;
     let mut options = world.options();
-    // The cluster confirms the position of the journal once in thirty of these pauses.
+    // The cluster confirms the position of the journal at intervals of 30 times the maximum backoff.
     options.retry_pause_max = Duration::from_millis(1);
     let (_participant, peer) = world.start_with(options.clone()).await;
     let [committed, aborted, prepared] = [1, 2, 3].map(transaction);

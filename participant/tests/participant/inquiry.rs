@@ -68,7 +68,7 @@ async fn a_thousand_branches_in_doubt_share_a_handful_of_inquiries() {
     let (participant, _peer) = world.start().await;
     eventually("all are committed", || participant.statistics().committed == 1000).await;
     let calls = world.coordinator.inquiries();
-    // Four calls, unless some are repeated because this machine is slow. Such a call has taken a second.
+    // Four calls, unless some are retried because this machine is slow. Such a call has taken a second.
     let most = 8 + started.elapsed().as_secs();
     assert!(calls.len() as u64 <= most, "{} calls", calls.len());
     assert!(calls.iter().all(|call| call.inquiries.len() <= 256));

@@ -457,7 +457,7 @@ async fn a_commit_is_acknowledged_only_after_the_cluster_has_confirmed_the_start
     until_acknowledged(&peer, &Peer::commit_request(transaction(1))).await;
 }
 
-/// Repeats the Commit until the participant acknowledges it, as a coordinator does.
+/// Retries the Commit until the participant acknowledges it, as a coordinator does.
 async fn until_acknowledged(peer: &Peer, commit: &v1::CommitRequest) -> Witness {
     let acknowledged = async {
         loop {

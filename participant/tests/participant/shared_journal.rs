@@ -320,7 +320,7 @@ async fn a_late_commit_of_a_closed_transaction_is_acknowledged() {
     assert_eq!(process.statistics().violations, 0);
 }
 
-/// The coordinator repeats a slow Prepare at another process, and the Commit may overtake it there.
+/// The coordinator retries a slow Prepare at another process, and the Commit may overtake it there.
 #[tokio::test]
 async fn a_commit_waits_for_a_repeated_prepare() {
     let coordinator = FakeCoordinator::start();
@@ -379,7 +379,7 @@ async fn a_commit_of_a_lost_promise_waits_for_a_repeated_prepare() {
     assert_eq!(repeating.statistics().violations, 0);
 }
 
-/// The first reply was lost, and the coordinator has repeated the Prepare at another process.
+/// The first reply was lost, and the coordinator has retried the Prepare at another process.
 #[tokio::test]
 async fn a_process_that_has_only_read_commits_the_promise_of_another() {
     let coordinator = FakeCoordinator::start();
@@ -565,7 +565,7 @@ async fn a_process_that_a_node_has_refused_registers_for_the_first_time() {
 async fn a_registered_process_stops_after_many_refusals() {
     let coordinator = FakeCoordinator::start();
     let mut options = options(&coordinator);
-    // The process registers again after thirty of these pauses.
+    // The process registers again after 30 times the maximum backoff.
     options.retry_pause_max = Duration::from_millis(10);
     let participant = Participant::start(options, Journal::new()).await.unwrap();
     eventually("registered", || participant.statistics().registered).await;

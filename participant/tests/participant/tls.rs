@@ -20,7 +20,7 @@ use crate::authority::{Authority, Validity};
 use crate::idle_client::is_closed_within;
 use crate::support::{FakeCoordinator, Log, Peer, TestMetrics, World, eventually, once, transaction};
 
-/// Whether the connection was given up before its handshake had ended, as may happen on a busy machine.
+/// Whether the TLS handshake timed out, as may happen on a busy machine.
 fn is_late(error: &Status) -> bool {
     describe(error).contains("no TLS handshake within")
 }
@@ -30,7 +30,7 @@ fn client(connector: &dyn Connector, address: &str) -> ParticipantClient<Channel
     ParticipantClient::new(connector.participant_channel(&name, address).unwrap())
 }
 
-/// Makes a call until it is not late, and returns its error.
+/// Retries a call after handshake timeouts, and returns its result.
 async fn call<A>(call: impl AsyncFn() -> Result<A, Status>) -> Result<(), Status> {
     let answered = async {
         loop {
@@ -197,7 +197,7 @@ async fn a_running_participant_learns_of_revoked_certificates() {
     let node = Credentials::open(authority.folder("node/1")).unwrap();
     let world = World::with(FakeCoordinator::start_with(Some(node)));
     let mut options = world.options();
-    // The participant registers again after thirty of these pauses.
+    // The participant registers again after 30 times the maximum backoff.
     options.retry_pause_max = Duration::from_millis(10);
     let credentials = Credentials::open(authority.folder("participant/stock")).unwrap();
     let options = options.with_credentials(credentials);

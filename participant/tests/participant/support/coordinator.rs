@@ -62,7 +62,7 @@ impl HeldRegistrations {
         self.leave = begun.expect("no participant registers");
     }
 
-    /// Answers the registration that has begun. The participant may have given it up.
+    /// Answers the registration that has begun. The participant may have cancelled the call.
     pub(crate) fn go_on(&mut self) {
         let _ = self.leave.take().unwrap().send(());
     }
