@@ -34,7 +34,7 @@ impl AlertWatch {
         })
     }
 
-    /// Watches until the load is over. Fails if an alert fires after the first moment in which none is active.
+    /// Watches until the load is over. Fails if an alert fires after the cluster has settled.
     pub(crate) async fn stay_silent(&self, progress: &Progress) -> Result<(), String> {
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         while let Some(missing) = self.unsettled()? {

@@ -125,7 +125,7 @@ pub(crate) struct RunArguments {
     /// The same for banks.
     #[arg(long, value_name = "PROGRAM")]
     pub(crate) other_bank: Option<PathBuf>,
-    /// Change the protection of all connections, and kill no process: from-plain-text restarts one process after the other with
+    /// Change the TLS setup of all connections, and kill no process: from-plain-text is a rolling restart with
     /// TLS, authority replaces all certificates by those of a new authority. Transfers are generated until it is done.
     #[arg(
         long,
@@ -185,7 +185,7 @@ pub(crate) enum Command {
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
-    /// Follow the manual of operators on real processes under load, and audit the transfers: see .ci/runbook.
+    /// Follow the operators' manual on real processes under load, and audit the transfers: see .ci/runbook.
     #[command(hide = true)]
     Runbook {
         /// The folder with `unanimo` and `bank-transfer` of the version that forms the cluster.

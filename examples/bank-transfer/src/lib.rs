@@ -12,9 +12,9 @@
 //! # How a run goes
 //!
 //! [`run`](run()) shows the sequence. [`input`] and [`generate`](mod@generate) provide transfers, [`cluster`] runs the
-//! processes, [`faults`] kills them by a [`schedule`] or [`tls_change`] changes their protection, [`observer`] polls their
+//! processes, [`faults`] kills them by a [`schedule`] or [`tls_change`] changes their TLS setup, [`observer`] polls their
 //! status, [`load`] submits transfers, [`alerts`] watches them, [`auditor`] audits during the run and [`audit`](mod@audit) after it, and
-//! [`report`] prints the result. [`follow_runbook`] has the same load and audit, and follows the manual of operators.
+//! [`report`] prints the result. [`follow_runbook`] has the same load and audit, and follows the operators' manual.
 
 pub mod alerts;
 pub mod audit;

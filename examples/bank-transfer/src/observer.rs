@@ -134,7 +134,7 @@ impl Observer {
         true
     }
 
-    /// Ok if all processes answer and no transaction is in flight or in doubt. The error describes the first that is.
+    /// Ok if all processes answer and no transaction is in flight or in doubt. The error names the first unmet condition.
     pub async fn at_rest(&self) -> Result<(), String> {
         for &node in self.coordinators.keys() {
             if self.status(node).await.is_none() {

@@ -54,7 +54,7 @@ impl PostgresBank {
         })
     }
 
-    /// Waits until no audit keeps out the transfer. False after a timeout.
+    /// Waits until no audit blocks the transfer. False after a timeout.
     async fn let_in(&self, transfer: TransactionId) -> bool {
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
         loop {
@@ -207,7 +207,7 @@ async fn check(sql: &Sql, account: AccountId, at_least: Cents) -> Result<Vote, B
     }
 }
 
-/// Reads the sum of all accounts. The table's lock waits for prepared transfers, keeps out new ones, and is held until the decision.
+/// Reads the sum of all accounts. The table's lock waits for prepared transfers, blocks new ones, and is held until the decision.
 async fn audit(sql: &Sql) -> Result<Vote, BoxError> {
     // Shorter than the timeout of transfers, so that the audit fails first.
     let lock = "set local lock_timeout = '250ms'; lock table accounts in share mode";

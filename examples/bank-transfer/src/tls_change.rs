@@ -1,4 +1,4 @@
-//! Changes the protection of all connections while transfers run: the steps of docs/operations/deploy.md and docs/security.md.
+//! Changes the TLS setup of all connections while transfers run: the steps of docs/operations/deploy.md and docs/security.md.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -30,7 +30,7 @@ const AUTHORITIES: &str = "ca.crt";
 const CERTIFICATE: &str = "tls.crt";
 const KEY: &str = "tls.key";
 
-/// A change of the protection of all connections.
+/// A change of the TLS setup of all connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum TlsChange {
     /// From plain text to TLS, with a rolling restart.

@@ -23,7 +23,7 @@ use crate::{BankFiles, BankName};
 
 /// Timeout of one step. A command waits up to a minute for a node that does not answer.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(150);
-/// Pause between attempts: each command is a process, and the load needs the CPUs as well.
+/// Poll interval: each command is a process, and the load needs the CPUs as well.
 const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(100);
 
 /// The processes, their addresses and their certificates.
@@ -130,7 +130,7 @@ impl Deployment {
                 .map(str::to_owned)
                 .to_vec(),
         };
-        // Unlike the other processes, a node does not end with its parent by itself.
+        // Unlike the other processes, a node does not exit when its parent dies.
         let options = StartOptions {
             wrapper: ["setpriv", "--pdeathsig", "KILL"].map(str::to_owned).to_vec(),
             environment: Vec::new(),
@@ -161,7 +161,7 @@ impl Deployment {
         self.processes.stop(role, STOP_TIMEOUT).await
     }
 
-    /// Kills nodes at one moment, and deletes their data.
+    /// Kills nodes simultaneously, and deletes their data.
     pub(super) fn lose(&mut self, nodes: &[u64]) -> Result<(), ProcessError> {
         let roles: Vec<Role> = nodes.iter().copied().map(Role::Coordinator).collect();
         self.processes.kill_together(&roles)?;

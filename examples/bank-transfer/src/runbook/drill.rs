@@ -30,7 +30,7 @@ impl Drill<'_> {
         newest.unwrap_or_else(|| unreachable!("the cluster has a node"))
     }
 
-    /// Repeats a command to a node until it ends with this code and prints all these texts: under load the leader may change at
+    /// Retries a command to a node until it exits with this code and prints all these texts: under load the leader may change at
     /// any time.
     pub(super) async fn ask(
         &mut self,

@@ -1,4 +1,4 @@
-//! Follows the manual of operators, `docs/operations`, on real processes while transfers run.
+//! Follows the operators' manual, `docs/operations`, on real processes while transfers run.
 //!
 //! A cluster of an earlier version gets another node, replaces a follower that has lost its disk, and removes its leader. It is
 //! upgraded, downgraded and upgraded again. Then all disks are lost, and the cluster is restored from a backup. Finally two of

@@ -37,7 +37,7 @@ impl Drill<'_> {
             .await
     }
 
-    /// Repeats a change of the members until `unanimo status` shows it.
+    /// Retries a membership change until `unanimo status` shows it.
     async fn change_members(&mut self, change: &[&str], node: u64, is_member: bool) -> Result<(), Problem> {
         let operator = &self.operator;
         let nodes = self.deployment.addresses();

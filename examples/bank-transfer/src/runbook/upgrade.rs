@@ -29,7 +29,7 @@ impl Drill<'_> {
         self.settle().await.map(drop)
     }
 
-    /// Restarts one process after the other with the programs of a version. The banks get the addresses of the current nodes.
+    /// A rolling restart with the programs of a version. The banks get the addresses of the current nodes.
     async fn run_version(&mut self, release: &Release) -> Result<(), Problem> {
         let version = release.version().await.map_err(Problem::Runbook)?;
         self.say(&format!("all processes change to {version}"));

@@ -25,7 +25,7 @@ const RUNBOOK: &str = include_str!("../../../../docs/operations/runbook.md");
 
 /// Longer than a threshold of the rules and a stall of the machine together.
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// Timeout for silence after the faults. Each stall of the machine may cause an alert, because the rules are accelerated.
+/// Timeout for alerts to clear after the faults. Each stall of the machine may cause an alert, because the rules are accelerated.
 const SILENT_AGAIN: Duration = Duration::from_secs(300);
 /// Two evaluations of the rules. The start of the processes cannot cause alerts that fire later.
 const SETTLED: Duration = Duration::from_secs(2);

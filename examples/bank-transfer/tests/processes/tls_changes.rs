@@ -1,4 +1,4 @@
-//! The protection of all connections changes while transfers run.
+//! The TLS setup of all connections changes while transfers run.
 
 use serde_json::Value;
 
