@@ -17,7 +17,7 @@ use crate::state::{Initiator, Stage};
 use crate::world::{Timer, World};
 
 const LONGEST_PAUSE: Time = 500 * MS;
-/// The timeout of an initiator without an outcome that retries after the faults.
+/// Timeout of an initiator's retry after the faults, if it has no outcome yet.
 const LAST_TIMEOUT: Time = 60_000 * MS;
 
 impl World {
@@ -72,7 +72,7 @@ impl World {
         self.attempt(place);
     }
 
-    /// The earlier call that the client library has to assume. It knows whether the application has just made the id.
+    /// The earlier call that the client library has to assume. The library knows whether the application has just generated the id.
     fn earlier_call(&self, want: &RequestKind, id: Option<TransactionId>) -> EarlierCall {
         let is_new = id.is_none() || self.initiators.iter().all(|other| other.id != id);
         match want {

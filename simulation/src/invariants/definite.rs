@@ -186,7 +186,7 @@ impl Definite {
         })
     }
 
-    /// Checks that some call may have started a committed request: it did not end definitely, and no later one was told "not started".
+    /// Checks that some call may have started a committed request: it did not end definitely, and no later one received "not started".
     fn was_started(&self, history: &History, transaction: TransactionId) -> Verdict {
         let Some(decided) = history.decided.get(&transaction) else {
             return Ok(());

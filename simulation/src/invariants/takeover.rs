@@ -1,7 +1,7 @@
 //! R6: a leader's failure aborts no fully prepared transaction. Every abort has a cause: a member's No, the initiator's
 //! request, or an expired voting deadline. A deadline counts if the voting phase had its full time, the leader kept calling the
-//! missing members until the end, and each was excused for its silence. A member that has the call and could have answered is
-//! no cause, and neither is a vote that arrived and was ignored.
+//! missing members until the end, and each was excused for its silence. A deadline does not count if a member had the call and
+//! could have answered, or if the leader ignored a vote that arrived.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -14,7 +14,7 @@ use crate::schedule::MS;
 use crate::state::{BranchEntry, Participant};
 use crate::world::{Timer, World};
 
-/// Interval between the attempts of a registration.
+/// Retry interval of a registration.
 const REGISTER_AGAIN_MS: u64 = 200;
 
 impl World {

@@ -96,7 +96,7 @@ knobs! {
     propose_timeout_ms = 5_000;
     /// Whether several processes share a participant's journal: after a crash another one continues in the same generation.
     shared_journal = 0;
-    /// Of a thousand first calls: after how many the application restarts without the result, and repeats the call.
+    /// Of a thousand first calls: how many the application repeats after a restart that lost the result.
     lost_results = 0;
 }
 

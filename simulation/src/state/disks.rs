@@ -18,7 +18,7 @@ pub(crate) struct Disks {
     copied: Option<Disk>,
     /// The newest disk, while an old copy is in its place.
     newest: Option<Disk>,
-    /// Number of old copies used so far. The participant's address contains it, so each of them moves the participant.
+    /// Number of old copies used so far. The participant's address contains it, so each copy changes the address.
     pub(crate) count: u32,
 }
 
@@ -65,7 +65,7 @@ impl Disks {
         true
     }
 
-    /// To be called when the cluster has registered the disk in use: from then on that is the newest, and the one before must not return.
+    /// Called once the cluster has registered the disk in use: that disk becomes the newest, and the previous one must not be restored.
     pub(crate) fn forget_newest(&mut self) {
         self.newest = None;
     }

@@ -63,7 +63,7 @@ pub(crate) struct LeaderState {
     /// The index of the leader's first entry.
     pub(crate) first: u64,
     pub(crate) waiting: BTreeMap<u64, Continuation>,
-    /// Proposals whose callers have given up waiting.
+    /// Proposals whose callers have timed out.
     pub(crate) given_up: BTreeSet<u64>,
     pub(crate) barriers: Vec<Barrier>,
 }

@@ -15,8 +15,8 @@ use crate::state::{Coordinator, Initiator};
 
 /// Interval of the checks.
 const LOOK: Time = 250 * MS;
-/// The time limit: the longest timeout of an initiator, and then the wait of a branch whose id is ahead of cluster time. No
-/// leader takes it over until cluster time has caught up.
+/// The time limit: the longest timeout of an initiator, plus the wait of a branch whose id is ahead of cluster time. No
+/// leader takes that branch over until cluster time has caught up.
 const BOUND: Time = 150_000 * MS;
 /// The additional time limit for new transactions. In a slow cluster with a short voting phase, the first attempts may abort.
 const NEW_TRANSACTION_LIMIT: Time = 60_000 * MS;
