@@ -47,7 +47,7 @@ const COUNTERS: [&str; 30] = [
     "voted_read_only",
     "transactions",
 ];
-/// Number of seeds from which on every counter has to be positive.
+/// Minimum number of seeds for which a counter at zero is an error.
 const ENOUGH_SEEDS: u64 = 50;
 /// Real-time limit of one seed: many times its duration on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(300);

@@ -31,8 +31,8 @@ use crate::run_checker::{OpenItems, RunChecker};
 const RESOLVED_WITHIN: Duration = Duration::from_secs(60);
 /// Delay before a supervisor restarts a process that exited.
 const RESTART_AFTER: Duration = Duration::from_millis(300);
-/// Time limit for a process to exit after a storage failure (R10), far more than the 250 ms for its transactions and the 250 ms for its
-/// connections that a failed node waits.
+/// Time limit for a process to exit after a storage failure (R10), far more than a failed node's grace periods: 250 ms for its
+/// transactions and 250 ms for its connections.
 const ENDED_WITHIN: Duration = Duration::from_secs(11);
 /// The simulator fails a run after twice this simulated time.
 const LONGEST: Duration = Duration::from_secs(300);
