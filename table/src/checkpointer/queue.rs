@@ -103,7 +103,7 @@ impl CheckpointQueue {
         }
     }
 
-    /// Takes out every caller, for one checkpoint.
+    /// Dequeues all callers, for one checkpoint.
     pub(crate) fn next_work(&self) -> Work {
         let mut state = self.lock();
         match state.phase {

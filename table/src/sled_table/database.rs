@@ -25,7 +25,7 @@ impl Database {
         self.0.apply_batch(batch)
     }
 
-    /// Has sled write its buffers. They are not durable before a sync of the file.
+    /// Flushes sled's buffers. They are not durable before a sync of the file.
     pub(crate) fn flush(&self) -> sled::Result<()> {
         let _shared = BATCH_LOCK.read().unwrap_or_else(PoisonError::into_inner);
         let _watched = watch("flush", &self.0);

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use crate::TableError;
 use crate::write_back::state::{WriteBack, WriterAccess};
 
-/// The longest time between two write-backs. Within it most of the short-lived values are overwritten, and need not be written.
+/// Maximum interval between write-backs. Most short-lived values are overwritten within it, and need not be written.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// The longest time between a write-back and its checkpoint. A long interval, because the syncs of checkpoints compete with those of the
