@@ -321,7 +321,7 @@ fn start_clients(
     clients
 }
 
-/// Repeats a call until it commits. False if it does not in time.
+/// Retries a call until it commits. False after a timeout.
 async fn repeat_until_committed(executor: &Executor, recorder: &Recorder, call: &Call) -> bool {
     let deadline = Instant::now() + START;
     let mut process = recorder.new_process();

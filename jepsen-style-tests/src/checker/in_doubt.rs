@@ -21,7 +21,7 @@ pub(super) struct InDoubtTime;
 /// The longest time in doubt without a fault. An election takes about a second, and a participant repeats its inquiry at least
 /// every few seconds.
 pub(crate) const BOUND_MS: u64 = 10_000;
-/// Aftermath of a fault beyond `BOUND_MS`: connections are re-established.
+/// Grace period after a fault, beyond `BOUND_MS`, in which processes reconnect.
 const SETTLE_MS: u64 = 1_000;
 /// Cost of losing a node beyond `BOUND_MS`, which includes one election.
 const ELECTION_MS: u64 = 3_000;

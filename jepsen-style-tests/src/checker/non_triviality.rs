@@ -14,7 +14,7 @@ use crate::store::{LOCKED, TOO_LITTLE};
 /// cancelled operation.
 pub(super) struct NonTriviality;
 
-/// Aftermath of a fault.
+/// Grace period after a fault.
 const SETTLE_MS: u64 = 2_000;
 /// At most one operation in this many may fail.
 const ONE_IN: u64 = 1000;

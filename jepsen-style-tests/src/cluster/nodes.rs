@@ -106,8 +106,8 @@ impl Cluster {
         }
     }
 
-    /// Transfers leadership to another node, as an operator does, and waits until it leads. If the command is lost, the leader
-    /// stays, and the command is repeated.
+    /// Transfers leadership to another node, as an operator does, and waits until it leads. Retries if the command is lost
+    /// and the old leader stays.
     pub async fn transfer_leader(&self, to: u64) -> Result<GetStatusReply, ClusterError> {
         let deadline = Instant::now() + TRANSFER;
         loop {

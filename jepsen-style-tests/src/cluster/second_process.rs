@@ -102,7 +102,7 @@ impl Cluster {
     }
 }
 
-/// The address of the second process behind that of the first.
+/// The address of the second process: that of the first, with the port offset.
 fn next_to(first: &str) -> String {
     match first.parse::<SocketAddr>() {
         Ok(mut address) => {

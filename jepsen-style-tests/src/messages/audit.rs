@@ -32,7 +32,7 @@ const LEFT: &str = "select (select count(*) from unanimo_outbox), (select count(
 pub(super) struct Leftovers {
     /// Messages in the outbox.
     pub(super) outbox: u64,
-    /// Messages that a consumer has set aside.
+    /// Dead letters.
     pub(super) dead_letters: u64,
     /// Transactions in doubt.
     pub(super) prepared: u64,
@@ -51,7 +51,7 @@ pub(super) struct Audit {
     pub(super) delivered_twice: u64,
     /// How often a failed message has blocked its key until a later retry.
     pub(super) set_aside: u64,
-    /// One of the errors for which messages were set aside.
+    /// One of the errors that blocked a key.
     pub(super) set_aside_for: Option<String>,
     pub(super) left: Leftovers,
 }
@@ -116,7 +116,7 @@ impl World {
     }
 }
 
-/// Retries the messages that are set aside, as an operator does after an outage. After its seventh failure a message would wait for
+/// Retries the dead letters, as an operator does after an outage. After its seventh failure a message would wait for
 /// seven minutes, and the audit would count it and all later ones of its key as lost.
 async fn retry_dead_letters(database: &str) -> Result<(), BoxError> {
     let letters = DeadLetters::new(PostgresConnector::new(database, None).await?);

@@ -151,7 +151,7 @@ pub(super) fn sqs_options(address: &str) -> SqsOptions {
     let mut options = SqsOptions::new(sqs::client(address));
     // The redelivery timeout of the other brokers. The audit waits longer.
     options.redeliver_after = Duration::from_secs(5);
-    // The deadline of each message in hand is extended every 1.7 s, and this server takes some milliseconds for each call.
+    // The visibility timeout of each prefetched message is extended every 1.7 s, and this server takes some milliseconds for each call.
     options.prefetch = 64;
     options
 }

@@ -34,7 +34,7 @@ const BILLING: &str = "billing";
 /// Timeout of a transaction: many elections.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// More than the consumer handles at a time.
+/// Size of the connection pool: above the consumer's concurrency.
 const CONNECTIONS: usize = 32;
 
 /// A message, by its key and its number among the messages of the key.

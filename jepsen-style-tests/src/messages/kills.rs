@@ -30,7 +30,7 @@ pub(super) enum Victim {
     Database,
     /// The server of the broker, or only its connections if it keeps the messages in memory.
     Broker,
-    /// The relays alternately. Usually the next victim is the active one.
+    /// The relays in turn. Usually the next victim is the active one.
     Relay,
     /// The consumers alternately. Each process also serves the participant.
     Consumer,

@@ -19,7 +19,7 @@ use crate::random::Seed;
 /// The number of different keys.
 pub(super) const KEYS: u64 = 64;
 
-/// Writers at a time, and the pause of each between two transactions: up to 80 messages a second, which a build without optimisations
+/// Concurrent writers, and the pause of each between two transactions: up to 80 messages a second, which a build without optimisations
 /// can handle.
 const WRITERS: u64 = 4;
 const PAUSE: Duration = Duration::from_millis(50);

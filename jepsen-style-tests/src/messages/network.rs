@@ -1,4 +1,4 @@
-//! Proxies before brokers that keep their messages in memory. A kill would lose the messages, so a run cuts connections instead.
+//! Proxies in front of in-memory brokers. A kill would lose the messages, so a run cuts connections instead.
 
 #[allow(clippy::unwrap_used, dead_code)]
 #[path = "../../../messages/kafka/tests/kafka/network.rs"]
@@ -17,7 +17,7 @@ pub(super) enum BrokerProxy {
 }
 
 impl BrokerProxy {
-    /// Starts a proxy before this server. None if a run can kill the server.
+    /// Starts a proxy in front of this server. None if a run can kill the server.
     pub(super) async fn to(server: &Server) -> Option<Self> {
         match server {
             Server::Kafka(server) => Some(Self::Kafka(kafka::Network::to(server, None).await)),

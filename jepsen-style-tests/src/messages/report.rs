@@ -69,7 +69,7 @@ impl fmt::Display for Report {
             "effects: {lost} lost, {twice} twice, {out_of_order} out of order, {never_sent} of messages that were never sent"
         )?;
         writeln!(f, "messages delivered twice: {}", audit.delivered_twice)?;
-        writeln!(f, "messages set aside for a while: {}", audit.set_aside)?;
+        writeln!(f, "messages deferred for a retry: {}", audit.set_aside)?;
         if let Some(error) = &audit.set_aside_for {
             writeln!(f, "    such as: {error}")?;
         }

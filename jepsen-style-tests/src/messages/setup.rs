@@ -18,7 +18,7 @@ pub(super) const STOCK: &str = "stock";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
 pub(super) enum Role {
-    /// One of the relays works on the outbox, and the other stands by.
+    /// One of the relays is active, and the other is its standby.
     Relay1,
     Relay2,
     /// Both consume the same topics, and serve the participant of the shop.

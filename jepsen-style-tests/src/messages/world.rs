@@ -32,8 +32,8 @@ const LAYOUT: Layout = Layout {
     replaced: 0,
 };
 
-/// The tables of the shop: the last message of each key, the effects in the order of arrival, and the errors for which
-/// consumers have set messages aside, even temporarily.
+/// The tables of the shop: the last message of each key, the effects in the order of arrival, and the errors that have
+/// blocked a key, even temporarily.
 const SHOP_TABLES: &str = "
 create table sent (key text primary key, number bigint not null);
 create table shipped (arrival bigint generated always as identity, key text not null, number bigint not null);
@@ -54,7 +54,7 @@ pub(super) struct World {
     pub(super) cluster: Cluster,
     pub(super) database: SharedServer,
     pub(super) broker: SharedServer,
-    /// The proxy before a broker that cannot be killed.
+    /// The proxy in front of a broker that cannot be killed.
     pub(super) network: Option<BrokerProxy>,
     /// Reserves the ports of processes that are being restarted.
     _ports: PortBlock,

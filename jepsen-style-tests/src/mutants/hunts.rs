@@ -57,7 +57,7 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
         Mutant::M25 => vec![bank("old-copy-participant"), transcripts("registration")],
         Mutant::M26 => vec![Detector::test("unanimo-journal", "journal", "a_power_loss")],
         Mutant::M27 => vec![Detector::unit_tests("unanimo-participant", "backoff::")],
-        // Costs an unnecessary election at times, and no decision.
+        // Causes an unnecessary election at times, but loses no decision.
         Mutant::M28 => vec![raft("raft_config::")],
         Mutant::M29 => vec![bank("kill-leader")],
         Mutant::M30 => vec![

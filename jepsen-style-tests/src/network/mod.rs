@@ -4,7 +4,7 @@
 //!
 //! Needs root, /dev/net/tun and iproute2, but neither bridges nor packet filters.
 //!
-//! Machines without these have a proxy before each process instead. It identifies the process that connects, so links can be
+//! Machines without these have a proxy in front of each process instead. It identifies the process that connects, so links can be
 //! cut, delayed and made to flap; faults of single packets are not supported.
 
 mod dialler;

@@ -22,7 +22,7 @@ const PIECE: usize = 16 * 1024;
 /// Buffered pieces in each direction of a connection.
 const ROOM: usize = 256;
 
-/// A proxy before each host. It identifies the caller, so that a link's rule applies to the bytes from one host to another,
+/// A proxy in front of each host. It identifies the caller, so that a link's rule applies to the bytes from one host to another,
 /// whichever of them opened the connection. Data on a cut link is delayed until the link is restored, as with TCP
 /// retransmission.
 pub(super) struct Proxies {

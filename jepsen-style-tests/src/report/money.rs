@@ -78,8 +78,8 @@ pub(super) fn caption(seen: &RunView<'_>) -> String {
         .count();
     let accepted = audits.iter().filter(|audit| audit.accepted).count();
     format!(
-        "What each audit found when it read every account at once: {} of {} committed. Points off the line are money made \
-         or lost.",
+        "What each audit found when it read every account in one transaction: {} of {} committed. Points off the line are \
+         money created or lost.",
         accepted,
         many(asked as u64, "audit")
     )

@@ -38,7 +38,7 @@ pub(super) fn all(seen: &RunView<'_>) -> Vec<Drawing> {
         (
             "in-doubt",
             in_doubt,
-            "Each point is a transaction at one participant: when it promised, and how long it then waited to hear the \
+            "Each point is a transaction at one participant: when it promised, and how long it then waited for the \
              decision, by its own clock, which a fault may have moved."
                 .into(),
         ),

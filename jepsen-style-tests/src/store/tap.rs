@@ -1,4 +1,4 @@
-//! The tap: an interceptor in front of a store's participant, with which faults record, hold and repeat calls.
+//! The tap: an interceptor in front of a store's participant, with which faults record, hold and replay calls.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

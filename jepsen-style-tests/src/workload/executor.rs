@@ -31,7 +31,7 @@ pub struct Executor {
     recorder: Recorder,
     connections: Connections,
     pub(super) client: Client,
-    /// A client for each node alone.
+    /// A single-node client for each node.
     nodes: BTreeMap<u64, Client>,
     /// Publishes changes of the nodes, if they may change.
     changes: Option<watch::Receiver<Addresses>>,

@@ -32,7 +32,7 @@ pub trait Workload: Send + Sync {
     /// The operations of one client. Deterministic for a random stream and a sequence of answers.
     fn client(&self, layout: Layout, number: usize, random: StdRng) -> Box<dyn Work>;
 
-    /// A call that is repeated after all clients have stopped, until it commits. While clients run, every audit may time out at
+    /// A call that is retried after all clients have stopped, until it commits. While clients run, every audit may time out at
     /// their locks.
     fn at_the_end(&self, layout: Layout) -> Option<Call> {
         let _ = layout;

@@ -13,7 +13,7 @@ use super::Product;
 
 /// Timeout until a server has no connection left.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Pause after a refused connection.
+/// Retry delay after a refused connection.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// Connections of other programs to a database server, as many as it allows. Dropping it closes them.

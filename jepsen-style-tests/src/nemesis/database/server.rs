@@ -21,7 +21,7 @@ enum ServerFault {
     Stopped,
 }
 
-/// Two faults: a SIGKILL, and an orderly restart.
+/// Two faults: a SIGKILL, and a graceful restart.
 pub(super) fn all() -> Vec<Box<dyn Fault>> {
     let fault = |way| Box::new(ServerOutage { way, down: None }) as Box<dyn Fault>;
     [ServerFault::Killed, ServerFault::Stopped].map(fault).into()
@@ -57,7 +57,7 @@ impl Fault for ServerOutage {
             })?;
             Ok(match way {
                 ServerFault::Killed => format!("kill -9 of the database server of {member}"),
-                ServerFault::Stopped => format!("orderly restart of the database server of {member}"),
+                ServerFault::Stopped => format!("graceful restart of the database server of {member}"),
             })
         }
         .boxed()

@@ -80,7 +80,7 @@ fn by_folder(folder: &Path) -> io::Result<BTreeMap<PathBuf, Vec<PathBuf>>> {
                 (entry.path(), entry.file_type()?, entry.file_name())
             };
             let name = name.to_string_lossy();
-            // Files that were set aside as damaged are never read again.
+            // Quarantined files are never read again.
             if name == "lost+found" || name.contains(".damaged-") {
                 continue;
             }

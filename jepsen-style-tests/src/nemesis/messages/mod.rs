@@ -1,6 +1,6 @@
 //! Late, repeated and misdirected messages.
 //!
-//! The stores record the calls of coordinators and hold some of them. Recorded calls are sent again: to the original receiver
+//! The stores record the calls of coordinators and hold some of them. Faults replay the recorded calls: to the original receiver
 //! and to others, in any order, before and after a restart. Every reply is counted and checked.
 
 mod answers;

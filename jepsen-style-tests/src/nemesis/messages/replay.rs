@@ -1,4 +1,4 @@
-//! Repeats messages to participants and coordinators, some of them to wrong receivers, before and after a restart of a participant.
+//! Replays messages to participants and coordinators, some of them to wrong receivers, before and after a restart of a participant.
 //! Includes messages of old transactions.
 
 use std::time::Duration;
@@ -17,9 +17,9 @@ use crate::cluster::{Cluster, Member};
 use crate::late::{DeliveryKind, LateAnswers};
 use crate::nemesis::{Fault, HEALTHY_TIMEOUT, NemesisError};
 
-/// Recorded calls that are repeated in one round.
+/// Recorded calls that are replayed in one round.
 const ROUND: usize = 60;
-/// Transactions of which coordinators receive repeated messages in one round.
+/// Transactions whose messages are replayed to coordinators in one round.
 const REPEATED_TRANSACTIONS: usize = 8;
 /// A retention that expires during a run.
 const WINDOW: Duration = Duration::from_secs(20);
@@ -37,7 +37,7 @@ pub(super) struct Replay {
 }
 
 impl Replay {
-    /// Repeats messages of retained transactions.
+    /// Replays messages of retained transactions.
     pub(super) fn soon(shared: SharedCalls) -> Self {
         Self {
             after_forgetting: false,
@@ -48,7 +48,7 @@ impl Replay {
         }
     }
 
-    /// Repeats messages of transactions that may have expired everywhere.
+    /// Replays messages of transactions that may have expired everywhere.
     pub(super) fn after_forgetting(shared: SharedCalls) -> Self {
         Self {
             after_forgetting: true,
@@ -56,7 +56,7 @@ impl Replay {
         }
     }
 
-    /// Selects the calls to repeat.
+    /// Selects the calls to replay.
     fn choose(&self, cluster: &Cluster, random: &mut StdRng) -> Vec<RecordedCall> {
         let kept = self.memory.kept();
         let eligible: Vec<&RecordedCall> = kept
@@ -70,7 +70,7 @@ impl Replay {
             .collect()
     }
 
-    /// Waits until there are recorded calls to repeat.
+    /// Waits until there are recorded calls to replay.
     async fn learn(&mut self, cluster: &Cluster) -> Result<(), NemesisError> {
         let within = if self.after_forgetting {
             FORGETS

@@ -76,7 +76,7 @@ pub(crate) fn late<M>(message: M) -> tonic::Request<M> {
     request
 }
 
-/// Repeats the message to its original receiver, one to three times.
+/// Replays the message to its original receiver, one to three times.
 pub(super) fn again(
     memory: &RecordedCalls,
     process: u32,
