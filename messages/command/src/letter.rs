@@ -1,4 +1,4 @@
-//! A message that was set aside, by a consumer or because the broker has refused it.
+//! A consumer's dead letter, or a message that the broker has refused.
 
 use std::fmt;
 use std::str::FromStr;
@@ -17,7 +17,7 @@ pub(crate) enum LetterId {
     Outbox(i64),
 }
 
-/// A message that was set aside. Later messages of its key wait behind it.
+/// A dead letter or a refused message. Later messages of its key wait behind it.
 pub(crate) struct Letter {
     pub(crate) id: LetterId,
     /// The consumer. None if the message is in the outbox.

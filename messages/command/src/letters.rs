@@ -1,4 +1,4 @@
-//! The messages that were set aside in a service's database.
+//! The dead letters and refused messages in a service's database.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -110,7 +110,7 @@ impl<D: Database + Clone> Letters<D> {
         drives_saga.then(|| Sagas::new(self.database.clone(), consumer))
     }
 
-    /// Finds a saga by its own id, or by the id of its command that was set aside. Also returns access to all sagas of its kind.
+    /// Finds a saga by its own id, or by the id of its dead-lettered command. Also returns access to all sagas of its kind.
     pub(crate) async fn saga(&mut self, id: &SagaId) -> Result<(Sagas<D>, Instance), BoxError> {
         let id = match id {
             SagaId::Letter(id) => *id,

@@ -1,4 +1,4 @@
-//! The `unanimo-messages` command: a standalone relay, and the commands of operators for messages that were set aside. `unanimo relay` and
+//! The `unanimo-messages` command: a standalone relay, and operators' commands for dead letters and refused messages. `unanimo relay` and
 //! `unanimo messages` start it.
 
 mod broker;

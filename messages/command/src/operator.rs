@@ -1,4 +1,4 @@
-//! The commands of operators for messages that are set aside, and for sagas.
+//! Operators' commands for dead letters, refused messages and sagas.
 
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;

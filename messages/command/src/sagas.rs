@@ -14,7 +14,7 @@ use crate::table::{LAST_WIDTH, WIDTH, cell};
 /// Sagas in one query. The number is low, because the state of each saga may have many megabytes.
 const PAGE: u16 = 20;
 
-/// Identifies a saga, or a message that was set aside and may be a saga's command.
+/// Identifies a saga, or a dead letter or refused message that may be a saga's command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum SagaId {
     Letter(LetterId),
