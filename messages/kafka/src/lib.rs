@@ -2,7 +2,7 @@
 //!
 //! [`KafkaPublisher`] returns when all in-sync replicas have a message. [`KafkaSubscriber`] is a member of a consumer group with
 //! at-least-once delivery: it gets a message again until it is acknowledged, or its offset is stored with its effects. Both
-//! connect at their first use, and again after a lost connection.
+//! connect at their first use, and reconnect after a lost connection.
 //!
 //! ```no_run
 //! use unanimo_messages::{Database, Inbox, Publisher as _, Subscriber as _};

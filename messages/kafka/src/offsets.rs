@@ -13,7 +13,7 @@ use crate::progress::Position;
 use crate::source::Source;
 use crate::stored_offsets::{StoredOffsets, report_lost};
 
-/// Pause while another member chooses the offsets of a new group.
+/// Polling interval while another member chooses the offsets of a new group.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The partitions of a topic.

@@ -13,10 +13,10 @@ use crate::progress::KafkaReceipt;
 use crate::record;
 use crate::source::Source;
 
-/// Pause after a failure.
+/// Retry delay after a failure.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// Interval of commits. After a crash, messages acknowledged since the last one are delivered again.
+/// Interval of commits. After a crash, messages acknowledged since the last one are redelivered.
 const COMMIT_EVERY: Duration = Duration::from_millis(500);
 
 pub(crate) struct Reader {
@@ -69,7 +69,7 @@ impl Reader {
                 let bytes = record.value.as_ref().map_or(0, |value| value.len());
                 let offset = member.stored_offset(&record);
                 let receipt = member.progress.deliver(record.partition, record.offset, bytes);
-                // Skips a message that is delivered again while a handler works on it.
+                // Skips a message that is redelivered while a handler works on it.
                 let Some(receipt) = receipt else {
                     continue;
                 };
