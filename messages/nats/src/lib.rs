@@ -1,8 +1,7 @@
 //! Messages through NATS JetStream.
 //!
 //! [`NatsPublisher`] returns when a stream has stored a message. [`NatsSubscriber`] reads a stream through a durable pull consumer, in the
-//! order of the stream, and gets a message again until it is acknowledged. Both connect at their first use, and again after a lost
-//! connection.
+//! order of the stream, with at-least-once delivery. Both connect at their first use, and reconnect after a lost connection.
 //!
 //! ```no_run
 //! use unanimo_messages::{Publisher as _, Subscriber as _};

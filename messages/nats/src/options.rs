@@ -18,14 +18,14 @@ pub struct NatsOptions {
     /// A folder with the accepted issuers of the server's certificate in `ca.crt` (default: those of the operating system), and with
     /// `tls.crt` and `tls.key` if the server asks for a certificate. It is read for each new connection. Default none.
     pub certificates: Option<PathBuf>,
-    /// How long the server may take to store a message. Default 30 s.
+    /// Publish timeout: how long the server may take to store a message. Default 30 s.
     pub confirm_timeout: Duration,
     /// The first message of a subscription that is new to the server, if the stream has messages already. Default none: the
     /// subscription is refused.
     pub start: Option<Start>,
     /// Maximum unacknowledged deliveries. Default 256. NATS sends them without a limit of bytes: lower the number for large messages.
     pub prefetch: usize,
-    /// Time until the unacknowledged messages of a dead process are delivered again. Default 5 s.
+    /// Time until the unacknowledged messages of a dead process are redelivered. Default 5 s.
     pub redeliver_after: Duration,
 }
 

@@ -9,7 +9,7 @@ pub(crate) struct Order {
 }
 
 impl Order {
-    /// Checks the number of a delivery. A gap means that a delivery was lost in transit: the server will repeat it after later messages.
+    /// Checks the number of a delivery. A gap means that a delivery was lost in transit: the server will redeliver it after later messages.
     pub(crate) fn note(&mut self, number: u64) {
         let has_gap = self.last.is_some_and(|last| number != last + 1);
         self.is_kept &= !has_gap;

@@ -11,7 +11,7 @@ use unanimo_messages::{Message, PublishError, Publisher};
 use crate::session::Connection;
 use crate::{NatsOptions, headers};
 
-/// Publishes to the stream whose subjects include a message's topic. The stream drops a repeated message within its
+/// Publishes to the stream whose subjects include a message's topic. The stream deduplicates messages within its
 /// `duplicate_window`.
 #[derive(Debug)]
 pub struct NatsPublisher {

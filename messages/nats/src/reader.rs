@@ -30,7 +30,7 @@ const BATCH: usize = 1_000_000_000;
 /// Interval of the server's heartbeats during a request.
 const HEARTBEAT: Duration = Duration::from_secs(5);
 
-/// Pause after a failure, and while another process reads.
+/// Retry delay after a failure, and polling interval while another process reads.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// If no message arrives for this long, the reader checks whether earlier ones are missing.
@@ -176,7 +176,7 @@ impl Reader {
             if !replace(&mut self.was_vacant, true) && info.num_ack_pending > 0 {
                 return Ok(false);
             }
-            // Requests the messages of an earlier lease again. Otherwise the server would repeat them only after their deadlines.
+            // Requests the messages of an earlier lease again. Otherwise the server would redeliver them only after their deadlines.
             let held = self.source.held.all().into_iter();
             let subjects = held.map(|(_, delivery)| delivery.acknowledge_at);
             connection.acknowledge(subjects, AckKind::Nak(None)).await?;
@@ -189,7 +189,7 @@ impl Reader {
         Ok(true)
     }
 
-    /// Whether all unacknowledged messages have arrived under this lease. If not, the server will repeat the missing ones.
+    /// Whether all unacknowledged messages have arrived under this lease. If not, the server will redeliver the missing ones.
     async fn has_all(&self, connection: &Connection, consumer: &PullConsumer) -> Result<bool, Failure> {
         let info = connection
             .run("$JS.API.CONSUMER.INFO", consumer.get_info())
