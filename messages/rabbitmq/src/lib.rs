@@ -1,7 +1,7 @@
 //! Messages through RabbitMQ, over AMQP 0.9.1.
 //!
-//! [`RabbitMqPublisher`] confirms a message once all its queues have stored it. [`RabbitMqSubscriber`] consumes a queue, and gets a message
-//! again until it is acknowledged. Both connect at their first use, and again after a lost connection.
+//! [`RabbitMqPublisher`] confirms a message once all its queues have stored it. [`RabbitMqSubscriber`] consumes a queue, with at-least-once
+//! delivery. Both connect at their first use, and reconnect after a lost connection.
 //!
 //! ```no_run
 //! use unanimo_messages::{Publisher as _, Subscriber as _};

@@ -86,8 +86,8 @@ pub(crate) fn read(delivery: Delivery) -> Result<Message, Unreadable> {
         reason,
         id: match properties.message_id() {
             Some(id) => id.to_string(),
-            // The message has no id. A hash of the content would not do: another message with equal content would count as a repetition,
-            // and be lost. With a random id, the only risk is that a repeated delivery is set aside twice.
+            // The message has no id. A hash of the content would not do: another message with equal content would count as a duplicate,
+            // and be lost. With a random id, the only risk is that a redelivery becomes a second dead letter.
             None => Uuid::now_v7().to_string(),
         },
         topic: topic.to_owned(),
