@@ -1,7 +1,7 @@
 //! Messages through Redis streams.
 //!
 //! [`RedisPublisher`] returns when a stream has stored a message. [`RedisSubscriber`] reads a stream as a consumer group, in the order of
-//! the stream, and gets a message again until it is acknowledged. Both connect at their first use, and again after a lost connection.
+//! the stream, with at-least-once delivery. Both connect at their first use, and reconnect after a lost connection.
 //!
 //! ```no_run
 //! use unanimo_messages::{Publisher as _, Subscriber as _};

@@ -36,7 +36,7 @@ impl RedisPublisher {
 
     /// The server's maximum size of a value, if a payload that failed exceeds it. None if the server does not show its settings.
     ///
-    /// The error does not tell, because the server closes the connection while the payload is being sent.
+    /// The error does not name the cause, because the server closes the connection while the payload is being sent.
     async fn exceeded_limit(&self, error: &RedisError, size: usize) -> Option<usize> {
         let may_be_size = error.code().is_none_or(|code| code == "ERR");
         if size <= LOWEST_MAX_PAYLOAD || !may_be_size {

@@ -14,10 +14,10 @@ use crate::scripts::TakeReply;
 use crate::session::{BLOCK, Connection, failure};
 use crate::source::{RedisReceipt, Source};
 
-/// Pause after a failure.
+/// Retry delay after a failure.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// Pause while another process reads.
+/// Polling interval while another process reads.
 const STAND_BY: Duration = Duration::from_millis(200);
 
 pub(crate) struct Reader {
@@ -122,7 +122,7 @@ impl Reader {
         let source = &self.source;
         for entry in entries {
             let (id, bytes) = (entry.id.clone(), entry.size());
-            // Skips a repeated delivery of a message whose receipt this process still has.
+            // Skips the redelivery of a message whose receipt this process still has.
             let Some(hold) = source.held.hold(id.clone(), (), bytes) else {
                 continue;
             };
