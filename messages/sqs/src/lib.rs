@@ -1,7 +1,7 @@
 //! Messages through FIFO queues of Amazon SQS.
 //!
 //! [`SqsPublisher`] returns when a queue has stored a message. [`SqsSubscriber`] receives the messages of a queue, those of each key in
-//! order, and gets a message again until it is acknowledged. Both use the service's own client, which `aws-config` configures.
+//! order, with at-least-once delivery. Both use the service's own client, which `aws-config` configures.
 //!
 //! ```no_run
 //! use unanimo_messages::{Publisher as _, Subscriber as _};

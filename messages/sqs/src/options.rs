@@ -17,11 +17,11 @@ const MAX_SECONDS: u64 = 12 * 60 * 60;
 pub struct SqsOptions {
     /// The service's client. It has the region of the queues, and renews its credentials.
     pub client: Client,
-    /// How long SQS may take to store a message. Default 30 s.
+    /// Publish timeout: how long SQS may take to store a message. Default 30 s.
     pub confirm_timeout: Duration,
     /// Maximum unacknowledged deliveries, of 32 MiB together. Default 256.
     pub prefetch: usize,
-    /// The visibility timeout, after which SQS delivers the unacknowledged messages of a dead process again: whole seconds, up to twelve
+    /// The visibility timeout, after which SQS redelivers the unacknowledged messages of a dead process: whole seconds, up to twelve
     /// hours. Default 30 s.
     pub redeliver_after: Duration,
 }

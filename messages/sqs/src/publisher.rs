@@ -12,7 +12,7 @@ use crate::SqsOptions;
 use crate::entry::Entry;
 use crate::queue::{self, Queue};
 
-/// Publishes to the queue with the name of a message's topic and the suffix `.fifo`. SQS drops repetitions of a message for five minutes.
+/// Publishes to the queue with the name of a message's topic and the suffix `.fifo`. SQS deduplicates messages for five minutes.
 #[derive(Debug)]
 pub struct SqsPublisher {
     options: SqsOptions,

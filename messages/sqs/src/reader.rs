@@ -22,7 +22,7 @@ const POLL_SECONDS: i32 = 20;
 /// Timeout of a long poll. The client's own timeouts may be shorter than the poll.
 const POLL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Pause after a failure.
+/// Retry delay after a failure.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 pub(crate) struct Reader {
@@ -96,7 +96,7 @@ impl Reader {
             return;
         };
         let bytes = received.body.as_ref().map_or(0, String::len);
-        // Skips a repeated delivery of a message whose deadline was extended too late.
+        // Skips the redelivery of a message whose deadline was extended too late.
         let Some(hold) = self.source.held.hold(id.clone(), handle.clone(), bytes) else {
             return;
         };
