@@ -3,7 +3,7 @@
 //! [`webhooks`] returns a service and a subscriber. The [`WebhookService`] receives requests, checks their signatures according to
 //! Standard Webhooks, and replies with success when the message is acknowledged: its effects are committed, or it is stored as a dead
 //! letter. The [`WebhookSubscriber`] delivers the messages to a consumer, like the subscriber of a broker. Without a success the
-//! sender retries with the same id, so that the inbox detects the repetition.
+//! sender retries with the same id, so that the inbox detects the duplicate.
 //!
 //! ```no_run
 //! use unanimo_messages_webhooks::{WebhookOptions, webhooks};

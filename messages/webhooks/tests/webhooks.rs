@@ -108,7 +108,7 @@ async fn success_means_that_the_message_is_acknowledged() {
     subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
     assert_eq!(answer.await.0, 204);
 
-    // Dropping the receipt makes the sender repeat the request.
+    // Dropping the receipt makes the sender retry the request.
     let (answer, ()) = tokio::join!(send(address, &request), async {
         drop(subscriber.receive().await.unwrap());
     });
