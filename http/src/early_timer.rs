@@ -12,7 +12,7 @@ use tokio::time::sleep;
 /// Shorter than the default timeouts of a request.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// No task keeps the timer.
+/// No task runs the timer.
 const STOPPED: u8 = 0;
 /// There was no request since this period began.
 const IDLE: u8 = 1;
@@ -22,7 +22,7 @@ const USED: u8 = 2;
 pub(crate) struct EarlyTimer(Arc<AtomicU8>);
 
 impl EarlyTimer {
-    /// Keeps the timer for this period and the next one.
+    /// Keeps the timer running for this period and the next one.
     pub(crate) fn keep(&self) {
         // Usually another request has stored this value, and then the cache line stays shared.
         if self.0.load(Ordering::Relaxed) == USED || self.0.swap(USED, Ordering::Relaxed) != STOPPED {

@@ -30,7 +30,7 @@ use crate::response::StoredResponse;
 use crate::store::{Claim, ClaimError, Store, roll_back};
 use crate::transaction::Loan;
 
-/// Pauses between attempts to claim a key that another process holds.
+/// Initial and maximum backoff between attempts to claim a key that another process holds.
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
@@ -296,10 +296,7 @@ fn unavailable(error: BoxError) -> Refusal {
             Refusal::LostResponse
         }
         Some(ClaimError::Unreadable { source, .. }) => {
-            tracing::error!(
-                error = error_chain(&*error),
-                "a stored response cannot be repeated"
-            );
+            tracing::error!(error = error_chain(&*error), "cannot replay a stored response");
             match source {
                 // During a rolling upgrade a retry may reach a process that reads it.
                 CipherError::Format(_) => Refusal::Unavailable,
@@ -309,10 +306,7 @@ fn unavailable(error: BoxError) -> Refusal {
         Some(ClaimError::NoConnection) => Refusal::Busy,
         None => {
             let error = error_chain(&*error);
-            tracing::warn!(
-                error,
-                "a request failed at the database; its client has to repeat it"
-            );
+            tracing::warn!(error, "a request failed at the database; its client has to retry");
             Refusal::Unavailable
         }
     }

@@ -15,7 +15,7 @@ use crate::caller::Caller;
 use crate::handling::{Failure, RequestHandler};
 use crate::options::IdempotencyOptions;
 
-/// Runs each request once, and returns the same response to its repetitions. GET, HEAD, OPTIONS and TRACE requests are forwarded
+/// Runs each request once, and replays the stored response to its retries. GET, HEAD, OPTIONS and TRACE requests are forwarded
 /// unchanged.
 ///
 /// Clones share their connections. Routes that share a database may have separate layers, if these identify callers in the same way.

@@ -15,7 +15,7 @@ pub struct IdempotencyOptions {
     /// layer replies with 503.
     pub wait: Duration,
     /// Timeout for receiving a request's content, and separately for running the handler and reading its response. After it the layer
-    /// drops the request and rolls back. The database limits each statement, and each idle time between two, to a second more, so that a
+    /// drops the request and rolls back. The database's statement and idle transaction timeouts are a second longer, so that a
     /// crashed process does not keep its keys locked. Default 30 s.
     pub time_limit: Duration,
     /// Maximum bytes of a request's content, which the layer reads before it calls the handler. Default 1 MiB.

@@ -81,7 +81,7 @@ impl StoredResponse {
         })
     }
 
-    /// The response for a repetition of its request.
+    /// The response to replay when its request is retried.
     pub(crate) fn repeat(&self, identity: &Identity) -> Result<Response<Body>, Refusal> {
         if self.fingerprint != identity.fingerprint {
             return Err(Refusal::OtherRequest);

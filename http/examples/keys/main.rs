@@ -115,7 +115,8 @@ impl Promise {
                     assert!(answers.iter().all(|answer| answer.status == 201), "{answers:?}");
                 }
                 assert_eq!(shop.orders().await, [keys, keys]);
-                let text = format!("{keys} keys with {requests} equal requests at once had {keys} effects");
+                let text =
+                    format!("{keys} keys with {requests} concurrent equal requests had {keys} effects");
                 (text, json!({ "keys": keys, "requests": requests }))
             }
             Self::Dropped { times } => {

@@ -4,7 +4,7 @@
 //! the other end. This time is that of a service's clock: a wrong one may delay the deletion of a response, but never hastens it.
 //!
 //! After a deadlock the server has rolled back the transaction with its key, but the handler may continue. A savepoint detects this,
-//! because it ends with its transaction. The statement that ends a transaction sets the next one's, which saves a round trip.
+//! because it ends with its transaction. The statement that ends a transaction also sets the next savepoint, to save a round trip.
 
 use std::time::{Duration, SystemTime};
 
@@ -17,7 +17,7 @@ use crate::identity::{Identity, KeyId};
 /// Without autocommit a handler's statements after a rollback by the server are not committed.
 pub(super) const SESSION: &str = "set autocommit = 0";
 
-/// Limits the idle time within a transaction, and the time of each statement, unless the service sets its own limit.
+/// Sets the idle transaction timeout, and the statement timeout unless the service sets its own.
 const LIMITS: &str = "set idle_transaction_timeout = ?, \
      max_statement_time = if(@@max_statement_time = 0, ?, @@max_statement_time)";
 
@@ -86,7 +86,7 @@ const REMOVE: &str = "set statement time_zone = '+00:00' for \
 /// With the default isolation level the clean-up would lock the gaps between rows, and block new keys.
 const READ_COMMITTED: &str = "set transaction isolation level read committed";
 
-/// Sets the limits of a new session, and its first savepoint.
+/// Sets the statement and idle timeouts of a new session, and its first savepoint.
 pub(super) async fn set_limits(sql: &mut impl Connection, limit: Duration) -> Result<(), BoxError> {
     let seconds = Value::Integer(limit.as_secs_f64().ceil() as i64);
     sql.execute(LIMITS, &[seconds, seconds]).await?;

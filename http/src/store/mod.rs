@@ -20,10 +20,10 @@ use crate::identity::{Identity, KeyId};
 use crate::options::IdempotencyOptions;
 use crate::response::StoredResponse;
 
-/// The server's limits exceed the layer's timeout by this margin, so that the layer times out first, and can still reply.
+/// The server's timeouts exceed the layer's timeout by this margin, so that the layer times out first, and can still reply.
 const MARGIN: Duration = Duration::from_secs(1);
 
-/// The maximum limit that both servers accept.
+/// The maximum timeout that both servers accept.
 const LONGEST: Duration = Duration::from_secs(20 * 24 * 60 * 60);
 
 /// Maximum retention in seconds, because the servers cannot subtract a much longer interval from a timestamp.
@@ -34,7 +34,7 @@ const STEP: u64 = 1000;
 
 pub(crate) struct Store<D: Database> {
     pool: Pool<D>,
-    /// Limit of each statement and of the idle time in a transaction. After it the server releases the keys of a crashed process.
+    /// Statement and idle transaction timeout. After it the server releases the keys of a crashed process.
     limit: Duration,
     /// How long responses are kept, in seconds.
     retention: i64,
@@ -103,7 +103,7 @@ impl<D: Database> Store<D> {
                     Ok(KeyState::Held) => Ok(Claim::Held),
                     Ok(KeyState::Unanswered) => Err(ClaimError::EndedByHandler.into()),
                     // The server may have closed this connection while it was idle. Others in the pool may be closed as well, so this
-                    // repeats until a connection works.
+                    // retries until a connection works.
                     Err(_) if lease.was_idle => continue,
                     Err(error) => return Err(error),
                 };
@@ -114,12 +114,12 @@ impl<D: Database> Store<D> {
         in_time(claimed).await
     }
 
-    /// Seconds after which a committed key without a response is free again. Until the limit its handler may still run.
+    /// Seconds after which a committed key without a response is free again. Until the timeout its handler may still run.
     fn expiry(&self) -> i64 {
         self.retention.max(self.limit.as_secs_f64().ceil() as i64)
     }
 
-    /// Sets the limits of a new session.
+    /// Sets the statement and idle timeouts of a new session.
     async fn set_limits(&self, mut lease: Lease<D::Connection>) -> Result<Lease<D::Connection>, BoxError> {
         if lease.was_idle {
             return Ok(lease);
@@ -152,7 +152,7 @@ impl<D: Database> Store<D> {
         in_time(committed).await
     }
 
-    /// Deletes the responses that are older than their retention, in steps. Returns their number.
+    /// Deletes the responses that are older than their retention, in batches. Returns their number.
     pub(crate) async fn clean_up(&self) -> Result<u64, BoxError> {
         let mut removed = 0;
         loop {

@@ -16,7 +16,7 @@ const LIMITS: &str = "select \
 const LOCK: &str =
     "select where pg_try_advisory_xact_lock($1 # 'unanimo_http_responses'::regclass::oid::bigint)";
 
-/// Takes the key's lock in a session that a pooler shares, and sets the limits for this transaction only.
+/// Takes the key's lock in a session that a pooler shares, and sets the statement and idle timeouts for this transaction only.
 const LIMITED_LOCK: &str = "select \
      set_config('idle_in_transaction_session_timeout', $2, true), \
      set_config('statement_timeout', \
@@ -37,7 +37,7 @@ const REMOVE: &str = "with expired as materialized (select id_high, id_low from 
      where created < now() - $1 * interval '1 second' order by created limit 1000 for update skip locked) \
      delete from unanimo_http_responses where (id_high, id_low) in (table expired)";
 
-/// Sets the limits of a new session. Behind a pooler, where clients share sessions, each claim sets them for its transaction.
+/// Sets the timeouts of a new session. Behind a pooler, where clients share sessions, each claim sets them for its transaction.
 pub(super) async fn set_limits(sql: &mut impl Connection, limit: Duration) -> Result<(), BoxError> {
     if sql.owns_session() {
         let limit = limit.as_millis().to_string();

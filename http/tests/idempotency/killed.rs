@@ -44,7 +44,7 @@ pub(crate) async fn serve_as_child() {
         .unwrap();
 }
 
-/// Kills the serving process `times` times, each time during a request, and sends that request again to the next process. Each process
+/// Kills the serving process `times` times, each time during a request, and retries that request at the next process. Each process
 /// runs this program with `arguments`, and has to call [`serve_as_child`].
 pub(crate) async fn kill_while_serving(shop: &Arc<Shop>, times: i64, arguments: &[&str]) {
     let ports = PortBlock::claim().unwrap();

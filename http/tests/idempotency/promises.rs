@@ -37,7 +37,7 @@ pub(crate) async fn send_concurrently(
     answers.into_values().collect()
 }
 
-/// Drops `times` requests, each one await later than the one before, and repeats them. Returns the longest duration of a repetition.
+/// Drops `times` requests, each one await later than the one before, and retries them. Returns the longest duration of a retry.
 pub(crate) async fn drop_at_each_await(shop: &Arc<Shop>, times: i64) -> Duration {
     let process = shop.start(long_timeouts());
     let (mut waits, mut most, mut longest) = (0, 0, Duration::ZERO);
