@@ -77,7 +77,7 @@ fn status(written: Result<u64, impl Error>) -> StatusCode {
         Ok(_) => StatusCode::CREATED,
         Err(error) => {
             let error = error_chain(&error);
-            tracing::warn!(error, "request not stored; the caller repeats it");
+            tracing::warn!(error, "request not stored; the caller retries");
             StatusCode::SERVICE_UNAVAILABLE
         }
     }

@@ -89,7 +89,7 @@ impl Cashier {
         sql.begin().await?;
         if self.inbox.once(&mut sql, &due).await? {
             // The message's key is the id of the order's transaction. If the process crashes before the commit, the call is
-            // repeated with the same key.
+            // retried with the same key.
             self.http.call(&self.charges, &due.key, &payment).await?;
             let note = "update payments set charged = clock_timestamp() where id = $1";
             sql.execute(note, &[&due.key]).await?;

@@ -185,9 +185,9 @@ async fn place(
     }
 }
 
-/// The pause after an attempt that may succeed later. Transaction ids rise with time, so an id before `begun` belongs to an
-/// earlier request, which has paused already. If a repeated request paused for each of them again, it might never reach a new
-/// attempt.
+/// The backoff after an attempt that may succeed later. Transaction ids rise with time, so an id before `begun` belongs to an
+/// earlier request, which has backed off already. If a repeated request backed off for each of them again, it might never reach a
+/// new attempt.
 pub fn pause_after(attempt: TransactionId, begun: TransactionId, backoff: &mut Backoff) -> Duration {
     match attempt < begun {
         true => Duration::ZERO,
@@ -207,7 +207,7 @@ async fn way(State(shop): State<Shop>, Path(id): Path<String>) -> Response {
         Ok(None) => show(StatusCode::NOT_FOUND, page::no_order(&id)),
         Err(error) => {
             let error = error_chain(&*error);
-            tracing::warn!(id, error, "an order cannot be shown");
+            tracing::warn!(id, error, "cannot show an order");
             show(StatusCode::SERVICE_UNAVAILABLE, page::busy())
         }
     }

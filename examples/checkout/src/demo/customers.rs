@@ -13,7 +13,7 @@ use unanimo_core::participant::Backoff;
 
 use crate::http_client::HttpClient;
 
-/// How long a click is repeated while there is no answer.
+/// How long a click is retried while there is no answer.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
@@ -68,7 +68,7 @@ pub(super) async fn click_twice(
     (customer, [one, other])
 }
 
-/// Repeats a request with its key until it is answered, as the page does. Each attempt goes to another process, as through a load balancer.
+/// Retries a request with its key until it is answered, as the page does. Each attempt goes to another process, as through a load balancer.
 async fn click(http: &HttpClient, shops: &[String; 2], first: usize, key: &str, order: &Value) -> Answer {
     let deadline = Instant::now() + TIMEOUT;
     let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);

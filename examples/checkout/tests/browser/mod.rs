@@ -19,7 +19,7 @@ use crate::until::until;
 const CLICK: &str = "document.querySelector('button').click()";
 const HAS_FORM: &str = "document.readyState === 'complete' && document.querySelector('form') !== null";
 
-/// A shop that notes what the page sends.
+/// A shop that records what the page sends.
 #[derive(Default)]
 struct Shop {
     /// Whether its prices have changed since earlier requests. Otherwise it places each order.
