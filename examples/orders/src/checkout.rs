@@ -9,7 +9,7 @@ use unanimo_client::{Client, Decision, IdempotencyKey, Operation};
 /// How long an order is retried while a service is busy or down.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The longest pause between two attempts.
+/// Maximum backoff between attempts.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// A customer's order.
@@ -27,7 +27,7 @@ pub struct CustomerOrder {
 
 /// Places an order. `Commit` means that it is recorded and its stock is taken. `Abort` means that it has no effect, and has the reason.
 ///
-/// After an error the order may have been placed. Repeat the call to find out, in any process: it never places the order twice.
+/// After an error the order may have been placed. Retry the call to find out, in any process: it never places the order twice.
 pub async fn place(client: &Client, order: &CustomerOrder) -> Result<Decision, Box<dyn Error + Send + Sync>> {
     let record = json!({
         "number": order.number,
@@ -52,8 +52,8 @@ pub async fn place(client: &Client, order: &CustomerOrder) -> Result<Decision, B
         let (id, decision) = client.submit_with_key(&key, branches.clone(), TIMEOUT).await?;
         match decision {
             Decision::Abort(reason) if reason.may_succeed_later() && Instant::now() < deadline => {
-                // Transaction ids rise with time, so a higher one belongs to this call. Attempts of an earlier call have paused
-                // already; if this call paused for each of them again, it might never reach a new attempt.
+                // Transaction ids rise with time, so a higher one belongs to this call. Attempts of an earlier call have backed off
+                // already; if this call backed off for each of them again, it might never reach a new attempt.
                 if id > begun {
                     tokio::time::sleep(pause).await;
                     pause = (2 * pause).min(LONGEST_PAUSE);
