@@ -22,7 +22,7 @@ pub struct KafkaOptions {
     pub password_file: Option<PathBuf>,
     /// The SASL mechanism for the password. Default SCRAM-SHA-512.
     pub mechanism: SaslMechanism,
-    /// Publish timeout: how long the brokers may take to store a message, at least 10 s. Default 30 s.
+    /// How long the brokers may take to store a message, at least 10 s. Default 30 s.
     pub confirm_timeout: Duration,
     /// The first message if neither the consumer group nor the service's database has offsets, and the topic has messages already.
     /// Default none: the subscription is refused.
