@@ -16,7 +16,7 @@ pub struct RedisOptions {
     /// A folder with the accepted issuers of the server's certificate in `ca.crt` (default: those of the operating system), and with
     /// `tls.crt` and `tls.key` if the server asks for a certificate. It is read for each new connection. Default none.
     pub certificates: Option<PathBuf>,
-    /// Publish timeout: how long the server may take to store a message. Default 30 s.
+    /// How long the server may take to store a message. Default 30 s.
     pub confirm_timeout: Duration,
     /// The first message for a consumer group that is new to the server, if the stream has messages already. Default none: the subscription
     /// is refused.
