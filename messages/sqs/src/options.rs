@@ -17,7 +17,7 @@ const MAX_SECONDS: u64 = 12 * 60 * 60;
 pub struct SqsOptions {
     /// The service's client. It has the region of the queues, and renews its credentials.
     pub client: Client,
-    /// Publish timeout: how long SQS may take to store a message. Default 30 s.
+    /// How long SQS may take to store a message. Default 30 s.
     pub confirm_timeout: Duration,
     /// Maximum unacknowledged deliveries, of 32 MiB together. Default 256.
     pub prefetch: usize,
