@@ -25,7 +25,7 @@ pub struct Message {
     pub trace_parent: Option<String>,
     /// The distributed transaction that sent it (`unanimo-transaction`).
     pub transaction: Option<String>,
-    /// The place of this delivery in a partition, if the subscriber stores its offsets with the effects.
+    /// The position of this delivery in a partition, if the subscriber stores its offsets with the effects.
     pub offset: Option<Offset>,
     /// The content, which is opaque to brokers and to this library.
     pub payload: Bytes,

@@ -1,8 +1,8 @@
-//! The place of a message in a partitioned log, such as a topic of Kafka.
+//! The position of a message in a partitioned log, such as a topic of Kafka.
 
 use serde::{Deserialize, Serialize};
 
-/// The place of a delivery in a partition, which [`Inbox::once`](crate::Inbox::once) stores with the message's effects.
+/// The position of a delivery in a partition, which [`Inbox::once`](crate::Inbox::once) stores with the message's effects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offset {
     /// Only this consumer's inbox stores the offset: a handler may mark the message in others, too.

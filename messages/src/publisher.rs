@@ -1,17 +1,17 @@
-//! The interface to a broker that takes messages.
+//! The interface for publishing to a broker.
 
 use thiserror::Error;
 
 use crate::message::Message;
 
-/// A connection to a broker that takes messages. It reconnects automatically.
+/// A connection for publishing to a broker. It reconnects automatically.
 pub trait Publisher: Send + Sync + 'static {
     /// Sends a message, and returns when the broker has confirmed that it is stored and has a destination. Calls run concurrently, but at
     /// most one for each key, so that the messages of a key keep their order.
     ///
     /// # Errors
     ///
-    /// See [`PublishError`]: the message may be sent again after each of them.
+    /// See [`PublishError`]: the caller may retry after any of them.
     fn publish(&self, message: &Message) -> impl Future<Output = Result<(), PublishError>> + Send;
 }
 

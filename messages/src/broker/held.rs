@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 const BYTES: usize = 32 << 20;
 
 /// Deliveries by their position at the broker. Each is removed when its [`Hold`] is dropped. Until then the subscription extends its
-/// deadline, and ignores repetitions of it.
+/// deadline, and ignores redeliveries of it.
 #[derive(Debug)]
 pub struct HeldDeliveries<P, V = ()> {
     deliveries: Mutex<BTreeMap<P, HeldDelivery<V>>>,

@@ -28,7 +28,7 @@ pub(super) async fn keep_retrying<D: Database>(work: Arc<Work<D>>) {
     // Separate from `work.database`, whose calls may succeed meanwhile.
     let outage = Arc::new(Outage::new(
         work.inbox.consumer(),
-        "cannot settle a message that was set aside; its key waits, and the message is retried",
+        "cannot settle a dead letter; its key waits, and the message is retried",
     ));
     while work.pause(RETRY_EVERY).await {
         while keys.try_join_next().is_some() {}
@@ -73,7 +73,7 @@ async fn retry<D: Database>(work: &Work<D>, mut claim: Claim) -> Result<(), BoxE
     Ok(())
 }
 
-/// Runs the handler, and renews the claim until it has ended.
+/// Runs the handler, and renews the claim while it runs.
 async fn attempt<D: Database>(
     work: &Work<D>,
     claim: &mut Claim,

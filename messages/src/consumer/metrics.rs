@@ -62,7 +62,7 @@ impl ConsumerMetrics {
             "1 while receiving from the broker fails."
         );
         let name = consumer.to_owned();
-        // Created in advance, so that the metric is exported before the first repetition.
+        // Created in advance, so that the metric is exported before the first duplicate.
         counter!(REPEATED, "consumer" => name.clone()).absolute(0);
         let metrics = Self {
             handled: counter!(HANDLED, "consumer" => name.clone()),

@@ -8,18 +8,18 @@ pub struct ConsumerOptions {
     /// Maximum concurrent handlers, each for a different key. 16 by default.
     pub parallel: usize,
     /// Maximum messages in memory, including those that wait behind another one of their key. 256 by default. If a failing message blocks
-    /// all the others, the consumer receives nothing, for any key, until it sets the failing one aside: after nine seconds, or after
-    /// `handler_timeout` if the handler hangs.
+    /// all the others, the consumer receives nothing, for any key, until the failing one becomes a dead letter: after nine seconds, or
+    /// after `handler_timeout` if the handler hangs.
     pub in_flight: usize,
     /// The number of attempts before a message waits for an operator: 10 by default, which take half an hour. After five attempts the
-    /// message is set aside as a dead letter, and retried from there.
+    /// message becomes a dead letter, and is retried from there.
     pub attempts: u32,
-    /// The pause after the first attempt that fails: 100 ms by default. Each later one is four times as long, up to ten minutes.
+    /// Initial backoff after a failed attempt: 100 ms by default. It quadruples with each further failure, up to ten minutes.
     pub pause: Duration,
-    /// Timeout of a handler: a minute by default. After it the handler is dropped, the attempt counts as failed, and the message is set
-    /// aside.
+    /// Timeout of a handler: a minute by default. After it the handler is dropped, the attempt counts as failed, and the message becomes
+    /// a dead letter.
     pub handler_timeout: Duration,
-    /// How long running handlers may take when the consumer stops: ten seconds by default. Then they are dropped, and their messages are
+    /// Grace period for running handlers when the consumer stops: ten seconds by default. Then they are dropped, and their messages are
     /// delivered again.
     pub stop_timeout: Duration,
 }
@@ -38,7 +38,7 @@ impl Default for ConsumerOptions {
 }
 
 impl ConsumerOptions {
-    /// The pause after this many failed attempts.
+    /// The backoff after this many failed attempts.
     pub(super) fn pause_after(&self, attempts: u32) -> Duration {
         const LONGEST: Duration = Duration::from_secs(600);
         let factor = 4_u32.saturating_pow(attempts.saturating_sub(1));

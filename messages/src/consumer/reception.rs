@@ -14,9 +14,9 @@ use crate::database::Database;
 use crate::outage::Outage;
 use crate::subscriber::{SubscribeError, Subscriber};
 
-/// Pause after an error, before the next call, in which the subscription reconnects.
+/// Retry delay after an error. The subscription reconnects in the next call.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Maximum messages that are received before an acknowledgement. After a lost connection the broker repeats unacknowledged ones.
+/// Maximum messages that are received before an acknowledgement. After a lost connection the broker redelivers unacknowledged ones.
 const BATCH: u32 = 32;
 /// After this time without an error the subscription counts as connected, even if no message has arrived: a failing connection attempt
 /// takes less time.
@@ -37,8 +37,8 @@ impl<S: Subscriber, D: Database> Reception<S, D> {
         let outage = |event| Outage::new(work.inbox.consumer(), event);
         Self {
             subscriber,
-            receiving: outage("the broker delivers nothing; retrying"),
-            acknowledging: outage("the broker takes no acknowledgements; it will deliver messages again"),
+            receiving: outage("cannot receive from the broker; retrying"),
+            acknowledging: outage("acknowledgement failed; the broker will redeliver the messages"),
             messages: InFlight::new(Arc::clone(&work)),
             work,
         }
@@ -97,7 +97,7 @@ impl<S: Subscriber, D: Database> Reception<S, D> {
     /// Waits for running handlers after the consumer was stopped.
     pub(super) async fn drain(&mut self) {
         loop {
-            // Acknowledges first, because the time limit may end the wait for the next handler.
+            // Acknowledges first, because `stop_timeout` may end the wait for the next handler.
             if self.messages.has_settled() {
                 self.acknowledge().await;
             } else if self.messages.end_one().await.is_none() {

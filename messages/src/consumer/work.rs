@@ -22,12 +22,12 @@ use crate::message::Message;
 use crate::outage::Outage;
 use crate::sql::BoxError;
 
-/// Maximum attempts in memory. Their pauses together are longer than an election or the restart of a service. After `handler_timeout`
+/// Maximum attempts in memory. Their total backoff outlasts an election or the restart of a service. After `handler_timeout`
 /// there are no further attempts in memory, because later messages of the key would fill it.
 const IN_MEMORY: u32 = 5;
 /// Attempts in memory after which a message that fails makes room for others, with one last attempt. A deadlock needs no more.
 const QUICK: u32 = 3;
-/// Maximum pause while the database is unavailable.
+/// Maximum backoff while the database is unavailable.
 const OUTAGE_PAUSE: Duration = Duration::from_secs(5);
 
 /// A service's handler.
@@ -42,7 +42,7 @@ pub(super) struct Work<D: Database> {
     pub(super) stop: CancellationToken,
     pub(super) database: Outage,
     pub(super) metrics: ConsumerMetrics,
-    /// Notified when a message has succeeded and the memory is full. Failing messages then make one last attempt without a pause.
+    /// Notified when a message has succeeded and the memory is full. Failing messages then make one last attempt without backoff.
     pub(super) room_needed: Notify,
     handler: Handler,
     running: Semaphore,
@@ -72,8 +72,8 @@ pub(super) enum Attempt {
 enum SettleError {
     /// The database is unavailable.
     Unavailable(BoxError),
-    /// The message cannot be stored with the dead letters, although the database has answered before. Without the right to insert, or if
-    /// the message is too large for the server, that lasts.
+    /// The message cannot be stored with the dead letters, although the database has answered before. The error persists if the role
+    /// may not insert, or if the message is too large for the server.
     NotStored(BoxError),
 }
 
@@ -102,7 +102,7 @@ impl<D: Database> Work<D> {
         }
     }
 
-    /// Handles a message, or sets it aside.
+    /// Handles a message, or moves it to the dead letters.
     pub(super) async fn settle(&self, delivered: &MessageResult) -> Outcome {
         // The errors of this message that were logged.
         let mut logged = Causes::default();
@@ -183,7 +183,7 @@ impl<D: Database> Work<D> {
                 Ok(message) => self.log_failure(message, &reason),
                 Err(unreadable) => {
                     let (consumer, id, topic) = (self.inbox.consumer(), &unreadable.id, &unreadable.topic);
-                    tracing::error!(%consumer, message = %id, %topic, %error, "message set aside; `unanimo messages` shows it");
+                    tracing::error!(%consumer, message = %id, %topic, %error, "message dead-lettered; `unanimo messages` shows it");
                 }
             }
         }
@@ -254,7 +254,7 @@ impl<D: Database> Work<D> {
         )
     }
 
-    /// Decides when a message that is set aside is retried.
+    /// Decides when a dead letter is retried.
     pub(super) fn reason<'a>(&self, error: &'a str, attempts: u32) -> Reason<'a> {
         Reason {
             error,
@@ -263,7 +263,7 @@ impl<D: Database> Work<D> {
         }
     }
 
-    /// Logs why a message is set aside, and when it is retried.
+    /// Logs why a message is a dead letter, and when it is retried.
     pub(super) fn log_failure(&self, message: &Message, reason: &Reason<'_>) {
         let (consumer, id, key) = (self.inbox.consumer(), &message.id, &message.key);
         let (error, attempts) = (reason.error, reason.attempts);

@@ -16,7 +16,7 @@ const MAX_ERROR: usize = 2000;
 /// Prefix of the `kind` of saga commands, which a saga sends to itself.
 const COMMAND: &str = "unanimo.saga.";
 
-/// A message that is set aside. Later messages of its key wait behind it.
+/// A message that a consumer could not handle. Later messages of its key wait behind it.
 #[derive(Clone, Debug)]
 pub struct DeadLetter {
     /// Identifies the dead letter for operators.
@@ -29,7 +29,7 @@ pub struct DeadLetter {
     pub error: String,
     /// The number of failed attempts.
     pub attempts: u32,
-    /// When the message was set aside, or became the first message of its key.
+    /// When the message became a dead letter, or the first message of its key.
     pub since: SystemTime,
     /// When the consumer retries the message. None if it waits for an operator.
     pub next_attempt: Option<SystemTime>,
@@ -72,7 +72,7 @@ pub(crate) fn message_ordering_key(key: &str) -> String {
     bounded(format!("key {key}"))
 }
 
-/// The ordering key of a message that is set aside. Messages to a saga and its own commands have different ordering keys, so that a
+/// The ordering key of a dead letter. Messages to a saga and its own commands have different ordering keys, so that a
 /// message that the saga refuses delays neither its deadline nor its compensations.
 pub(super) fn dead_letter_ordering_key(delivered: &MessageResult) -> String {
     match delivered {

@@ -34,7 +34,7 @@ pub struct DeadLetters<D: Database> {
 #[derive(Debug, Error)]
 pub enum DeadLetterError {
     /// There is no dead letter with this number.
-    #[error("no message {number} is set aside; it may have been handled since")]
+    #[error("there is no dead letter {number}; it may have been handled since")]
     Unknown {
         /// The number.
         number: i64,
@@ -156,7 +156,7 @@ impl<D: Database> DeadLetters<D> {
     }
 }
 
-/// Makes the messages with an ordering key due for a retry, if any are set aside. Call it in the SQL transaction that removes the cause.
+/// Makes the dead letters with this ordering key, if any, due for a retry. Call it in the SQL transaction that removes the cause.
 #[cfg(feature = "sagas")]
 pub(crate) async fn retry_ordering_key(
     sql: &mut impl Sql,

@@ -47,11 +47,11 @@ pub(crate) struct Claim {
     due: i64,
 }
 
-/// Why a message is set aside, and when it is retried.
+/// Why a message is a dead letter, and when it is retried.
 pub(crate) struct Reason<'a> {
     pub(crate) error: &'a str,
     pub(crate) attempts: u32,
-    /// The pause before the next attempt. None if it waits for an operator.
+    /// The backoff before the next attempt. None if the message waits for an operator.
     pub(crate) pause: Option<Duration>,
 }
 
@@ -153,7 +153,7 @@ impl<D: Database> Queue<D> {
         Ok(answer.is_any)
     }
 
-    /// Sets a message aside, which blocks its key. If another process has already blocked the key, the message is queued behind the first
+    /// Stores a dead letter, which blocks its key. If another process has already blocked the key, the message is queued behind the first
     /// one.
     pub(crate) async fn set_aside(
         &self,
@@ -288,7 +288,7 @@ impl<D: Database> Queue<D> {
             let mut lease = self.pool.take().await?;
             let next = within(LEASE);
             let held = claim.due;
-            // If another process has taken the claim, it may have postponed the message that has just succeeded here. That pause must not
+            // If another process has taken the claim, it may have postponed the message that has just succeeded here. That backoff must not
             // apply to the next message.
             let due = |due: i64| if due == held { next } else { within(Duration::ZERO) };
             let key = (self.consumer.as_str(), claim.ordering_key.as_str());

@@ -63,8 +63,8 @@ impl Inbox {
         }
     }
 
-    /// Keeps marks for this many days after the effects, from 1 to 14, instead of seven. Choose a longer time than that after which a
-    /// broker or an operator may still deliver a message again. All consumers of a database share the tables, which keep all marks for
+    /// Keeps marks for this many days after the effects, from 1 to 14, instead of seven. The window has to cover the latest redelivery
+    /// by a broker or an operator. All consumers of a database share the tables, which keep all marks for
     /// the longest window.
     #[must_use]
     pub fn window(self, days: u8) -> Self {

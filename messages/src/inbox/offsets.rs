@@ -37,7 +37,7 @@ impl OffsetStore {
         }
     }
 
-    /// The place of the message at `offset`. The partition has no other message from `from` on before it.
+    /// The position of the message at `offset`. The partition has no message in `from..offset`.
     pub fn offset(&self, log: &str, from: i64, offset: i64) -> Offset {
         Offset {
             consumer: self.consumer.to_string(),

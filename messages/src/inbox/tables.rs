@@ -35,7 +35,7 @@ pub(super) fn all(dialect: Dialect) -> &'static [DayTable] {
     }
 }
 
-/// The tables of these days, without repetitions.
+/// The tables of these days, without duplicates.
 pub(super) fn of_days(dialect: Dialect, days: &[i64]) -> impl Iterator<Item = &'static DayTable> {
     let mut indexes: Vec<usize> = Vec::with_capacity(days.len());
     for index in days.iter().map(|day| index(*day)) {

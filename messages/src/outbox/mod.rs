@@ -90,7 +90,7 @@ pub enum SendError {
     },
     /// The payload is larger than [`MAX_PAYLOAD`]. Nothing was written, and the transaction can continue.
     #[error(
-        "the payload has {bytes} bytes, and the limit is {MAX_PAYLOAD}: store the content elsewhere, and send where it is"
+        "the payload has {bytes} bytes, and the limit is {MAX_PAYLOAD}: store the content elsewhere, and send a reference to it"
     )]
     TooLarge {
         /// Its size.

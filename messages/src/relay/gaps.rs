@@ -7,8 +7,8 @@ use std::ops::RangeInclusive;
 /// Number of gaps beyond which neighbours are merged, and the positions between them are read again.
 const GAPS: usize = 500;
 
-/// Maximum number of sent rows that are remembered: twice what a relay has in memory. The others were dropped from it, and are skipped if
-/// they are read again.
+/// Maximum number of sent rows that are remembered: twice what a relay has in memory. The relay has dropped the others from memory,
+/// and skips them if it reads them again.
 const UNDELETED: usize = 4096;
 
 /// Positions that may still become visible.

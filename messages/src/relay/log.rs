@@ -33,11 +33,11 @@ const CONFIRM_PAUSE: Duration = Duration::from_secs(1);
 /// Number of confirmations without a reply after which the connection counts as lost.
 const UNANSWERED: u32 = 60;
 
-/// The first and the longest pause before the replication is started again.
+/// Initial and maximum backoff before the relay restarts the replication.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 const LAST_RETRY: Duration = Duration::from_secs(60);
 
-/// The first and the longest pause before the outbox is read again, if a transaction that the log has reported is not visible yet.
+/// Initial and maximum backoff before the relay rereads the outbox, if a transaction that the log has reported is not visible yet.
 const FIRST_LOOK: Duration = Duration::from_millis(1);
 const LAST_LOOK: Duration = Duration::from_millis(50);
 

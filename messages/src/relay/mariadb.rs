@@ -32,7 +32,7 @@ use crate::sql::{BoxError, Dialect};
 /// Timeout of a statement.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Pause between a standby relay's attempts to take over.
+/// Interval between a standby relay's attempts to take over.
 const STANDBY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Interval of checks for rare changes: keys that an operator has released, a truncated outbox, and gaps of rolled back transactions.
@@ -53,7 +53,7 @@ const DENIED: u16 = 1142;
 const SETTINGS: &str =
     "set session wait_timeout = 30, tx_isolation = 'read-committed', innodb_lock_wait_timeout = 30";
 
-/// Ensures that one relay at a time works on each database.
+/// The lock that allows only one active relay for each database.
 const LOCK: &str = "select get_lock(concat('unanimo_outbox/', md5(database())), 0)";
 
 /// InnoDB makes a commit visible before its log is on disk, and a crash at this moment would undo it. So before the relay sends messages,
@@ -153,7 +153,7 @@ impl OutboxDatabase for MariaDbDatabase {
         let mut stands_by = false;
         while outbox.value::<Option<u32>>(LOCK).await? != Some(1) {
             if !stands_by {
-                tracing::info!("another relay works on this outbox; standing by");
+                tracing::info!("another relay is active for this outbox; standing by");
                 stands_by = true;
             }
             answered_at.send_replace(Instant::now());
@@ -457,8 +457,8 @@ impl MariaDbOutbox {
     }
 }
 
-/// Whether a gap has a row that precedes a message of the same key, and that the last read did not miss. Each row causes only one
-/// repetition, because a service that writes to the table without this library may leave it uncommitted for a long time.
+/// Whether a gap has a row that precedes a message of the same key, and that is not in `missed` yet. Each row causes only one
+/// reread, because a service that writes to the table without this library may leave it uncommitted for a long time.
 fn must_repeat(missed: &mut HashSet<i64>, rows: &[OutboxRow], gap_rows: &[GapRow]) -> bool {
     // The highest position of each key.
     let last: HashMap<(&str, &str), i64> = rows

@@ -62,7 +62,7 @@ impl RelayMetrics {
         metrics
     }
 
-    /// Sets whether this relay works on the outbox. If it does not, another relay may be active, so the gauges of unavailable topics and
+    /// Sets whether this relay is active. If it is not, another relay may be active, so the gauges of unavailable topics and
     /// stopped keys are reset.
     pub(crate) fn set_active(&self, is_active: bool) {
         self.active.set(f64::from(u8::from(is_active)));

@@ -36,7 +36,7 @@ pub use options::{RelayError, RelayOptions};
 pub use refusals::Refusals;
 pub use refused::RefusedMessage;
 
-/// The first and the longest pause before the outbox is opened again.
+/// Initial and maximum backoff before the relay reopens the outbox.
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const LAST_RETRY: Duration = Duration::from_secs(10);
 
@@ -46,12 +46,12 @@ const LAST_RETRY: Duration = Duration::from_secs(10);
 /// Any number of relays may run, in the service's processes or in separate ones. One is active. When it ends, a standby takes over within
 /// seconds, and sends some messages again, with the same ids.
 ///
-/// - **The messages of a key keep [their order](crate::Outbox#order).** If the broker refuses a message permanently, it is set aside
-///   with the reason, and its key waits for an operator.
+/// - **The messages of a key keep [their order](crate::Outbox#order).** If the broker refuses a message permanently, the relay records
+///   the reason, and the key waits for an operator.
 /// - **A backlog costs no memory.** The relay holds at most 2048 messages in memory, with payloads of at most 32 MiB and one page.
 /// - **The database and the broker may be unreachable.** The relay logs each outage once, and retries until it ends.
 /// - **An unavailable topic, such as a full queue, does not stop the others**, as long as fewer than 512 are unavailable, and
-///   their first messages take less than 32 MiB together. Beyond that all topics wait until one recovers.
+///   their first messages take less than 128 MiB together. Beyond that all topics wait until one recovers.
 ///
 /// Dropping it stops the relay.
 #[derive(Debug)]
@@ -89,7 +89,7 @@ impl Relay {
         }
     }
 
-    /// Sends no further message, waits a few seconds for those in flight, and lets another relay take over.
+    /// Shuts down gracefully: stops sending, waits a few seconds for messages in flight, and lets another relay take over.
     pub async fn stop(mut self) {
         self.stop.send_replace(true);
         if let Some(task) = self.task.take() {
@@ -131,7 +131,7 @@ struct RelayTask<D, P> {
     answered_at: watch::Sender<Instant>,
 }
 
-/// Opens the outbox and works on it, and starts again after each failure.
+/// Runs relay sessions, and retries with backoff after each failure.
 async fn keep_working<D: OutboxDatabase, P: Publisher>(
     relay: RelayTask<D, P>,
     mut stop: watch::Receiver<bool>,
@@ -154,7 +154,7 @@ async fn keep_working<D: OutboxDatabase, P: Publisher>(
         }
         let error = error_chain(&*error);
         if reported != error {
-            tracing::warn!(%error, "the relay cannot work on the outbox; its messages wait, and it retries");
+            tracing::warn!(%error, "relay session failed; messages wait in the outbox, retrying with backoff");
             reported = error;
         }
         if let Ok(_stopped) = timeout(backoff.next_pause(), stop.wait_for(|stop| *stop)).await {
@@ -164,7 +164,7 @@ async fn keep_working<D: OutboxDatabase, P: Publisher>(
 }
 
 impl<D: OutboxDatabase, P: Publisher> RelayTask<D, P> {
-    /// Works on the outbox until the relay is stopped, or fails.
+    /// Runs one session, until the relay is stopped, or fails.
     fn begin(
         &self,
         mut stop: watch::Receiver<bool>,
@@ -199,7 +199,7 @@ mod tests {
     use crate::log;
     use crate::relay::session::tests::{EmptyOutbox, NullPublisher};
 
-    /// A database that is frozen, except in the eleventh minute, when another relay works on the outbox.
+    /// A database that is frozen, except in the eleventh minute, when another relay is active.
     struct FreezingDatabase {
         begun: Instant,
     }
@@ -224,7 +224,7 @@ mod tests {
         let relay = Relay::run(FreezingDatabase { begun }, NullPublisher, 1);
         for outages in [1, 2] {
             sleep(Duration::from_secs(600)).await;
-            let lines = log::lines(&["cannot work on the outbox", "the freezing database"]);
+            let lines = log::lines(&["relay session failed", "the freezing database"]);
             assert_eq!(lines, outages);
         }
         relay.stop().await;

@@ -32,7 +32,7 @@ use crate::sql::{BoxError, Dialect};
 /// completes for a server that is frozen.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Pause between a standby relay's attempts to take over.
+/// Interval between a standby relay's attempts to take over.
 const STANDBY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Maximum number of positions in one read of a backlog, so that the read ends in time even if it skips all their messages.
@@ -48,7 +48,7 @@ const SETTINGS: &str = "set enable_seqscan = off; set enable_bitmapscan = off; s
                         set jit = off; set max_parallel_workers_per_gather = 0; set plan_cache_mode = force_generic_plan; \
                         set synchronous_commit = off; set statement_timeout = '60s'; set lock_timeout = '30s'";
 
-/// Ensures that one relay at a time works on a table `unanimo_outbox`, of which each schema may have one.
+/// The lock that allows only one active relay for a table `unanimo_outbox`, of which each schema may have one.
 const LOCK: &str = "select pg_try_advisory_lock(hashtextextended('unanimo_outbox', 'unanimo_outbox'::regclass::oid::bigint))";
 
 /// After a restore from a dump the rows have transaction ids of another server, which may be in the future of this server.
@@ -203,7 +203,7 @@ impl OutboxDatabase for PostgresDatabase {
         let mut stands_by = false;
         while !store.outbox.value::<bool>(LOCK).await? {
             if !stands_by {
-                tracing::info!("another relay works on this outbox; standing by");
+                tracing::info!("another relay is active for this outbox; standing by");
                 stands_by = true;
             }
             answered_at.send_replace(Instant::now());

@@ -16,7 +16,7 @@ use unanimo_core::participant::Backoff;
 use crate::message::Message;
 use crate::publisher::PublishError;
 
-/// Maximum messages in memory, and maximum bytes without those of [`RETRIED_BYTES`].
+/// Maximum messages in memory, and maximum bytes. Retried messages count towards [`RETRIED_BYTES`] instead.
 const MESSAGES: usize = 2048;
 const BYTES: usize = 32 << 20;
 
@@ -30,7 +30,7 @@ const REASON: usize = 2000;
 const UNAVAILABLE_TOPICS: usize = 512;
 const RETRIED_BYTES: usize = 128 << 20;
 
-/// The first and the longest pause before a retry.
+/// Initial and maximum backoff for an unavailable topic.
 const FIRST_RETRY: Duration = Duration::from_millis(50);
 const LAST_RETRY: Duration = Duration::from_secs(10);
 
@@ -184,7 +184,7 @@ impl Queues {
         due.find_map(|outage| outage.waiting.take())
     }
 
-    /// When [`next`](Self::next) returns a retry, unless a call ends first.
+    /// The time at which [`next`](Self::next) returns a retry, unless a call ends first.
     pub(crate) fn next_retry(&self) -> Option<Instant> {
         if self.in_flight >= self.most_in_flight {
             return None;

@@ -22,7 +22,7 @@ use crate::sql::BoxError;
 /// Maximum messages in one read.
 const PAGE: usize = 512;
 
-/// The pauses between two reads, while idle and while busy. After a longer pause each read and each deletion has a larger batch.
+/// Polling intervals while idle and while busy. With a longer interval each read and each deletion has a larger batch.
 const IDLE_PAUSE: Duration = Duration::from_millis(60);
 const BUSY_PAUSE: Duration = Duration::from_millis(10);
 
@@ -35,13 +35,13 @@ const COUNT_PAUSE: Duration = Duration::from_secs(10);
 /// Timeout of a call to the broker, in case the publisher has none.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long a stopping relay waits for running calls.
+/// Grace period for calls in flight when the relay stops.
 const LAST_CALLS: Duration = Duration::from_secs(5);
 
 /// Minimum time between two equal log lines.
 const REPORT_PAUSE: Duration = Duration::from_secs(60);
 
-/// Maximum number of log lines that are kept to suppress repetitions.
+/// Maximum number of log lines that are kept to suppress duplicates.
 const REPORTS: usize = 256;
 
 /// The result of a call to the broker.
@@ -51,7 +51,7 @@ pub(crate) struct RelaySession<P> {
     publisher: Arc<P>,
     queues: Queues,
     calls: JoinSet<Call>,
-    /// The pauses while busy. They grow to the idle one until a message is read or confirmed, because a broker may take a minute to reply.
+    /// Polling backoff while busy, because a broker may take a minute to reply. Reset when a message is read or confirmed.
     busy_pauses: Backoff,
     metrics: Arc<RelayMetrics>,
     /// When the database last answered all calls of an iteration.
@@ -210,7 +210,7 @@ impl<P: Publisher> RelaySession<P> {
             PublishOutcome::Refused { reason } => {
                 self.metrics.refuse();
                 if self.is_new(format!("{topic}: {reason}")) {
-                    tracing::error!(%topic, message = %id, %reason, "the broker refused a message; it is set aside, and later ones of \
+                    tracing::error!(%topic, message = %id, %reason, "the broker refused a message; later ones of \
                         its key wait: correct the cause, then retry or drop it with `unanimo messages`");
                 }
             }

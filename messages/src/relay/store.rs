@@ -13,7 +13,7 @@ use crate::sql::BoxError;
 pub(crate) trait OutboxDatabase: Send + Sync + 'static {
     type Store: Store;
 
-    /// Connects, and waits until no other relay works on the outbox. While it waits, it sets `answered_at` after each answer.
+    /// Connects, and waits until no other relay is active. While it waits, it sets `answered_at` after each answer.
     fn open(
         &self,
         answered_at: &watch::Sender<Instant>,

@@ -1,4 +1,4 @@
-//! Sends sagas a command at the deadline of a step, and if their last command was lost. Deletes ended sagas after their retention.
+//! Sends a saga a command at a step's deadline, or if its last command was lost. Deletes ended sagas after their retention.
 
 use std::sync::Arc;
 use std::time::Duration;

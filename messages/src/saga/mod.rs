@@ -115,8 +115,8 @@ where
     }
 
     /// Keeps a saga for this long after its end, instead of 30 days. Until then no other saga can begin with its id. A later saga with
-    /// the same id calls external services with the same [idempotency keys](CallKeys), so choose a longer time than these services store
-    /// the keys.
+    /// the same id calls external services with the same [idempotency keys](CallKeys), so the retention has to exceed the time for which
+    /// these services store the keys.
     #[must_use]
     pub fn retention(self, retention: Duration) -> Self {
         Self { retention, ..self }

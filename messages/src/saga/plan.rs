@@ -54,7 +54,7 @@ impl<C, S> Plan<C, S> {
         limit.map_or(NEVER, |limit| after(record.since, limit))
     }
 
-    /// When the alarm wakes a saga: at the deadline of its step, or earlier to send its command again, which may be lost. A saga that
+    /// When the alarm wakes a saga: at the deadline of its step, or earlier to resend a command that may be lost. A saga that
     /// waits for a message has no command.
     pub(super) fn due(&self, record: &Record, is_waiting: bool, now: i64) -> i64 {
         let deadline = self.deadline(record);

@@ -224,7 +224,7 @@ pub(super) fn encode(state: &impl Serialize) -> Result<Bytes, BoxError> {
     match state.len() {
         0..=MAX_PAYLOAD => Ok(state.into()),
         bytes => Err(format!(
-            "the saga's state has {bytes} bytes, and the limit is {MAX_PAYLOAD}: store the content elsewhere, and keep where it is"
+            "the saga's state has {bytes} bytes, and the limit is {MAX_PAYLOAD}: store the content elsewhere, and keep a reference to it"
         )
         .into()),
     }

@@ -13,7 +13,7 @@ pub(crate) async fn publish(publisher: &impl Publisher, message: &Message) {
     outcome(publisher, message).await.unwrap();
 }
 
-/// Publishes a message, with further attempts if the connection times out.
+/// Publishes a message, and retries if the connection times out.
 async fn outcome(publisher: &impl Publisher, message: &Message) -> Result<(), PublishError> {
     let publishing = async {
         loop {

@@ -1,4 +1,4 @@
-//! The guarantees of every subscription to a stream: content, repetition and order.
+//! The guarantees of every subscription to a stream: content, redelivery and order.
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt::Debug;
@@ -31,7 +31,7 @@ pub(crate) fn whole_message(topic: &str) -> Message {
     }
 }
 
-/// If the acknowledgement is too late, the broker repeats the message.
+/// If the acknowledgement is too late, the broker redelivers the message.
 pub(crate) async fn a_message_arrives_as_it_was_sent(sent: &Message, subscriber: &mut impl Subscriber) {
     let arriving = async {
         loop {
@@ -75,7 +75,7 @@ pub(crate) async fn unacknowledged_messages_come_again_before_later_ones<S: Subs
     }
 }
 
-/// Receives message `n`, and skips repetitions of earlier ones. A stall of the machine may cause these, although the messages are
+/// Receives message `n`, and skips redeliveries of earlier ones. A stall of the machine may cause these, although the messages are
 /// acknowledged.
 pub(crate) async fn receive_nth<S: Subscriber>(n: usize, subscriber: &mut S) -> Delivery<S::Receipt> {
     let receiving = async {
@@ -86,14 +86,14 @@ pub(crate) async fn receive_nth<S: Subscriber>(n: usize, subscriber: &mut S) -> 
             if number == n {
                 return delivery;
             }
-            // After an error the broker repeats the message once more.
+            // After an error the broker redelivers the message.
             let _ = subscriber.acknowledge(vec![delivery.receipt]).await;
         }
     };
     timeout(TIMEOUT, receiving).await.unwrap()
 }
 
-/// Receives message `n`, and acknowledges it. Repeats both if the acknowledgement was too late.
+/// Receives message `n`, and acknowledges it. Retries both if the acknowledgement was too late.
 pub(crate) async fn settle(n: usize, subscriber: &mut impl Subscriber) {
     let settling = async {
         loop {

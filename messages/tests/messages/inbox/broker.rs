@@ -77,7 +77,7 @@ impl Broker {
         wait_until("an empty broker", async || self.len() == 0).await;
     }
 
-    /// The number of deliveries, with repeated ones.
+    /// The number of deliveries, including redeliveries.
     pub(crate) fn deliveries(&self) -> u64 {
         self.state().deliveries
     }

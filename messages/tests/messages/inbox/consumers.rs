@@ -125,7 +125,7 @@ async fn survive(world: World) {
     }
 }
 
-/// Checks the test itself: the broker repeats messages, and without an inbox their effects are repeated.
+/// Checks the test itself: the broker redelivers messages, and without an inbox their effects are repeated.
 #[tokio::test(flavor = "multi_thread")]
 async fn without_an_inbox_effects_are_repeated() {
     const MESSAGES: u64 = 100;

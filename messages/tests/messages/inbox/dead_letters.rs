@@ -156,7 +156,7 @@ async fn a_retry_that_cannot_be_settled_is_logged() {
     world.run(refuse).await;
     is_repaired.store(true, Ordering::Relaxed);
     letters.retry(letter.number).await.unwrap();
-    let line = ["cannot settle a message that was set aside", "letters stay"];
+    let line = ["cannot settle a dead letter", "letters stay"];
     wait_until("the log line", async || log::lines(&line) == 1).await;
     assert_eq!(world.integers("select handled from effects").await, [1]);
     billing.stop().await;

@@ -54,7 +54,7 @@ async fn an_offset_is_committed_with_its_effects_and_blocks_no_other() {
         assert!(store.checkpoint(LOG, 10).await);
         assert_eq!(resume_at().await, Some(10));
         assert_eq!(world.integers(ROWS).await, [1]);
-        // The message is set aside while its branch is in doubt.
+        // The message becomes a dead letter while its branch is in doubt.
         let mut later = mark(&world, (&inbox, &store), 4, (11, 11)).await;
         later.commit().await.unwrap();
         assert!(store.checkpoint(LOG, 12).await);

@@ -1,4 +1,4 @@
-//! Outages, which must not count as failures of a message, and errors that last.
+//! Outages, which must not count as failures of a message, and persistent errors.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -144,7 +144,7 @@ async fn a_committed_message_is_not_given_up_while_its_mark_cannot_be_read() {
     }
 }
 
-// With a paused clock no time passes while other messages are handled. Otherwise the pause after the third attempt could end first.
+// With a paused clock no time passes while other messages are handled. Otherwise the backoff after the third attempt could end first.
 #[tokio::test(start_paused = true)]
 async fn a_message_that_fails_makes_room_for_others() {
     let broker = Broker::default();
@@ -210,7 +210,11 @@ async fn each_cause_of_an_outage_is_logged_once() {
         "cannot connect to the incomplete broker",
         "the incomplete broker has no such queue",
     ] {
-        assert_eq!(log::lines(&["the broker delivers nothing", cause]), 1, "{cause}");
+        assert_eq!(
+            log::lines(&["cannot receive from the broker", cause]),
+            1,
+            "{cause}"
+        );
     }
     running.abort();
 }
@@ -261,7 +265,7 @@ async fn a_message_that_cannot_be_set_aside_is_logged_once() {
     broker.send([message(1, 0)]);
     let consumer = Consumer::new(Inbox::new("unstored"), broker.subscribe(), world.database.clone());
     let running = tokio::spawn(consumer.options(quick()).run(handler, pending()));
-    // The consumer sets a message aside after five attempts.
+    // The consumer moves a message to the dead letters after five attempts.
     wait_until("further attempts", async || calls.load(Ordering::Relaxed) > 15).await;
     let logged = |event| log::lines(&["consumer=unstored", event]);
     assert_eq!(logged("cannot store a message"), 1);

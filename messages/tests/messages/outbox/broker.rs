@@ -19,11 +19,11 @@ pub(crate) struct RefusingBroker {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The confirmed messages, without repetitions.
+    /// The confirmed messages, without duplicates.
     confirmed: Vec<Message>,
     /// Their ids.
     ids: HashSet<String>,
-    /// The number of confirmations, with repeated messages.
+    /// The number of confirmations, including duplicates.
     deliveries: usize,
     /// Calls that have begun, by topic and key.
     in_flight: HashSet<(String, String)>,
@@ -71,7 +71,7 @@ impl RefusingBroker {
         self.state().confirmed.clone()
     }
 
-    /// The number of confirmed messages, with repeated ones.
+    /// The number of confirmed messages, including duplicates.
     pub(crate) fn deliveries(&self) -> usize {
         self.state().deliveries
     }

@@ -134,7 +134,7 @@ async fn nothing_is_sent_that_cannot_be_deleted() {
         let relay = connected(|| Relay::start(options.clone(), broker.clone()))
             .await
             .unwrap();
-        wait_for_log(&["the relay cannot work on the outbox", remedy]).await;
+        wait_for_log(&["relay session failed", remedy]).await;
         relay.stop().await;
         sql.run(right).await;
         assert_eq!(broker.deliveries(), 0, "{remedy}");
