@@ -131,7 +131,7 @@ impl Attempts {
                     tracing::warn!(
                         coordinator = node.address(),
                         error = describe(&error),
-                        "a coordinator and this program do not accept each other's connections; the others are called"
+                        "a coordinator and this program do not accept each other's connections; failing over"
                     );
                 }
             } else {

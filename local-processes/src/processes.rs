@@ -304,18 +304,18 @@ mod tests {
     #[tokio::test]
     async fn a_process_that_is_stopped_has_to_exit_with_success() {
         let folder = tempfile::tempdir().unwrap();
-        let orderly = "trap 'exit 0' TERM; echo ready; while :; do sleep 0.01; done";
+        let graceful = "trap 'exit 0' TERM; echo ready; while :; do sleep 0.01; done";
         let mut processes = processes(
             folder.path(),
-            &[("orderly", orderly), ("killed", "exec sleep 600")],
+            &[("graceful", graceful), ("killed", "exec sleep 600")],
         );
-        let log = processes.log("orderly");
+        let log = processes.log("graceful");
         let ready = async || match std::fs::read_to_string(&log) {
             Ok(text) if !text.is_empty() => Ok(()),
             _ => Err("the trap".to_owned()),
         };
         processes.wait_until_ready(TIMEOUT, ready).await.unwrap();
-        processes.stop("orderly", TIMEOUT).await.unwrap();
+        processes.stop("graceful", TIMEOUT).await.unwrap();
         processes.check().unwrap();
         assert!(processes.stop("killed", TIMEOUT).await.is_err());
     }

@@ -41,11 +41,7 @@ impl ConsumerMetrics {
             "Messages whose effects the inbox found committed."
         );
         describe_counter!(FAILED, Unit::Count, "Attempts of a handler that have failed.");
-        describe_counter!(
-            SET_ASIDE,
-            Unit::Count,
-            "Messages that were set aside, and block their keys."
-        );
+        describe_counter!(SET_ASIDE, Unit::Count, "Dead letters, which block their keys.");
         describe_histogram!(
             AGE,
             Unit::Seconds,
@@ -54,7 +50,7 @@ impl ConsumerMetrics {
         describe_gauge!(
             BLOCKED,
             Unit::Count,
-            "Keys that are blocked by a message that was set aside, in all processes of the consumer."
+            "Keys that are blocked by a dead letter, in all processes of the consumer."
         );
         describe_gauge!(
             UNAVAILABLE,

@@ -54,10 +54,10 @@ pub struct CallKeys {
 )]
 pub trait StepFunction<'a, I, S: 'a>: Send {
     /// The future that the function returns.
-    type Running: Future<Output = Result<Progress, BoxError>> + Send + 'a;
+    type Future: Future<Output = Result<Progress, BoxError>> + Send + 'a;
 
     /// Calls the function.
-    fn run(self, input: I, state: &'a mut S) -> Self::Running;
+    fn run(self, input: I, state: &'a mut S) -> Self::Future;
 }
 
 impl<'a, I, S, F, R> StepFunction<'a, I, S> for F
@@ -66,7 +66,7 @@ where
     F: FnOnce(I, &'a mut S) -> R + Send,
     R: Future<Output = Result<Progress, BoxError>> + Send + 'a,
 {
-    type Running = R;
+    type Future = R;
 
     fn run(self, input: I, state: &'a mut S) -> R {
         self(input, state)

@@ -32,11 +32,11 @@ const MAX_ID: usize = 255;
 /// A tower service for `axum`, `hyper` and others. Clones share the same subscriber.
 #[derive(Clone)]
 pub struct WebhookService {
-    shared: Arc<Shared>,
+    shared: Arc<ServiceState>,
     waiting: mpsc::Sender<PendingRequest>,
 }
 
-struct Shared {
+struct ServiceState {
     options: WebhookOptions,
     keys: Keys,
     secret_file: Option<SecretFile>,
@@ -58,7 +58,7 @@ impl WebhookService {
         if keys.is_empty() && options.secret_file.is_none() {
             return Err(SecretError::Missing);
         }
-        let shared = Shared {
+        let shared = ServiceState {
             keys,
             secret_file: options.secret_file.clone().map(SecretFile::new),
             options,
@@ -136,7 +136,7 @@ impl<'a> SignedHeaders<'a> {
     }
 }
 
-impl Shared {
+impl ServiceState {
     /// Checks the signature, and reads the message.
     async fn read(&self, signed: &SignedHeaders<'_>, payload: Bytes) -> Result<Message, Refusal> {
         let SignedHeaders {

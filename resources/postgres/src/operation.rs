@@ -24,10 +24,10 @@ pub trait Queries<'a, C: 'a, A>: Send {
     /// The result of the queries.
     type Read;
     /// The future of a call.
-    type Running: Future<Output = Result<Self::Read, BoxError>> + Send + 'a;
+    type Future: Future<Output = Result<Self::Read, BoxError>> + Send + 'a;
 
     /// Calls the function.
-    fn run(self, sql: &'a mut C, arguments: A) -> Self::Running;
+    fn run(self, sql: &'a mut C, arguments: A) -> Self::Future;
 }
 
 impl<'a, C, O, T, F, R> Queries<'a, C, (O,)> for F
@@ -37,7 +37,7 @@ where
     R: Future<Output = Result<T, BoxError>> + Send + 'a,
 {
     type Read = T;
-    type Running = R;
+    type Future = R;
 
     fn run(self, sql: &'a mut C, (operation,): (O,)) -> R {
         self(sql, operation)
@@ -51,7 +51,7 @@ where
     R: Future<Output = Result<T, BoxError>> + Send + 'a,
 {
     type Read = T;
-    type Running = R;
+    type Future = R;
 
     fn run(self, sql: &'a mut C, (): ()) -> R {
         self(sql)

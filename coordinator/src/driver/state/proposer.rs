@@ -32,12 +32,12 @@ const ACKNOWLEDGEMENT_LINGER: Duration = Duration::from_millis(25);
 /// A cheap handle on the queue.
 #[derive(Clone)]
 pub(in crate::driver) struct Proposer {
-    queue: mpsc::Sender<Pending>,
+    queue: mpsc::Sender<QueuedCommand>,
 }
 
 type ReplyTo = oneshot::Sender<Result<CommandResult, ProposeError>>;
 
-struct Pending {
+struct QueuedCommand {
     command: Command,
     /// The proposers of the command and of those that were merged into it.
     waiting: Vec<ReplyTo>,
@@ -45,7 +45,7 @@ struct Pending {
     linger: Duration,
 }
 
-impl Pending {
+impl QueuedCommand {
     fn new(
         command: Command,
         linger: Duration,
@@ -102,7 +102,7 @@ impl Proposer {
         command: Command,
         linger: Duration,
     ) -> impl Future<Output = Result<CommandResult, ProposeError>> + Send + use<> {
-        let (pending, answer) = Pending::new(command, linger);
+        let (pending, answer) = QueuedCommand::new(command, linger);
         let crowded = match self.queue.try_send(pending) {
             Err(TrySendError::Full(pending)) => {
                 let queue = self.queue.clone();
@@ -120,9 +120,9 @@ impl Proposer {
     }
 }
 
-async fn group(replica: Replica, mut pending: mpsc::Receiver<Pending>) {
+async fn group(replica: Replica, mut pending: mpsc::Receiver<QueuedCommand>) {
     let slots = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT));
-    let mut entry: Vec<Pending> = Vec::with_capacity(COMMANDS_PER_ENTRY);
+    let mut entry: Vec<QueuedCommand> = Vec::with_capacity(COMMANDS_PER_ENTRY);
     while collect(&mut pending, &mut entry).await {
         if entry.len() < COMMANDS_PER_ENTRY {
             // Votes arrive in batches, so other ready tasks may have commands for this entry.
@@ -151,7 +151,7 @@ async fn group(replica: Replica, mut pending: mpsc::Receiver<Pending>) {
 }
 
 /// Adds a command to the entry, merged into another one if possible.
-fn add(entry: &mut Vec<Pending>, next: Pending) {
+fn add(entry: &mut Vec<QueuedCommand>, next: QueuedCommand) {
     if matches!(next.command, Command::Acknowledge { .. })
         && let Some(there) = entry
             .iter_mut()
@@ -164,7 +164,7 @@ fn add(entry: &mut Vec<Pending>, next: Pending) {
 }
 
 /// Collects commands until the linger of one expires, or the entry has enough. False once the queue is closed and no command is left.
-async fn collect(pending: &mut mpsc::Receiver<Pending>, entry: &mut Vec<Pending>) -> bool {
+async fn collect(pending: &mut mpsc::Receiver<QueuedCommand>, entry: &mut Vec<QueuedCommand>) -> bool {
     let (mut due, mut awaited): (Option<Instant>, usize) = (None, 0);
     loop {
         // Both arms are cancel safe: `recv` takes nothing when it loses, and the sleep is created again.
@@ -188,7 +188,7 @@ async fn collect(pending: &mut mpsc::Receiver<Pending>, entry: &mut Vec<Pending>
 
 /// Proposes a batch. Splits a batch that is too large for an entry, so that only a command that is too large by itself is refused.
 async fn propose<F: Future<Output = Result<Vec<CommandResult>, ProposeError>>>(
-    entry: Vec<Pending>,
+    entry: Vec<QueuedCommand>,
     applied_by: impl Fn(Arc<Vec<Command>>) -> F,
 ) {
     let whole: (Vec<_>, Vec<_>) = entry
@@ -247,7 +247,7 @@ mod tests {
         let mut entry = Vec::new();
         let mut answers = Vec::new();
         for (number, member) in [(1, "a"), (2, "b"), (3, "a"), (4, "a"), (5, "b")] {
-            let (pending, answer) = Pending::new(acknowledge(number, member), Duration::ZERO);
+            let (pending, answer) = QueuedCommand::new(acknowledge(number, member), Duration::ZERO);
             add(&mut entry, pending);
             answers.push(answer);
         }
@@ -271,7 +271,7 @@ mod tests {
                 transactions: Vec::new(),
             });
             for command in acknowledgements.chain(others) {
-                assert!(queue.try_send(Pending::new(command, linger).0).is_ok());
+                assert!(queue.try_send(QueuedCommand::new(command, linger).0).is_ok());
             }
             let (begun, mut entry) = (Instant::now(), Vec::new());
             assert!(collect(&mut pending, &mut entry).await);
@@ -322,7 +322,7 @@ mod tests {
         let (entry, mut answers): (Vec<_>, Vec<_>) = (0..11)
             .map(|number| {
                 let command = acknowledge(number, if number == 5 { "large" } else { "small" });
-                Pending::new(command, Duration::ZERO)
+                QueuedCommand::new(command, Duration::ZERO)
             })
             .unzip();
         propose(entry, applied_by).await;

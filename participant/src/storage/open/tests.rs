@@ -391,7 +391,7 @@ fn a_generation_that_only_closed_transactions_does_not_block_the_next_start() {
         }
         stop(&store, &mut writer).unwrap();
         assert!(
-            compare(&disk, &table, usize::MAX, "after an orderly stop"),
+            compare(&disk, &table, usize::MAX, "after a graceful shutdown"),
             "everything is read"
         );
     }
