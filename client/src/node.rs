@@ -35,7 +35,7 @@ pub(crate) struct Node {
     connector: Option<Arc<dyn Connector>>,
     /// Oldest first.
     connections: Mutex<Vec<(runtime::Id, Arc<Connection>)>>,
-    /// Whether it has accepted a call of this client since it last denied permission for one.
+    /// Whether the node has accepted a call of this client since it last denied permission for one.
     has_accepted: AtomicBool,
 }
 

@@ -55,7 +55,7 @@ enum Command {
     Messages(messages::Arguments),
     /// List workloads and faults, and what this machine supports.
     List,
-    /// Plant bugs, one at a time, and show which checkers or tests find them. Needs a build with `--features mutants`, except
+    /// Mutation testing: plant bugs, one at a time, and show which checkers or tests find them. Needs a build with `--features mutants`, except
     /// with `--by simulate`.
     Mutants(MutantsArguments),
     /// Run the protocol simulator: see docs/testing.md.
@@ -177,13 +177,13 @@ struct MutantsArguments {
     /// Also print the table as one line of JSON.
     #[arg(long)]
     json: bool,
-    /// Where to hunt: in runs of real processes and in tests, or in the simulator, which covers the protocol's mutants.
+    /// Which tests run: those with real processes and the test suites, or the simulator, which covers the protocol's mutants.
     #[arg(long, value_enum, default_value_t)]
-    by: DetectedBy,
+    by: TestLayer,
     /// Maximum number of simulator runs for each mutant.
     #[arg(long, default_value_t = 10_000)]
     seeds: u64,
-    /// Maximum time of each hunt.
+    /// Timeout of each run.
     #[arg(long, default_value_t = 180)]
     seconds: u64,
     /// The folder for all runs.
@@ -191,9 +191,9 @@ struct MutantsArguments {
     folder: Option<PathBuf>,
 }
 
-/// Where planted bugs are hunted.
+/// Which tests run against the planted bugs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-enum DetectedBy {
+enum TestLayer {
     /// Runs of real processes, and the tests of the crates.
     #[default]
     Processes,
@@ -231,7 +231,7 @@ async fn main() -> ExitCode {
         Command::Soak(arguments) => soak(arguments).await,
         Command::Messages(arguments) => send_messages(&arguments).await,
         Command::List => list(),
-        Command::Mutants(arguments) if arguments.by == DetectedBy::Simulate => arguments.in_simulation(),
+        Command::Mutants(arguments) if arguments.by == TestLayer::Simulate => arguments.in_simulation(),
         Command::Mutants(arguments) => hunt_mutants(arguments).await,
         Command::Simulate(simulation) if simulation.full_stack => {
             simulate_stack(&simulation.protocol, simulation.program)

@@ -242,7 +242,7 @@ impl InspectedFrame {
             length: payload.len() as u64,
             preview: payload[..payload.len().min(PREVIEW_BYTES)].to_vec(),
             standing: match standing {
-                FrameRole::Lasting | FrameRole::Sealing => FrameStanding::Valid,
+                FrameRole::Chained | FrameRole::Seal => FrameStanding::Valid,
                 FrameRole::Stray => FrameStanding::Stray,
             },
         }

@@ -135,17 +135,17 @@ impl ClusterNodes {
         let peer = PeerNode::new(node, address.as_str(), &*self.connector)?;
         let term = self.replica.status().term;
         let Answer { status, .. } = match self.replica.member_state(node, &address).await? {
-            MemberState::Unknown | MemberState::Followed if requester == Requester::Node => {
+            MemberState::Unknown | MemberState::RemovedLearner if requester == Requester::Node => {
                 return Err(AddError::NeedsOperator { node });
             }
-            MemberState::Votes => {
+            MemberState::Voter => {
                 self.check_running(&peer).await?;
                 self.replica.prove_leadership(term).await?;
                 return Ok(false);
             }
             MemberState::Unknown => self.until_new(&peer).await?,
-            MemberState::Followed => self.until_started(&peer).await?,
-            MemberState::Follows => match self.until_started(&peer).await {
+            MemberState::RemovedLearner => self.until_started(&peer).await?,
+            MemberState::Learner => match self.until_started(&peer).await {
                 Ok(answer) => answer,
                 // An earlier attempt, which may still run, has added this learner.
                 Err(gone) => match self.remove_dead_learner(&peer).await? {

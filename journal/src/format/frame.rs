@@ -5,14 +5,14 @@
 //!  0  crc             u32   CRC-32C over segment number, offset, bytes 4.. of the header, and the body
 //!  4  length          u32   length of the body
 //!  8  kind            4 bytes, readable in a hex dump
-//! 12  previous        u32   crc of the lasting frame before this one
+//! 12  previous        u32   crc of the chained frame before this one
 //! 16  sequence        u64   position of the record; in other frames that of the last record before
 //! 24  durable_before  u64   everything up to this position was durable when the frame was written
 //! ```
 //!
 //! All numbers are little-endian. The checksum covers the address, so a frame at another address is invalid: after a misdirected write,
 //! as a copy in a payload, or from another segment. `previous` links each frame to the one before, so remnants of a torn group cannot
-//! become a part of the journal. A *lasting* frame is any frame except a seal, which the next frame in the same segment
+//! become a part of the journal. A *chained* frame is any frame except a seal, which the next frame in the same segment
 //! overwrites.
 
 use crate::sequence::Sequence;

@@ -18,10 +18,10 @@ use crate::sequence::Sequence;
 /// The role of a valid frame in the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FrameRole {
-    /// Belongs to the journal.
-    Lasting,
+    /// Part of the checksum chain: any frame of the journal except a seal.
+    Chained,
     /// The seal at the end of its segment.
-    Sealing,
+    Seal,
     /// Is after the tail: a remnant of a torn group.
     Stray,
 }
@@ -65,7 +65,7 @@ pub(crate) struct Scan {
     phase: Phase,
     /// The last record that belongs to the journal.
     pub(crate) last: Sequence,
-    /// The checksum of the last lasting frame.
+    /// The checksum of the last chained frame.
     pub(crate) chain: u32,
     /// Records before this position were released, and may be missing.
     pub(crate) released: Sequence,
@@ -191,7 +191,7 @@ impl Scan {
             }
             if frame.kind == FrameKind::Seal {
                 self.note_proof(address, &frame);
-                visit(address, &frame, FrameRole::Sealing);
+                visit(address, &frame, FrameRole::Seal);
                 return (
                     address.offset,
                     Stop::Seal {
@@ -204,7 +204,7 @@ impl Scan {
                 break;
             }
             self.accept(address, &frame);
-            visit(address, &frame, FrameRole::Lasting);
+            visit(address, &frame, FrameRole::Chained);
             address.offset += frame.bytes();
         }
         (address.offset, Stop::Invalid)

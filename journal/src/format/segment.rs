@@ -23,7 +23,7 @@ pub(crate) const HEADER_BYTES: u64 = 64;
 pub(crate) const VERSION: u32 = 1;
 const MAGIC: &[u8; 8] = b"UNANIMOJ";
 
-/// The size of a seal. Each segment reserves space for one after its last lasting frame.
+/// The size of a seal. Each segment reserves space for one after its last chained frame.
 pub(crate) const SEAL_BYTES: u64 = frame::HEADER_BYTES as u64;
 const BEGIN_BYTES: u64 = frame::HEADER_BYTES as u64;
 

@@ -34,7 +34,7 @@ pub struct DeferredCheck {
 #[derive(Clone, Copy)]
 struct SegmentHead {
     start: SegmentStart,
-    /// The checksum of the last lasting frame before the segment.
+    /// The checksum of the last chained frame before the segment.
     previous: u32,
 }
 

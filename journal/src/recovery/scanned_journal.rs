@@ -111,7 +111,7 @@ impl ScannedJournal {
         let mut records = Vec::new();
         let (truncated, recognised) = (&mut self.truncated, &mut self.recognised);
         let scan = self.scan.read(number, &bytes, &mut |address, frame, role| {
-            if role != FrameRole::Lasting || !frame.kind.is_record() {
+            if role != FrameRole::Chained || !frame.kind.is_record() {
                 return;
             }
             if let (FrameKind::Truncation, Some(after)) = (frame.kind, frame.position()) {

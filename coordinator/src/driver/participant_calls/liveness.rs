@@ -1,7 +1,7 @@
 //! Detects dead connections to participants within two seconds.
 //!
 //! HTTP/2 pings are not an option: any gRPC server may be a participant, and some close a connection that pings them more than a few
-//! times while they have nothing to send (`too_many_pings`). Instead, a silent participant that owes replies gets a call of a method
+//! times while they have nothing to send (`too_many_pings`). Instead, a silent participant with calls in flight gets a call of a method
 //! that it does not have. Every gRPC server rejects that immediately, however busy its handlers are.
 
 use std::future::poll_fn;
@@ -21,7 +21,7 @@ use unanimo_core::mutants::{self, Mutant};
 
 use super::failing_address::FailingAddress;
 
-/// Interval of the checks for replies, while some are owed.
+/// Interval of the checks for replies, while calls are in flight.
 const CHECK: Duration = Duration::from_millis(250);
 /// Number of checks without a reply before a probe.
 const SILENT_CHECKS: u32 = 4;
@@ -186,7 +186,7 @@ mod tests {
         let calls = calls();
         let watched = Arc::clone(&calls);
         let _watcher = AbortOnDropHandle::new(tokio::spawn(async move { watched.until_dead(pending).await }));
-        // Idle: no reply is owed.
+        // Idle: no call is in flight.
         sleep(Duration::from_secs(3600)).await;
         assert!(!calls.dead.is_cancelled());
         let (_open, called) = (begin_call(&calls), Instant::now());

@@ -78,7 +78,7 @@ impl Replica {
         self.change(move |replica| async move {
             // Read after earlier changes, which may have removed the node.
             let state = replica.member_state(node, &address).await?;
-            if matches!(state, MemberState::Unknown | MemberState::Followed) {
+            if matches!(state, MemberState::Unknown | MemberState::RemovedLearner) {
                 return Err(MembershipError::NoMember { node });
             }
             replica.try_add(node, address, speaks).await
@@ -96,8 +96,8 @@ impl Replica {
             .await
     }
 
-    /// Removes a learner that confirms no heartbeats, if its process `is_dead` as well: a node that installs a snapshot confirms
-    /// none either. Returns whether it was removed. `is_dead` runs after earlier changes have ended.
+    /// Removes a learner that acknowledges no heartbeats, if its process `is_dead` as well: a node that installs a snapshot
+    /// acknowledges none either. Returns whether it was removed. `is_dead` runs after earlier changes have ended.
     pub(crate) async fn remove_dead_learner(
         &self,
         node: NodeId,
@@ -116,7 +116,7 @@ impl Replica {
             .await
     }
 
-    /// Index of the last entry that a node has confirmed to this leader.
+    /// The node's match index: the last entry that it has acknowledged to this leader.
     pub(crate) fn confirmed_by(&self, node: NodeId) -> Option<u64> {
         let metrics = self.metrics();
         metrics.replication.as_ref()?.get(&node.0)?.index()
@@ -156,9 +156,9 @@ impl Replica {
         check_level(node, &address, speaks, self.settings())?;
         let nodes = BTreeMap::from([(node.0, BasicNode::new(&address))]);
         match self.member_state(node, &address).await? {
-            MemberState::Votes => return Ok(()),
-            MemberState::Follows => {}
-            MemberState::Unknown | MemberState::Followed => {
+            MemberState::Voter => return Ok(()),
+            MemberState::Learner => {}
+            MemberState::Unknown | MemberState::RemovedLearner => {
                 self.change_membership(ChangeMembers::AddNodes(nodes), true)
                     .await?;
             }
@@ -276,7 +276,7 @@ impl Replica {
         }
     }
 
-    /// The nodes that confirm a new heartbeat, including this one. Returns once they are `enough`, or after an election timeout.
+    /// The nodes that acknowledge a new heartbeat, including this one. Returns once they are `enough`, or after an election timeout.
     pub(super) async fn answering(
         &self,
         enough: impl Fn(&BTreeSet<u64>) -> bool + Send + Sync,

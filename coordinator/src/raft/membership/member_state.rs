@@ -15,13 +15,13 @@ pub(crate) enum MemberState {
     /// The id was never used.
     Unknown,
     /// The node was removed while it was still a learner, so its id can be used again.
-    Followed,
-    /// The node is a learner.
-    Follows,
-    /// The node is a voter.
-    Votes,
+    RemovedLearner,
+    Learner,
+    Voter,
     /// The membership lists the node at another address.
-    Elsewhere { listed: String },
+    Elsewhere {
+        listed: String,
+    },
 }
 
 impl Replica {
@@ -38,15 +38,15 @@ impl Replica {
             let listed = known.addr.clone();
             return match listed == address {
                 false => Ok(MemberState::Elsewhere { listed }),
-                true if self.is_voter(node)? => Ok(MemberState::Votes),
-                true => Ok(MemberState::Follows),
+                true if self.is_voter(node)? => Ok(MemberState::Voter),
+                true => Ok(MemberState::Learner),
             };
         }
         if !self.shared.storage.applied().known_nodes.contains(&node.0) {
             return Ok(MemberState::Unknown);
         }
         match self.was_only_learner(node).await? {
-            true => Ok(MemberState::Followed),
+            true => Ok(MemberState::RemovedLearner),
             false => Err(MembershipError::UsedBefore { node }),
         }
     }

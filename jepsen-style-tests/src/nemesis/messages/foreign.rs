@@ -19,7 +19,7 @@ use unanimo_proto::v1::{
 
 use super::answers::{Answers, MessageAnswer, MessageSituation};
 use super::recorded_calls::{Message, RecordedCall, RecordedCalls, SharedCalls};
-use super::to_coordinators::{CoordinatorLetter, ToCoordinator};
+use super::to_coordinators::{CoordinatorEnvelope, ToCoordinator};
 use super::{TIMEOUT, channel, nodes, participants, to_coordinators, to_participants};
 use crate::cluster::{Caller, Cluster, Member};
 use crate::late::{DeliveryKind, LateAnswers, Reaction};
@@ -63,24 +63,27 @@ impl OtherCluster {
     }
 
     /// Valid messages for participants and coordinators, with the name of another cluster.
-    async fn letters(
+    async fn envelopes(
         &self,
         cluster: &Cluster,
         random: &mut StdRng,
-    ) -> (Vec<to_participants::ParticipantLetter>, Vec<CoordinatorLetter>) {
+    ) -> (
+        Vec<to_participants::ParticipantEnvelope>,
+        Vec<CoordinatorEnvelope>,
+    ) {
         let kept: Vec<&RecordedCall> = self.memory.kept().choose_multiple(random, CALLS).collect();
         let to_participants = kept
             .iter()
             .map(|kept| to_participants::from_another_cluster(ELSEWHERE, kept))
             .collect();
         let about = MessageSituation::nothing(DeliveryKind::FromAnotherCluster);
-        let mut letters: Vec<CoordinatorLetter> = kept
+        let mut envelopes: Vec<CoordinatorEnvelope> = kept
             .iter()
             .flat_map(|kept| to_coordinators::about(&self.memory, kept, None))
             .take(CALLS)
             .collect();
         if let Some(kept) = kept.first() {
-            letters.push(CoordinatorLetter {
+            envelopes.push(CoordinatorEnvelope {
                 about,
                 transaction: Some(kept.transaction),
                 message: ToCoordinator::GetOutcome(GetOutcomeRequest {
@@ -89,23 +92,23 @@ impl OtherCluster {
                 }),
             });
         }
-        letters.extend(newcomers(cluster).into_iter().map(|message| CoordinatorLetter {
+        envelopes.extend(newcomers(cluster).into_iter().map(|message| CoordinatorEnvelope {
             about,
             transaction: None,
             message: ToCoordinator::Register(message),
         }));
-        for letter in &mut letters {
-            letter.about = about;
-            letter.message = letter.message.clone().of_cluster(ELSEWHERE);
+        for envelope in &mut envelopes {
+            envelope.about = about;
+            envelope.message = envelope.message.clone().of_cluster(ELSEWHERE);
         }
-        (to_participants, letters)
+        (to_participants, envelopes)
     }
 
     /// Sends all messages. Returns the description of the fault.
     async fn send(&mut self, cluster: &Cluster, random: &mut StdRng) -> Result<String, NemesisError> {
         self.latest = None;
         self.learn(cluster).await?;
-        let (to_participants, to_coordinators) = self.letters(cluster, random).await;
+        let (to_participants, to_coordinators) = self.envelopes(cluster, random).await;
         let mut answers = Answers::default();
         answers.add(to_participants::send(cluster, to_participants, random).await?);
         answers.add(to_coordinators::send(cluster, &to_coordinators, random).await?);

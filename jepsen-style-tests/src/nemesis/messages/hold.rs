@@ -111,9 +111,9 @@ impl Fault for Hold {
             let Some(process) = cluster.process(holding.at) else {
                 return Ok(None);
             };
-            let mut letters = Vec::new();
+            let mut envelopes = Vec::new();
             for kept in &holding.held {
-                letters.extend(to_participants::again(
+                envelopes.extend(to_participants::again(
                     &holding.memory,
                     process,
                     kept,
@@ -122,7 +122,7 @@ impl Fault for Hold {
                 ));
             }
             let mut answers = Answers::default();
-            answers.add(to_participants::send(cluster, letters, &mut holding.random).await?);
+            answers.add(to_participants::send(cluster, envelopes, &mut holding.random).await?);
             let summary = answers.summary();
             self.answers.absorb(answers);
             Ok(summary.map(|summary| format!("{} held; delivered late: {summary}", holding.held.len())))

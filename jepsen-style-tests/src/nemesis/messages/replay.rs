@@ -97,25 +97,25 @@ impl Replay {
         chosen: &[RecordedCall],
         random: &mut StdRng,
     ) -> Result<Answers, NemesisError> {
-        let mut letters = Vec::new();
+        let mut envelopes = Vec::new();
         for kept in chosen {
             let Some(process) = cluster.process(kept.to) else {
                 continue;
             };
-            letters.extend(to_participants::again(
+            envelopes.extend(to_participants::again(
                 &self.memory,
                 process,
                 kept,
                 DeliveryKind::Again,
                 random,
             ));
-            letters.extend(to_participants::contradiction(&self.memory, process, kept));
+            envelopes.extend(to_participants::contradiction(&self.memory, process, kept));
             if random.random_bool(0.3) {
-                letters.extend(to_participants::to_the_wrong_one(cluster, kept));
+                envelopes.extend(to_participants::to_the_wrong_one(cluster, kept));
             }
         }
         let mut answers = Answers::default();
-        answers.add(to_participants::send(cluster, letters, random).await?);
+        answers.add(to_participants::send(cluster, envelopes, random).await?);
         Ok(answers)
     }
 
@@ -129,13 +129,13 @@ impl Replay {
         let prepares = chosen
             .iter()
             .filter(|kept| matches!(kept.message, Message::Prepare(_)));
-        let mut letters: Vec<_> = prepares
+        let mut envelopes: Vec<_> = prepares
             .take(REPEATED_TRANSACTIONS)
             .flat_map(|kept| to_coordinators::about(&self.memory, kept, watermark))
             .collect();
-        letters.extend(to_coordinators::earlier_registrations(cluster).await);
+        envelopes.extend(to_coordinators::earlier_registrations(cluster).await);
         let mut answers = Answers::default();
-        answers.add(to_coordinators::send(cluster, &letters, random).await?);
+        answers.add(to_coordinators::send(cluster, &envelopes, random).await?);
         Ok(answers)
     }
 

@@ -23,7 +23,7 @@ use crate::nemesis::NemesisError;
 
 /// A message for a coordinator, with its situation.
 #[derive(Clone)]
-pub(super) struct CoordinatorLetter {
+pub(super) struct CoordinatorEnvelope {
     pub(super) about: MessageSituation,
     pub(super) transaction: Option<Tx>,
     pub(super) message: ToCoordinator,
@@ -126,14 +126,14 @@ fn reaction_of(reply: v1::InquireReply) -> Reaction {
 /// Sends each message to every node, in random order, with some concurrency.
 pub(super) async fn send(
     cluster: &Cluster,
-    letters: &[CoordinatorLetter],
+    envelopes: &[CoordinatorEnvelope],
     random: &mut StdRng,
 ) -> Result<Vec<MessageAnswer>, NemesisError> {
     let mut under_way: Vec<BoxFuture<'_, MessageAnswer>> = Vec::new();
     for node in nodes(cluster) {
         let mut channels = BTreeMap::new();
-        for letter in letters {
-            let caller = letter.message.caller();
+        for envelope in envelopes {
+            let caller = envelope.message.caller();
             let channel = match channels.entry(caller) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => {
@@ -141,7 +141,7 @@ pub(super) async fn send(
                     new.insert(channel)
                 }
             };
-            under_way.push(deliver(node, channel.clone(), letter.clone()).boxed());
+            under_way.push(deliver(node, channel.clone(), envelope.clone()).boxed());
         }
     }
     under_way.shuffle(random);
@@ -149,14 +149,14 @@ pub(super) async fn send(
     Ok(answers.collect().await)
 }
 
-async fn deliver(to: Member, channel: Channel, letter: CoordinatorLetter) -> MessageAnswer {
-    let method = letter.message.method();
-    let answered = tokio::time::timeout(TIMEOUT, letter.message.send(channel));
+async fn deliver(to: Member, channel: Channel, envelope: CoordinatorEnvelope) -> MessageAnswer {
+    let method = envelope.message.method();
+    let answered = tokio::time::timeout(TIMEOUT, envelope.message.send(channel));
     MessageAnswer {
         to,
         method,
-        about: letter.about,
-        transaction: letter.transaction,
+        about: envelope.about,
+        transaction: envelope.transaction,
         answer: answered
             .await
             .unwrap_or_else(|_| Reaction::Nothing("silence".to_owned())),
@@ -169,7 +169,7 @@ pub(super) fn about(
     memory: &RecordedCalls,
     kept: &RecordedCall,
     watermark: Option<Tx>,
-) -> Vec<CoordinatorLetter> {
+) -> Vec<CoordinatorEnvelope> {
     let Message::Prepare(prepare) = &kept.message else {
         return Vec::new();
     };
@@ -178,9 +178,9 @@ pub(super) fn about(
         return Vec::new();
     }
     let forgotten = watermark > Some(kept.transaction);
-    let mut letters = Vec::new();
+    let mut envelopes = Vec::new();
     let mut add = |delivery, message| {
-        letters.push(CoordinatorLetter {
+        envelopes.push(CoordinatorEnvelope {
             about: MessageSituation {
                 delivery,
                 ended,
@@ -241,14 +241,14 @@ pub(super) fn about(
         DeliveryKind::WithAnotherRequest,
         inquire(bytes::Bytes::from_static(&[7; 32])),
     );
-    letters
+    envelopes
 }
 
 /// One registration for each participant, with a lower generation than the registered one.
-pub(super) async fn earlier_registrations(cluster: &Cluster) -> Vec<CoordinatorLetter> {
-    let mut letters = Vec::new();
+pub(super) async fn earlier_registrations(cluster: &Cluster) -> Vec<CoordinatorEnvelope> {
+    let mut envelopes = Vec::new();
     let Some(status) = latest_status(cluster).await else {
-        return letters;
+        return envelopes;
     };
     for known in status.participants {
         let Some(generation) = known.generation.checked_sub(1) else {
@@ -262,13 +262,13 @@ pub(super) async fn earlier_registrations(cluster: &Cluster) -> Vec<CoordinatorL
             position: known.position,
             shared_addresses: Vec::new(),
         };
-        letters.push(CoordinatorLetter {
+        envelopes.push(CoordinatorEnvelope {
             about: MessageSituation::nothing(DeliveryKind::FromAnOldLife),
             transaction: None,
             message: ToCoordinator::Register(register),
         });
     }
-    letters
+    envelopes
 }
 
 /// The highest watermark that any node knows.

@@ -19,7 +19,7 @@ use crate::nemesis::NemesisError;
 use crate::store::LATE;
 
 /// A message for a participant, with its situation.
-pub(super) struct ParticipantLetter {
+pub(super) struct ParticipantEnvelope {
     pub(super) to: Member,
     pub(super) about: MessageSituation,
     pub(super) kept: RecordedCall,
@@ -28,23 +28,23 @@ pub(super) struct ParticipantLetter {
 /// Sends all messages, in random order, with some concurrency. The replies are unordered.
 pub(super) async fn send(
     cluster: &Cluster,
-    mut letters: Vec<ParticipantLetter>,
+    mut envelopes: Vec<ParticipantEnvelope>,
     random: &mut StdRng,
 ) -> Result<Vec<MessageAnswer>, NemesisError> {
-    letters.shuffle(random);
+    envelopes.shuffle(random);
     let mut under_way = Vec::new();
-    for letter in letters {
-        under_way.push(deliver(channel(cluster, &Caller::Node, letter.to)?, letter));
+    for envelope in envelopes {
+        under_way.push(deliver(channel(cluster, &Caller::Node, envelope.to)?, envelope));
     }
     let answers = stream::iter(under_way).buffer_unordered(CONCURRENT);
     Ok(answers.collect().await)
 }
 
-async fn deliver(channel: Channel, letter: ParticipantLetter) -> MessageAnswer {
+async fn deliver(channel: Channel, envelope: ParticipantEnvelope) -> MessageAnswer {
     let mut client = ParticipantClient::new(channel);
-    let method = letter.kept.message.method();
+    let method = envelope.kept.message.method();
     let answered = tokio::time::timeout(TIMEOUT, async {
-        match letter.kept.message {
+        match envelope.kept.message {
             Message::Prepare(message) => Reaction::to_prepare(
                 &client
                     .prepare(late(message))
@@ -56,10 +56,10 @@ async fn deliver(channel: Channel, letter: ParticipantLetter) -> MessageAnswer {
         }
     });
     MessageAnswer {
-        to: letter.to,
+        to: envelope.to,
         method,
-        about: letter.about,
-        transaction: Some(letter.kept.transaction),
+        about: envelope.about,
+        transaction: Some(envelope.kept.transaction),
         answer: answered
             .await
             .unwrap_or_else(|_| Reaction::Nothing("silence".to_owned())),
@@ -83,10 +83,10 @@ pub(super) fn again(
     kept: &RecordedCall,
     delivery: DeliveryKind,
     random: &mut StdRng,
-) -> Vec<ParticipantLetter> {
+) -> Vec<ParticipantEnvelope> {
     let about = memory.about(kept.to, kept.transaction, delivery, process);
     (0..random.random_range(1..=3))
-        .map(|_| ParticipantLetter {
+        .map(|_| ParticipantEnvelope {
             to: kept.to,
             about,
             kept: kept.clone(),
@@ -95,10 +95,10 @@ pub(super) fn again(
 }
 
 /// Sends the message to every other participant.
-pub(super) fn to_the_wrong_one(cluster: &Cluster, kept: &RecordedCall) -> Vec<ParticipantLetter> {
+pub(super) fn to_the_wrong_one(cluster: &Cluster, kept: &RecordedCall) -> Vec<ParticipantEnvelope> {
     let others = participants(cluster).into_iter().filter(|to| *to != kept.to);
     others
-        .map(|to| ParticipantLetter {
+        .map(|to| ParticipantEnvelope {
             to,
             about: MessageSituation::nothing(DeliveryKind::ToTheWrongOne),
             kept: kept.clone(),
@@ -107,8 +107,8 @@ pub(super) fn to_the_wrong_one(cluster: &Cluster, kept: &RecordedCall) -> Vec<Pa
 }
 
 /// The message with another cluster's name.
-pub(super) fn from_another_cluster(cluster: &str, kept: &RecordedCall) -> ParticipantLetter {
-    ParticipantLetter {
+pub(super) fn from_another_cluster(cluster: &str, kept: &RecordedCall) -> ParticipantEnvelope {
+    ParticipantEnvelope {
         to: kept.to,
         about: MessageSituation::nothing(DeliveryKind::FromAnotherCluster),
         kept: RecordedCall {
@@ -123,7 +123,7 @@ pub(super) fn contradiction(
     memory: &RecordedCalls,
     process: u32,
     kept: &RecordedCall,
-) -> Option<ParticipantLetter> {
+) -> Option<ParticipantEnvelope> {
     let Message::Prepare(prepare) = &kept.message else {
         return None;
     };
@@ -150,7 +150,7 @@ pub(super) fn contradiction(
             watermark: String::new(),
         }),
     };
-    Some(ParticipantLetter {
+    Some(ParticipantEnvelope {
         to: kept.to,
         about,
         kept: RecordedCall {

@@ -1,4 +1,4 @@
-//! Messages whose handler keeps failing.
+//! Dead letters: messages whose handler keeps failing.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -201,7 +201,7 @@ async fn a_discarded_message_has_no_effect_and_frees_its_key() {
             .wait_for(0, "select count(*) from unanimo_dead_letters")
             .await;
 
-        // Sent again, as after a lost acknowledgement.
+        // The broker redelivers the message, as after a lost acknowledgement.
         is_repaired.store(true, Ordering::Relaxed);
         broker.send([poison, message(3, 0)]);
         world.wait_for(2, "select handled from effects").await;
@@ -222,7 +222,7 @@ async fn a_handled_message_does_not_wait_behind_a_failed_one() {
         let billing = Billing::start(&world, &broker, &is_repaired);
         let letter = wait_for_letter(&letters, 0).await;
         broker.until_empty().await;
-        // As after a lost acknowledgement.
+        // The broker redelivers the message, as after a lost acknowledgement.
         broker.send([handled]);
         broker.until_empty().await;
 

@@ -178,7 +178,7 @@ pub(crate) fn promise_values(
     (&id, &id, request, record, operation, lock).into()
 }
 
-/// Draws a position that is higher than those of all earlier commits, and commits it. Returns 0 if the generation has ended.
+/// Allocates an auto-increment position above those of all earlier commits, and commits it. Returns 0 if the generation has ended.
 pub(crate) fn sync(names: &Names, liveness: &LivenessLock) -> String {
     format!(
         "replace into unanimo_promises (transaction, participant) select '', {}; \
@@ -187,7 +187,7 @@ pub(crate) fn sync(names: &Names, liveness: &LivenessLock) -> String {
     )
 }
 
-/// Selects the participant's name if this process is alive in a confirmed generation. Locks the row, so that no other process begins a
+/// Fencing check: selects the participant's name only if this process is alive in a confirmed generation. Locks the row, so that no other process begins a
 /// generation or closes transactions before the commit.
 fn current_participant(names: &Names, liveness: &LivenessLock, also: &str) -> String {
     format!(
