@@ -3,18 +3,23 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use smallvec::SmallVec;
-
 use crate::TableError;
 use crate::error::Part;
+use crate::key::Key;
 use crate::limits::{MAX_BATCH_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES};
-
-/// A key in memory. Keys of transactions are stored inline, so that comparing them follows no pointer.
-pub(crate) type Key = SmallVec<[u8; 23]>;
 
 /// Keys and their new values; `None` removes the key. Sorted, so that runs of a simulation can be repeated. A hash
 /// map would also be slower: it moves its entries as it grows.
 pub(crate) type Changes = BTreeMap<Key, Option<Vec<u8>>>;
+
+/// The change of a key: a value, or `Some(None)` if it is removed.
+pub(crate) fn find<'a>(changes: &'a Changes, key: &[u8]) -> Option<Option<&'a [u8]>> {
+    let found = match Key::inline(key) {
+        Some(inline) => changes.get(&inline),
+        None => changes.get(key),
+    };
+    found.map(Option::as_deref)
+}
 
 /// Changes that a table applies atomically. The last change of a key wins: a `put` followed by a `remove` of the
 /// same key removes it.
@@ -45,7 +50,12 @@ impl Batch {
     }
 
     fn set(&mut self, key: &[u8], value: Option<Vec<u8>>) {
-        Arc::make_mut(&mut self.changes).insert(Key::from_slice(key), value);
+        Arc::make_mut(&mut self.changes).insert(Key::new(key), value);
+    }
+
+    /// The change of `key`: its value, or `Some(None)` if the batch removes it. `None` if the batch does not change it.
+    pub fn change(&self, key: impl AsRef<[u8]>) -> Option<Option<&[u8]>> {
+        find(&self.changes, key.as_ref())
     }
 
     /// The number of keys that the batch changes.
@@ -129,5 +139,16 @@ mod tests {
             changes,
             [(b"a".as_slice(), None), (b"b".as_slice(), Some(b"22".as_slice()))]
         );
+    }
+
+    #[test]
+    fn a_batch_finds_its_changes_of_short_and_long_keys() {
+        for prefix in [String::new(), "long".repeat(10)] {
+            let [put, removed, other] = ["a", "b", "c"].map(|key| format!("{prefix}{key}"));
+            let mut batch = Batch::new();
+            batch.put(&put, "1").remove(&removed).put("long", "2");
+            let found = [put, removed, other].map(|key| batch.change(key));
+            assert_eq!(found, [Some(Some(b"1".as_slice())), Some(None), None]);
+        }
     }
 }

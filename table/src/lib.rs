@@ -77,6 +77,7 @@ mod checkpointer;
 mod digest;
 mod error;
 mod fail_stop;
+mod key;
 mod limits;
 mod memory;
 mod packed_table;

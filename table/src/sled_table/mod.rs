@@ -201,7 +201,7 @@ impl Table for SledTable {
         let mut changes = self.call("read what a batch changes", |database| {
             let mut changes = sled::Batch::default();
             for (key, value) in batch.into_changes() {
-                let old = database.get(&key)?;
+                let old = database.get(key.as_slice())?;
                 let (old_bytes, new_bytes) = (
                     old.as_ref().map_or(0, |value| value.len()),
                     value.as_ref().map_or(0, Vec::len),

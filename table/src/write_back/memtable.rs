@@ -4,7 +4,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::Batch;
-use crate::batch::Changes;
+use crate::batch::{Changes, find};
 
 /// A key and its new value; `None` if it was removed.
 pub(crate) type Change = (Vec<u8>, Option<Vec<u8>>);
@@ -49,8 +49,7 @@ impl Memtable {
 
     /// The last change of a key: a value, or `Some(None)` if it was removed. `None` if it has not changed.
     pub(crate) fn find(&self, key: &[u8]) -> Option<Option<&[u8]>> {
-        let found = self.filter.may_have(key).then(|| self.changes.get(key))?;
-        found.map(Option::as_deref)
+        self.filter.may_have(key).then(|| find(&self.changes, key))?
     }
 
     /// The changes in the order of their keys.
