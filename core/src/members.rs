@@ -1,5 +1,6 @@
 //! Member lists of transactions, cheap to clone.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeSet, btree_set};
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -10,9 +11,9 @@ use crate::ParticipantId;
 
 /// The participants of one transaction, sorted by name, so that replays are deterministic.
 ///
-/// Copy-on-write, because every message and record of a transaction contains the list.
-#[derive(Clone, Default, Eq, PartialOrd, Ord)]
-pub struct Members(Arc<BTreeSet<ParticipantId>>);
+/// Copy-on-write, because every message and record of a transaction contains the list. A new list allocates nothing: most stay empty.
+#[derive(Clone, Default)]
+pub struct Members(Option<Arc<BTreeSet<ParticipantId>>>);
 
 impl Members {
     /// An empty list.
@@ -25,37 +26,52 @@ impl Deref for Members {
     type Target = BTreeSet<ParticipantId>;
 
     fn deref(&self) -> &Self::Target {
-        &self.0
+        static EMPTY: BTreeSet<ParticipantId> = BTreeSet::new();
+        self.0.as_deref().unwrap_or(&EMPTY)
     }
 }
 
 impl DerefMut for Members {
     fn deref_mut(&mut self) -> &mut Self::Target {
-        Arc::make_mut(&mut self.0)
+        Arc::make_mut(self.0.get_or_insert_default())
     }
 }
 
 impl PartialEq for Members {
     fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0) || self.0 == other.0
+        std::ptr::eq(&**self, &**other) || **self == **other
+    }
+}
+
+impl Eq for Members {}
+
+impl Ord for Members {
+    fn cmp(&self, other: &Self) -> Ordering {
+        (**self).cmp(other)
+    }
+}
+
+impl PartialOrd for Members {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 
 impl Hash for Members {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.0.hash(state);
+        (**self).hash(state);
     }
 }
 
 impl fmt::Debug for Members {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
+        (**self).fmt(f)
     }
 }
 
 impl FromIterator<ParticipantId> for Members {
     fn from_iter<I: IntoIterator<Item = ParticipantId>>(participants: I) -> Self {
-        Self(Arc::new(participants.into_iter().collect()))
+        Self(Some(Arc::new(participants.into_iter().collect())))
     }
 }
 
@@ -70,7 +86,7 @@ impl IntoIterator for Members {
     type IntoIter = btree_set::IntoIter<ParticipantId>;
 
     fn into_iter(self) -> Self::IntoIter {
-        Arc::unwrap_or_clone(self.0).into_iter()
+        self.0.map(Arc::unwrap_or_clone).unwrap_or_default().into_iter()
     }
 }
 
@@ -79,12 +95,14 @@ impl<'a> IntoIterator for &'a Members {
     type IntoIter = btree_set::Iter<'a, ParticipantId>;
 
     fn into_iter(self) -> Self::IntoIter {
-        self.0.iter()
+        self.iter()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::HashSet;
+
     use super::*;
 
     #[test]
@@ -97,5 +115,14 @@ mod tests {
         assert_eq!(left, Members::from([p2]));
         assert_eq!(both.len(), 2);
         assert_ne!(left, both);
+    }
+
+    #[test]
+    fn an_emptied_list_equals_a_new_one() {
+        let mut emptied = Members::from([ParticipantId::new("p1").unwrap()]);
+        emptied.clear();
+        let new = Members::new();
+        assert_eq!((emptied == new, emptied.cmp(&new)), (true, Ordering::Equal));
+        assert_eq!(HashSet::from([emptied, new]).len(), 1);
     }
 }
