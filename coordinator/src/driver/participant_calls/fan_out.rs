@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::StreamExt as _;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use unanimo_core::{ParticipantId, TransactionEffect, TransactionInput};
 use unanimo_proto::exchange::{self, PendingCall, SendTiming};
@@ -29,8 +29,8 @@ pub(crate) struct FanOut {
     replies: Arc<ReplySet>,
     /// The first attempts, by their numbers in `replies`.
     pending: Vec<PendingCall<exchange::Participants>>,
-    /// Each resolves to the reply, or to None if a delivery is left to the sweep.
-    retries: FuturesUnordered<BoxFuture<'static, Option<TransactionInput>>>,
+    /// Each resolves to the reply, or to None if a delivery is left to the sweep. Created by the first retry, because it allocates.
+    retries: Option<FuturesUnordered<BoxFuture<'static, Option<TransactionInput>>>>,
     /// Results of retries that were not taken yet.
     retried: Vec<TransactionInput>,
     /// None before the first retry.
@@ -54,7 +54,7 @@ impl FanOut {
             delivery_timing: SendTiming::Soon,
             replies: ReplySet::new(participants, members),
             pending: Vec::with_capacity(members),
-            retries: FuturesUnordered::new(),
+            retries: None,
             retried: Vec::new(),
             failures: None,
         }
@@ -104,7 +104,9 @@ impl FanOut {
             call,
             failures: self.failures.get_or_insert_default().clone(),
         });
-        self.retries.push(Box::pin(retry.until_answered(failed)));
+        self.retries
+            .get_or_insert_default()
+            .push(Box::pin(retry.until_answered(failed)));
     }
 
     /// Resolves when there are outcomes to take, or a delivery was left to the sweep. Cancel safe.
@@ -112,7 +114,7 @@ impl FanOut {
         tokio::select! {
             biased;
             () = self.replies.ready() => {}
-            Some(input) = self.retries.next() => self.retried.extend(input),
+            Some(Some(input)) = OptionFuture::from(self.retries.as_mut().map(|retries| retries.next())) => self.retried.extend(input),
         }
     }
 
@@ -147,7 +149,9 @@ impl FanOut {
 
     /// Whether every call has ended, and every outcome was taken.
     pub(crate) fn is_done(&self) -> bool {
-        self.retries.is_empty() && self.retried.is_empty() && self.replies.is_done()
+        self.retries.iter().all(FuturesUnordered::is_empty)
+            && self.retried.is_empty()
+            && self.replies.is_done()
     }
 
     /// The failed calls since the last [`cancel`](Self::cancel).
@@ -158,10 +162,12 @@ impl FanOut {
 
     /// Cancels the calls.
     pub(crate) fn cancel(&mut self) {
-        self.replies.close(&self.pending);
-        self.replies = ReplySet::new(&self.participants, self.messages.members.len());
+        if !self.replies.reset_if_done() {
+            self.replies.close(&self.pending);
+            self.replies = ReplySet::new(&self.participants, self.messages.members.len());
+        }
         self.pending.clear();
-        self.retries.clear();
+        self.retries = None;
         self.retried.clear();
         self.failures = None;
     }

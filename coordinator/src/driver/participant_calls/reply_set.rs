@@ -115,6 +115,12 @@ struct ReplySetState {
     closed: bool,
 }
 
+impl ReplySetState {
+    fn is_done(&self) -> bool {
+        self.answered == self.sent.len() && self.replies.is_empty()
+    }
+}
+
 impl ReplySet {
     pub(super) fn new(participants: &Arc<Participants>, calls: usize) -> Arc<Self> {
         let state = ReplySetState {
@@ -164,8 +170,18 @@ impl ReplySet {
 
     /// Whether every call has a reply, and every reply was taken.
     pub(super) fn is_done(&self) -> bool {
-        let state = self.lock();
-        state.answered == state.sent.len() && state.replies.is_empty()
+        self.lock().is_done()
+    }
+
+    /// Empties the set for the calls of the next phase, if it [is done](Self::is_done). Otherwise a late reply could count for one of them.
+    pub(super) fn reset_if_done(&self) -> bool {
+        let mut state = self.lock();
+        let is_done = state.is_done();
+        if is_done {
+            state.sent.clear();
+            state.answered = 0;
+        }
+        is_done
     }
 
     /// Discards all replies, and cancels unsent calls. `pending` has the calls by their numbers.
@@ -210,5 +226,30 @@ impl Listener<ParticipantAnswer> for ReplySet {
         if let (Some(sent), Some(participants)) = (sent, self.participants.upgrade()) {
             self.put(sent.reply(&participants, answer));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_set_is_reused_only_after_its_last_reply_was_taken() {
+        // `on_answer` has taken the call, and evaluates its reply.
+        let state = ReplySetState {
+            sent: vec![None],
+            ..ReplySetState::default()
+        };
+        let set = ReplySet {
+            participants: Weak::new(),
+            state: Mutex::new(state),
+        };
+        assert!(!set.reset_if_done());
+        set.put(Ok(TransactionInput::TimerFired));
+        assert!(!set.reset_if_done());
+        assert_eq!(set.take().len(), 1);
+        assert!(set.reset_if_done());
+        let state = set.lock();
+        assert_eq!((state.sent.len(), state.answered), (0, 0));
     }
 }

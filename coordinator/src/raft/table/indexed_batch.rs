@@ -14,8 +14,8 @@ use unanimo_core::table::{
 };
 use unanimo_core::{ParticipantId, TransactionId};
 use unanimo_proto::storage::{
-    encode_audit_entry, encode_binding, encode_decision_record, encode_horizon, encode_registration,
-    encode_revocation,
+    decode_decision_record, encode_audit_entry, encode_binding, encode_decision_record, encode_horizon,
+    encode_registration, encode_revocation,
 };
 use unanimo_table::{Batch, Table};
 
@@ -29,8 +29,6 @@ use super::registration_cache::RegistrationCache;
 pub(in crate::raft) struct IndexedBatch<'a> {
     table: &'a dyn Table,
     cache: &'a RegistrationCache,
-    /// None if forgotten.
-    records: BTreeMap<TransactionId, Option<DecisionRecord>>,
     registrations: RefCell<BTreeMap<ParticipantId, SeenRegistration>>,
     /// None if released.
     bindings: BTreeMap<KeySlot, Option<Binding>>,
@@ -59,7 +57,6 @@ impl<'a> IndexedBatch<'a> {
         Self {
             table,
             cache,
-            records: BTreeMap::new(),
             registrations: RefCell::default(),
             bindings: BTreeMap::new(),
             horizon: Cell::default(),
@@ -76,7 +73,6 @@ impl<'a> IndexedBatch<'a> {
                 let encoded = encode_decision_record(&record);
                 self.bytes += encoded.len() + KEY_BYTES;
                 put_record(&mut self.batch, transaction, encoded, &record);
-                self.records.insert(transaction, Some(record));
             }
             Change::Registration(participant, registration) => {
                 self.bytes += registration_bytes(&registration);
@@ -107,7 +103,6 @@ impl<'a> IndexedBatch<'a> {
                 self.batch
                     .remove(record_key(transaction))
                     .remove(unended_key(transaction));
-                self.records.insert(transaction, None);
             }
             Change::Binding(slot, binding) => {
                 let encoded = encode_binding(&binding);
@@ -200,8 +195,8 @@ impl View for IndexedBatch<'_> {
     type Error = ReadTableError;
 
     fn record(&self, transaction: TransactionId) -> Result<Option<DecisionRecord>, ReadTableError> {
-        match self.records.get(&transaction) {
-            Some(record) => Ok(record.clone()),
+        match self.batch.change(record_key(transaction)) {
+            Some(encoded) => Ok(encoded.map(decode_decision_record).transpose()?),
             None => layout::record(self.table, transaction),
         }
     }
