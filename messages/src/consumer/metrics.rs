@@ -41,7 +41,7 @@ impl ConsumerMetrics {
             "Messages whose effects the inbox found committed."
         );
         describe_counter!(FAILED, Unit::Count, "Attempts of a handler that have failed.");
-        describe_counter!(SET_ASIDE, Unit::Count, "Dead letters, which block their keys.");
+        describe_counter!(SET_ASIDE, Unit::Count, "Messages that became dead letters.");
         describe_histogram!(
             AGE,
             Unit::Seconds,

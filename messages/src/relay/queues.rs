@@ -16,7 +16,7 @@ use unanimo_core::participant::Backoff;
 use crate::message::Message;
 use crate::publisher::PublishError;
 
-/// Maximum messages in memory, and maximum bytes. Retried messages count towards [`RETRIED_BYTES`] instead.
+/// Maximum messages in memory, and maximum bytes. The bytes of retried messages count towards [`RETRIED_BYTES`] instead.
 const MESSAGES: usize = 2048;
 const BYTES: usize = 32 << 20;
 

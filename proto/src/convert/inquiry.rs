@@ -52,7 +52,7 @@ impl Inquiry {
 pub enum InquiryAnswer {
     /// The recorded decision.
     Decided(Decision),
-    /// There is no decision yet; the participant retries later.
+    /// No decision is known; the participant retries later.
     Undecided,
     /// The inquiry was refused and had no effect. The branch stays in doubt (R3).
     Refused {
