@@ -101,7 +101,7 @@ impl<'a> IntoIterator for &'a Members {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashSet;
+    use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
     use super::*;
 
@@ -123,6 +123,7 @@ mod tests {
         emptied.clear();
         let new = Members::new();
         assert_eq!((emptied == new, emptied.cmp(&new)), (true, Ordering::Equal));
-        assert_eq!(HashSet::from([emptied, new]).len(), 1);
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        assert_eq!(hasher.hash_one(emptied), hasher.hash_one(new));
     }
 }
