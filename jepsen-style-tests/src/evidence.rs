@@ -74,7 +74,7 @@ pub struct ParticipantEvidence {
     pub cells: BTreeMap<String, CellEvidence>,
     /// The transactions that it applied.
     pub effects: Vec<EffectEvidence>,
-    /// Whether its journal was read and reaches back to its first start. Otherwise prepares and ends may be missing.
+    /// Whether its journal was read and reaches back to its first start. Otherwise prepares and outcomes may be missing.
     #[serde(default)]
     pub journal_whole: bool,
     /// The prepares in its journal, with the time of each one's last record (its clock, Unix milliseconds).
@@ -85,7 +85,7 @@ pub struct ParticipantEvidence {
     /// When it first received the decision of a prepared branch (its clock, Unix milliseconds).
     #[serde(default)]
     pub heard: BTreeMap<Tx, u64>,
-    /// Transactions that its journal prepares after their end: a tombstone that was ineffective.
+    /// Transactions with a prepare after their outcome in its journal, which the tombstone should have prevented.
     #[serde(default)]
     pub promised_after_end: BTreeSet<Tx>,
     /// Transactions that its journal commits without a prepare.
@@ -176,7 +176,7 @@ pub struct LogLine {
 }
 
 /// Timeout until all transactions are finished after the last fault.
-const RESOLVE: Duration = Duration::from_secs(60);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until all transactions are finished, and queries all processes. Records missing evidence.
 pub async fn collect(cluster: &mut Cluster, opening: Vec<Step>, history: &History) -> Evidence {
@@ -186,7 +186,7 @@ pub async fn collect(cluster: &mut Cluster, opening: Vec<Step>, history: &Histor
         retention_ms: u64::try_from(cluster.retention().as_millis()).ok(),
         ..Evidence::default()
     };
-    if let Err(error) = cluster.wait_for_leader(RESOLVE).await {
+    if let Err(error) = cluster.wait_for_leader(RESOLVE_TIMEOUT).await {
         evidence.missing.push(error.to_string());
     }
     for number in 1..=cluster.layout().participants {
@@ -215,7 +215,7 @@ async fn participant(cluster: &Cluster, member: Member) -> Result<ParticipantEvi
     let channel = cluster.channel(&Caller::Client, member);
     let channel = channel.map_err(|error| error.to_string())?;
     let mut store = StoreClient::new(channel);
-    let deadline = Instant::now() + RESOLVE;
+    let deadline = Instant::now() + RESOLVE_TIMEOUT;
     let status = loop {
         let asked = store.get_status(wire::GetStatusRequest {}).await;
         let resolved = |status: &wire::GetStatusReply| status.in_flight == 0 && status.holding == 0;

@@ -478,8 +478,8 @@ impl Choice {
         })
     }
 
-    /// Whether participants with a database have no data folders: in the workload whose transactions call each of them once,
-    /// with odd seeds, unless the arguments name a fault that needs the folders.
+    /// Whether participants with a database run without data folders. Requires an odd seed, the `bank` workload (whose transactions call
+    /// each participant once), and no requested fault that needs the folders.
     fn is_without_folders(&self, workload: &str, seed: u64) -> bool {
         let fitting = nemesis::without_folders();
         let mut asked = self.nemesis.iter();

@@ -32,7 +32,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const ATTEMPTS: u64 = 3;
 
 /// Maximum wait for a commit before the next fault: longer than the limit of `checker/availability.rs`.
-const COMMITS_AGAIN: Duration = Duration::from_secs(16);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(16);
 
 /// Marks an unexpected exit of a process that no fault explains.
 pub(crate) const UNEXPLAINED: &str = "and no fault explains it";
@@ -201,7 +201,7 @@ async fn run_there(mut plan: Plan, place: Place, addresses: Addresses) -> Result
     faults_missing.extend(unavailable);
     let verdict = RunResult::conclude(&findings, &faults_missing, &problems);
     if verdict == Verdict::Valid {
-        // The disks of any other run are kept for inspection.
+        // Invalid and unknown runs keep their disks for inspection.
         cluster.discard_disks()?;
     }
     Ok(RunResult {
@@ -218,7 +218,7 @@ async fn run_there(mut plan: Plan, place: Place, addresses: Addresses) -> Result
     })
 }
 
-/// Planned faults without evidence. For one that may have no visible effect, a single success suffices.
+/// Planned faults without evidence. A fault that may have no visible effect needs evidence from only one of its injections.
 fn missed(planned: &[Box<dyn Fault>], injected: &[InjectedFault]) -> Vec<String> {
     let seen_once = |name: &str| {
         let planned = planned.iter().find(|fault| fault.name() == name);
@@ -374,14 +374,16 @@ async fn disturb(
         for fault in &mut plan.faults {
             fault.attend(cluster).await;
         }
-        disturbance.look(cluster, "before the next fault").await;
+        disturbance.restart_exited(cluster, "before the next fault").await;
         let place = turn % plan.faults.len();
         let fault = &mut plan.faults[place];
         for attempt in 1..=ATTEMPTS {
             // The number of draws may depend on the cluster's behaviour, so each attempt has its own random stream.
             let stream = format!("{} in turn {turn}, attempt {attempt}", fault.name());
             let mut random = plan.seed.stream(&stream);
-            let seen = disturbance.happen(fault.as_mut(), cluster, &mut random).await;
+            let seen = disturbance
+                .inject_fault(fault.as_mut(), cluster, &mut random)
+                .await;
             if seen || !fault.may_pass_unnoticed() {
                 break;
             }
@@ -389,13 +391,18 @@ async fn disturb(
     }
     let end = deadline.max(tokio::time::Instant::now()) + QUIET;
     tokio::time::sleep_until(end).await;
-    disturbance.look(cluster, "at the end").await;
+    disturbance.restart_exited(cluster, "at the end").await;
     (disturbance.injected, disturbance.problems)
 }
 
 impl FaultInjector {
     /// Injects one fault, and waits until transactions commit again. Returns whether there is evidence of its effect.
-    async fn happen(&mut self, fault: &mut dyn Fault, cluster: &mut Cluster, random: &mut StdRng) -> bool {
+    async fn inject_fault(
+        &mut self,
+        fault: &mut dyn Fault,
+        cluster: &mut Cluster,
+        random: &mut StdRng,
+    ) -> bool {
         let begun_ns = self.now();
         cluster.take_healed();
         let what = match fault.begin(cluster, random).await {
@@ -432,14 +439,14 @@ impl FaultInjector {
     /// Waits until a client has received a commit since this time, so that the next fault does not hide a slow recovery.
     /// Returns after the maximum recovery time in any case.
     async fn wait_for_commit(&self, healed_ns: u64) {
-        let late = healed_ns.saturating_add(u64::try_from(COMMITS_AGAIN.as_nanos()).unwrap_or(u64::MAX));
+        let late = healed_ns.saturating_add(u64::try_from(RECOVERY_TIMEOUT.as_nanos()).unwrap_or(u64::MAX));
         while self.now() < late && self.recorder.committed_ns().is_none_or(|at| at < healed_ns) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
     /// Records unexpected exits, and restarts the processes.
-    async fn look(&mut self, cluster: &mut Cluster, when: &str) {
+    async fn restart_exited(&mut self, cluster: &mut Cluster, when: &str) {
         let again = match cluster.start_ended() {
             Ok(ended) if ended.is_empty() => return,
             Ok(ended) => {

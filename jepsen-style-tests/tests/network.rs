@@ -1,6 +1,6 @@
 //! The private network on a real machine: rules affect real connections, and nothing is left behind.
 //!
-//! Without root there is no such network: then the tests that need it print that, and check only the report of the missing support.
+//! The network needs root. Without root, the tests that need it print the reason and check only that the missing support is reported.
 
 // In tests a panic is the report.
 #![allow(clippy::unwrap_used)]

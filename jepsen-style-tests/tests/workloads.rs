@@ -95,7 +95,7 @@ async fn history(cluster: &Cluster, path: &Path, workload: &dyn Workload) -> His
     recorder.finish(path).unwrap()
 }
 
-/// `is_elected` if the leader has changed: on a busy machine its heartbeats may be late.
+/// Checks the history of a workload. `is_elected` says that the leader has changed, which late heartbeats may cause on a busy machine.
 fn judge(name: &str, history: &History, is_elected: bool) {
     let mut completed: BTreeMap<&str, usize> = BTreeMap::new();
     for (invoked, event) in history.operations() {

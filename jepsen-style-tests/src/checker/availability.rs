@@ -20,7 +20,7 @@ pub(super) struct Availability;
 /// Time after the loss of a node in which the others elect a leader, which takes about a second, and clients find it.
 const ELECTED_MS: u64 = 3_000;
 /// The shortest interval after an election that allows a conclusion.
-const LOOK_MS: u64 = 1_500;
+const MIN_INTERVAL_MS: u64 = 1_500;
 /// An operation without an answer for this long hangs. Even on busy machines hardly any takes 1 s in that phase.
 const HANGS_MS: u64 = 2_000;
 /// At most one client in this many may hang.
@@ -51,7 +51,7 @@ impl Checker for Availability {
         let nodes = needs::layout(case, &mut findings).map_or(0, |layout| layout.coordinators);
         let takes_one_node = |fault: &&InjectedFault| nodes >= 3 && takes_one_node(fault);
         for fault in case.faults.iter().filter(takes_one_node) {
-            goes_on(fault, case, &commits, &mut findings);
+            check_progress(fault, case, &commits, &mut findings);
         }
         recovers(case, &commits, &mut findings);
         needs::something(&mut findings, "recoveries");
@@ -94,12 +94,12 @@ fn refused_for_locks(case: &Case<'_>, (from, until): (u64, u64)) -> bool {
 }
 
 /// Checks that transactions commit while one node is unavailable, after the time for an election.
-fn goes_on(fault: &InjectedFault, case: &Case<'_>, commits: &[u64], findings: &mut Findings) {
+fn check_progress(fault: &InjectedFault, case: &Case<'_>, commits: &[u64], findings: &mut Findings) {
     let (Some(begun), Some(until)) = (fault.in_force_ns, fault.healed_ns) else {
         return findings.miss(format!("the start and end of {}", fault.fault));
     };
     let from = begun.saturating_add(ELECTED_MS * MS);
-    if from.saturating_add(LOOK_MS * MS) > until {
+    if from.saturating_add(MIN_INTERVAL_MS * MS) > until {
         return;
     }
     findings.count("intervals with one node down", 1);

@@ -134,7 +134,7 @@ mod tests {
             .unwrap()
             .insert(tx(1), Answer::Expired);
         made.assert(&Durability, &["expired_too_early"]);
-        // A shorter retention allows this answer once it has expired, and not before.
+        // With a shorter retention `Expired` is correct, but only after the retention window has passed.
         made.evidence.retention_ms = Some(20_000);
         made.assert(&Durability, &[]);
         made.evidence.asked_unix_ms = Some(18_000);

@@ -116,7 +116,7 @@ fn judge(
     findings.violate(kind, what, line);
 }
 
-/// Checks that the transaction's request contains this effect, if the history has it.
+/// Checks that a request of the transaction contains this effect. Skips transactions that are not in the history.
 fn expected(name: &str, effect: &EffectEvidence, transactions: &Transactions<'_>, findings: &mut Findings) {
     let asks = |steps: &[Step]| is_part(name, steps, &effect.steps);
     let tx = effect.transaction;

@@ -26,7 +26,7 @@ const SETTLE_MS: u64 = 1_000;
 /// Cost of losing a node beyond `BOUND_MS`, which includes one election.
 const ELECTION_MS: u64 = 3_000;
 /// Faults that name the processes they affect.
-const OF_PROCESSES: [&str; 15] = [
+const PROCESS_FAULTS: [&str; 15] = [
     "database",
     "kill",
     "pause",
@@ -43,8 +43,8 @@ const OF_PROCESSES: [&str; 15] = [
     "wiped",
     "restore",
 ];
-/// The faults among these that stop a process, so that a leader is replaced.
-const TAKES_AWAY: [&str; 10] = [
+/// The subset of `PROCESS_FAULTS` that stops a process, so that the nodes replace an affected leader.
+const STOPPING_FAULTS: [&str; 10] = [
     "kill",
     "pause",
     "power",
@@ -165,7 +165,7 @@ fn excused(
     if is_one_of(fault, &["transfer"]) || fault.fault == "partition-leader" && quorum {
         return election;
     }
-    if !is_one_of(fault, &OF_PROCESSES) || named.is_empty() || !quorum {
+    if !is_one_of(fault, &PROCESS_FAULTS) || named.is_empty() || !quorum {
         return whole;
     }
     let takes_part = |one: &&str| {
@@ -177,7 +177,7 @@ fn excused(
     }
     match nodes {
         0 => None,
-        _ if is_one_of(fault, &TAKES_AWAY) => election,
+        _ if is_one_of(fault, &STOPPING_FAULTS) => election,
         _ => whole,
     }
 }
@@ -206,7 +206,7 @@ mod tests {
         made.assert(&InDoubtTime, &[]);
     }
 
-    /// A branch of p1 and p2 that was in doubt at p2 for 20 s, of which these faults lasted 15.
+    /// A transaction of p1 and p2 that was in doubt at p2 for 20 s. The given fault covers 15 s of that time.
     fn doubtful(fault: &str, what: &str) -> SyntheticRun {
         let mut made = SyntheticRun::with_transfers();
         *made.participant("p2").heard.get_mut(&tx(1)).unwrap() += 20_000;
@@ -262,7 +262,7 @@ mod tests {
         assert_eq!(findings.counted["branches"], 7);
         *made.participant("p1").heard.get_mut(&tx(2)).unwrap() += 40_000;
         made.assert(&InDoubtTime, &["in_doubt_too_long"]);
-        // A clock of another process, or only a monotonic one: p2 is checked.
+        // p2 is still checked if the fault changes another process's clock, or only a monotonic clock.
         let mut made = doubtful("clock-jump", "p3: its clock jumps by +20.000 s");
         made.assert(&InDoubtTime, &["in_doubt_too_long"]);
         made.faults[0].fault = "monotonic-offset".to_owned();

@@ -10,7 +10,7 @@ use crate::history::History;
 use crate::nemesis::InjectedFault;
 
 /// Reported violations of each kind. Further ones are only counted.
-pub(super) const MOST_OF_A_KIND: u64 = 20;
+pub(super) const MAX_PER_KIND: u64 = 20;
 
 /// The input of a checker.
 #[derive(Clone, Copy, Debug)]
@@ -100,7 +100,7 @@ impl Findings {
         self.verdict = Verdict::Invalid;
         let of_this_kind = self.counted.entry(format!("violations: {kind}")).or_default();
         *of_this_kind += 1;
-        if *of_this_kind <= MOST_OF_A_KIND {
+        if *of_this_kind <= MAX_PER_KIND {
             self.violations.push(Violation {
                 kind: kind.to_owned(),
                 what: what.into(),

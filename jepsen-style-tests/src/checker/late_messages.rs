@@ -80,7 +80,7 @@ impl Checker for LateMessages {
     }
 }
 
-/// Checks that a run with replays of expired transactions has replies to some of them.
+/// If the run replayed messages of expired transactions, checks that at least one such message got a reply.
 fn replays_expired_transactions(case: &Case<'_>, findings: &mut Findings) {
     let planned = |fault: &InjectedFault| is_one_of(fault, &["forgetting"]) && delays_messages(fault);
     if !case.faults.iter().any(planned) {

@@ -1,5 +1,5 @@
-//! V12: each cell equals the sum of the transactions that its participant has applied. Unlike in the total, two errors cannot cancel each
-//! other.
+//! V12: each cell equals the sum of the transactions that its participant has applied. This check also finds two errors that cancel out in
+//! the total.
 
 use std::collections::BTreeMap;
 

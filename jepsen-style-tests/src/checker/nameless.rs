@@ -18,7 +18,7 @@ const LONG_MS: u64 = 12 * 3_600_000;
 pub(super) struct UnnamedEffects<'a> {
     /// Ids that no request explains, with the participants that have their effects.
     pub(super) from_nowhere: BTreeMap<Tx, BTreeSet<&'a str>>,
-    /// Ids that were requested under another transaction's key, or refused.
+    /// The unexplained ids whose effects match a request under an idempotency key, each with the matching keys.
     pub(super) beside_keys: BTreeMap<Tx, BTreeSet<&'a str>>,
     /// Number of explained ids.
     pub(super) accounted: u64,

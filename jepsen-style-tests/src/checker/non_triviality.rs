@@ -59,7 +59,7 @@ impl Checker for NonTriviality {
             if !is_quiet(attempt) {
                 continue;
             }
-            match fared(transaction, attempt, &left) {
+            match classify(transaction, attempt, &left) {
                 AttemptResult::Committed => committed += 1,
                 AttemptResult::Refused => refused += 1,
                 AttemptResult::Left => {}
@@ -112,7 +112,11 @@ fn key<'a>(attempt: &Attempt<'a>) -> Option<&'a str> {
     }
 }
 
-fn fared(transaction: &Transaction<'_>, attempt: &Attempt<'_>, keys_left: &BTreeSet<&str>) -> AttemptResult {
+fn classify(
+    transaction: &Transaction<'_>,
+    attempt: &Attempt<'_>,
+    keys_left: &BTreeSet<&str>,
+) -> AttemptResult {
     if attempt.kind() == Kind::Ok {
         return AttemptResult::Committed;
     }

@@ -27,7 +27,7 @@ impl Checker for Promises {
                 findings.violate("promise_lost", what, None);
             }
             findings.count("commits acknowledged", committed.len() as u64);
-            // Expired transactions below the watermark are acknowledged as well.
+            // Skips transactions without a prepare: a participant also acknowledges expired transactions below the watermark.
             let kept = committed.iter().filter(|tx| found.promised.contains_key(tx));
             for tx in kept.filter(|tx| !found.terminal.contains_key(tx)) {
                 let what = format!("{name} acknowledged the commit of {tx}; its journal has no end of it");

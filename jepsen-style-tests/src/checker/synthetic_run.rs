@@ -328,7 +328,7 @@ impl SyntheticRun {
         checker.check(&self.case())
     }
 
-    /// Runs a checker and expects exactly these kinds of violations. Without any, expects a pass.
+    /// Runs a checker and expects exactly these kinds of violations. An empty list expects a pass.
     #[track_caller]
     pub(super) fn assert(&self, checker: &dyn Checker, kinds: &[&str]) -> Findings {
         let findings = self.check(checker);

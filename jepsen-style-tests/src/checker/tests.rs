@@ -4,7 +4,7 @@ use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
 
-use super::interface::MOST_OF_A_KIND;
+use super::interface::MAX_PER_KIND;
 use super::synthetic_run::{SyntheticRun, add, step, tx};
 use super::*;
 use crate::cluster::Layout;
@@ -364,6 +364,6 @@ fn all_violations_are_counted_and_the_first_of_a_kind_are_reported() {
     for _ in 0..100 {
         findings.violate("panic", "again", None);
     }
-    assert_eq!(findings.violations.len() as u64, MOST_OF_A_KIND);
+    assert_eq!(findings.violations.len() as u64, MAX_PER_KIND);
     assert_eq!(findings.counted["violations: panic"], 100);
 }

@@ -142,14 +142,14 @@ impl<'a> Transactions<'a> {
             }
         }
         for transaction in found.known.values_mut() {
-            transaction.listen();
+            transaction.observe_answers();
         }
-        found.look(case);
+        found.observe_evidence(case);
         found
     }
 
     /// Adds the observations of nodes and participants.
-    fn look(&mut self, case: &Case<'a>) {
+    fn observe_evidence(&mut self, case: &Case<'a>) {
         let mut see = |tx: &Tx, way, at| {
             if let Some(transaction) = self.known.get_mut(tx) {
                 transaction.sightings.push(Observation { way, at });
@@ -181,7 +181,7 @@ impl<'a> Transactions<'a> {
 
 impl<'a> Transaction<'a> {
     /// Adds the answers to clients.
-    fn listen(&mut self) {
+    fn observe_answers(&mut self) {
         let mut sightings: Vec<Observation<'a>> = self
             .operations()
             .iter()
@@ -195,7 +195,7 @@ impl<'a> Transaction<'a> {
         self.sightings = sightings;
     }
 
-    /// The likely outcome: commit if observations contradict each other, which `agreement` reports.
+    /// The likely outcome. Contradictory observations count as a commit; `agreement` reports the contradiction.
     pub(super) fn fate(&self) -> LikelyOutcome {
         let saw = |way| self.sightings.iter().any(|sighting| sighting.way == way);
         let refused = !self.attempts.is_empty() && self.attempts.iter().all(|a| a.kind() == Kind::Fail);

@@ -10,7 +10,7 @@ use unanimo_proto::v1::get_status_reply::Role;
 use super::{Cluster, ClusterError, Member};
 
 /// Polling interval.
-const AGAIN: Duration = Duration::from_millis(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(30);
 
 impl Cluster {
     /// Waits until the cluster tolerates the next fault: every process serves, all nodes follow one leader and have applied its
@@ -22,7 +22,7 @@ impl Cluster {
             if let Some((member, status)) = self.ended().into_iter().next() {
                 return Err(ClusterError::Ended { member, status });
             }
-            let weak = match self.weakness(&mut had).await {
+            let weak = match self.unmet_condition(&mut had).await {
                 None => return Ok(()),
                 Some(weak) => weak,
             };
@@ -32,7 +32,7 @@ impl Cluster {
                     within,
                 });
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -56,8 +56,8 @@ impl Cluster {
         Ok(Some(status))
     }
 
-    /// The first missing condition. `had` is the leader's log index at the first call.
-    async fn weakness(&self, had: &mut Option<u64>) -> Option<String> {
+    /// The first health condition that does not hold, if any. `had` caches the leader's last log index from the first call that found one.
+    async fn unmet_condition(&self, had: &mut Option<u64>) -> Option<String> {
         let nodes = self.layout().nodes();
         let asked = nodes.map(|node| async move { (node, self.status(node).await) });
         let mut answers: Vec<(u64, GetStatusReply)> = Vec::new();

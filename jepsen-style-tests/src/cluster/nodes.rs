@@ -150,8 +150,7 @@ impl Cluster {
         Ok(ended)
     }
 
-    /// Waits until a started node knows that it is new. If it is added earlier, it concludes that it has lost its disk, and
-    /// exits.
+    /// Waits until a started node knows that it is new. A node that is added before then concludes that it has lost its disk, and exits.
     async fn wait_until_new(&self, node: u64, within: Duration) -> Result<(), ClusterError> {
         let deadline = Instant::now() + within;
         while !self

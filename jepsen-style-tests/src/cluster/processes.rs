@@ -311,8 +311,8 @@ impl Cluster {
         self.may_end.remove(&member).is_some()
     }
 
-    /// Restarts the processes that exited since the last fault. Returns their exits, and whether a fault excuses each; any
-    /// other is a finding. Resets excuses that were limited to the last fault.
+    /// Restarts the processes that exited since the last fault. Returns each exit, and whether a fault excuses it; an unexcused exit is a
+    /// finding. Resets excuses that were limited to the last fault.
     pub fn start_ended(&mut self) -> Result<Vec<(ClusterError, bool)>, ClusterError> {
         let mut found = Vec::new();
         for (member, status) in self.ended() {

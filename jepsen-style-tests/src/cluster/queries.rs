@@ -13,7 +13,7 @@ use crate::wire;
 use crate::wire::store_client::StoreClient;
 
 /// Timeout of one query, which includes a new connection.
-pub(super) const QUESTION: Duration = Duration::from_secs(5);
+pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Cluster {
     /// The status of a coordinator node, if it answers.
@@ -65,7 +65,7 @@ impl Cluster {
         F: Future<Output = Result<tonic::Response<A>, tonic::Status>>,
     {
         let channel = self.channel(&Caller::Operator, member).ok()?;
-        let answer = tokio::time::timeout(QUESTION, ask(channel)).await;
+        let answer = tokio::time::timeout(QUERY_TIMEOUT, ask(channel)).await;
         Some(answer.ok()?.ok()?.into_inner())
     }
 

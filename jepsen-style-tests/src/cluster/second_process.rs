@@ -10,12 +10,12 @@ use tonic::transport::Channel;
 use unanimo_proto::transport::BadAddress;
 
 use super::layout::SecondProcess;
-use super::queries::QUESTION;
+use super::queries::QUERY_TIMEOUT;
 use super::{Caller, Cluster, ClusterError, Member};
 use crate::wire;
 use crate::wire::store_client::StoreClient;
 
-/// Port offset of the second process. On the loopback interface the first one's proxy has reserved the ports after its own.
+/// Port offset of the second process. On the loopback interface, the proxy of the first process has reserved this port.
 const NEXT_PORT: u16 = 2;
 
 impl Cluster {
@@ -94,7 +94,7 @@ impl Cluster {
         };
         let asked = channels.into_iter().map(|channel| async move {
             let mut store = StoreClient::new(channel);
-            let status = timeout(QUESTION, store.get_status(wire::GetStatusRequest {})).await;
+            let status = timeout(QUERY_TIMEOUT, store.get_status(wire::GetStatusRequest {})).await;
             matches!(status, Ok(Ok(status)) if status.get_ref().registered)
         });
         let answers = futures::future::join_all(asked).await;

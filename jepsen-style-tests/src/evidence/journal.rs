@@ -1,4 +1,4 @@
-//! Evidence from the journals of participants: promises, and the ends of branches.
+//! Evidence from the journals of participants: the prepares and outcomes of branches.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -19,7 +19,7 @@ const ALARMS: [&str; 3] = [
 /// The messages of participants on a database that has lost a promise.
 const LOST: [&str; 2] = ["has neither the prepared", "the server has lost a promise"];
 /// Maximum number of reported lines of each kind and process. A single unexpected line fails the run, and a log may have millions.
-const MOST: usize = 100;
+const MAX_LINES: usize = 100;
 /// Maximum length of a reported line, in characters.
 const WIDTH: usize = 500;
 
@@ -40,15 +40,15 @@ pub(super) fn read(evidence: &mut Evidence, member: Member, log: &Path) -> io::R
             member: member.to_string(),
             line: quote(&text),
         };
-        if text.contains(PANIC) && panics < MOST {
+        if text.contains(PANIC) && panics < MAX_LINES {
             panics += 1;
             evidence.panics.push(kept());
         }
-        if ALARMS.iter().any(|alarm| text.contains(alarm)) && alarms < MOST {
+        if ALARMS.iter().any(|alarm| text.contains(alarm)) && alarms < MAX_LINES {
             alarms += 1;
             evidence.alarms.push(kept());
         }
-        if LOST.iter().any(|message| text.contains(message)) && lost < MOST {
+        if LOST.iter().any(|message| text.contains(message)) && lost < MAX_LINES {
             lost += 1;
             evidence.lost_promises.push(kept());
         }
@@ -68,7 +68,7 @@ mod tests {
         let log = folder.path().join("log");
         std::fs::write(
             &log,
-            "panicked at src/x.rs\na message was refused\n".repeat(2 * MOST),
+            "panicked at src/x.rs\na message was refused\n".repeat(2 * MAX_LINES),
         )
         .unwrap();
         let mut evidence = Evidence::default();
@@ -77,7 +77,7 @@ mod tests {
         }
         for lines in [&evidence.panics, &evidence.alarms] {
             let members: Vec<&str> = lines.iter().map(|line| line.member.as_str()).collect();
-            assert_eq!(members, [["p1"; MOST], ["p2"; MOST]].concat());
+            assert_eq!(members, [["p1"; MAX_LINES], ["p2"; MAX_LINES]].concat());
         }
     }
 

@@ -15,7 +15,7 @@ use super::journal::JournalError;
 use super::{LogEvidence, LogsEvidence};
 
 /// Maximum number of reported findings of one kind, which may occur thousands of times.
-const MOST: usize = 20;
+const MAX_FINDINGS: usize = 20;
 
 /// The content of a node's Raft log, checked record by record.
 #[derive(Debug, Default)]
@@ -60,8 +60,8 @@ impl NodeLog {
             Record::Vote(vote) => self.save(vote),
             Record::Committed(id) => {
                 self.committed = self.committed.max(id.index);
-                // After a snapshot, the record of the committed index may precede the entries up to it. Then it does not show
-                // that this log had them.
+                // After a snapshot, a Committed record may precede the entries that it covers. The record alone therefore does not prove
+                // that this log had those entries.
                 if self
                     .entries
                     .get(&id.index)
@@ -193,7 +193,7 @@ pub(super) fn together(logs: BTreeMap<u64, NodeLog>) -> LogsEvidence {
 }
 
 fn note(notes: &mut Vec<String>, what: impl FnOnce() -> String) {
-    if notes.len() < MOST {
+    if notes.len() < MAX_FINDINGS {
         notes.push(what());
     }
 }

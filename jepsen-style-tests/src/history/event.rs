@@ -24,8 +24,8 @@ pub struct Event {
     pub kind: Kind,
     /// The operation. A completion repeats it with the values read.
     pub call: Call,
-    /// The answer. Present for `ok`, and for `fail` if the transaction was aborted, or was committed although the client sent no
-    /// Commit.
+    /// The answer. Always present for `ok`. Present for `fail` if the transaction was aborted, or if it committed although the client sent
+    /// no Commit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub answer: Option<Answer>,
     /// The error.

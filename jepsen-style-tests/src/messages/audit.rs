@@ -116,14 +116,14 @@ impl World {
     }
 }
 
-/// Retries the dead letters, as an operator does after an outage. After its seventh failure a message would wait for
-/// seven minutes, and the audit would count it and all later ones of its key as lost.
+/// Retries the dead letters, as an operator does after an outage. Otherwise the backoff after a seventh failure is seven minutes, and the
+/// audit would count the message and all later messages of its key as lost.
 async fn retry_dead_letters(database: &str) -> Result<(), BoxError> {
     let letters = DeadLetters::new(PostgresConnector::new(database, None).await?);
     for letter in letters.list(0, u16::MAX).await? {
         match letters.retry(letter.number).await {
             Err(DeadLetterError::Database(error)) => return Err(error),
-            // The consumer may have handled it meanwhile. The audit reports those that are left.
+            // The consumer may have handled the message meanwhile. The audit reports the remaining dead letters.
             Ok(()) | Err(DeadLetterError::Unknown { .. } | DeadLetterError::Unreadable { .. }) => {}
         }
     }

@@ -77,7 +77,7 @@ pub(super) async fn ship(sql: &mut Sql, ship: ShipOrder) -> Result<Vote, BoxErro
         kind: "OrderShipped",
         payload: payload.as_bytes(),
     };
-    // Sends last, because that blocks other transactions that send for the same key until the commit.
+    // Sends last: until the commit, a send blocks other transactions that send under the same key.
     Outbox::new(SHIPMENTS).send(sql, event).await?;
     Ok(Vote::Yes)
 }

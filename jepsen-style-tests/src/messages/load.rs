@@ -24,10 +24,9 @@ pub(super) const KEYS: u64 = 64;
 const WRITERS: u64 = 4;
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Backpressure: writers pause while more messages are in flight, because a busy machine sends them faster than it handles
-/// them.
+/// Backpressure: writers pause above this number of messages in flight, because on a busy machine they outpace the consumers.
 const MAX_IN_FLIGHT: i64 = 1000;
-const ON_THEIR_WAY: &str = "select (select coalesce(sum(number), 0) from sent)::bigint \
+const COUNT_IN_FLIGHT: &str = "select (select coalesce(sum(number), 0) from sent)::bigint \
      - (select count(*) from (select distinct key, number from billed) effect)";
 const MEASURE_EVERY: Duration = Duration::from_secs(1);
 
@@ -36,28 +35,28 @@ const COUNT: &str = "update sent set number = number + 1 where key = $1 returnin
 
 /// Sends orders until this time. Returns the number of transactions whose commit was confirmed.
 pub(super) async fn send_orders(database: &PostgresConnector, seed: Seed, until: Instant) -> u64 {
-    let (mut writers, on_their_way) = (JoinSet::new(), Arc::new(AtomicI64::new(0)));
+    let (mut writers, in_flight) = (JoinSet::new(), Arc::new(AtomicI64::new(0)));
     for number in 0..WRITERS {
         let random = seed.stream(&format!("writer-{number}"));
-        writers.spawn(write(database.clone(), random, until, Arc::clone(&on_their_way)));
+        writers.spawn(write(database.clone(), random, until, Arc::clone(&in_flight)));
     }
     select! {
         confirmed = writers.join_all() => confirmed.into_iter().sum(),
-        () = measure(database, &on_their_way) => unreachable!("measuring does not end"),
+        () = measure(database, &in_flight) => unreachable!("measuring does not end"),
     }
 }
 
 /// Measures the number of messages in flight periodically.
-async fn measure(database: &PostgresConnector, on_their_way: &AtomicI64) {
+async fn measure(database: &PostgresConnector, in_flight: &AtomicI64) {
     loop {
         let measured = async {
             let sql = database.connect().await?;
-            let row = sql.query_one(ON_THEIR_WAY, &[]).await?;
+            let row = sql.query_one(COUNT_IN_FLIGHT, &[]).await?;
             Ok::<i64, BoxError>(row.try_get(0)?)
         };
         // The query fails while the database is down.
         if let Ok(number) = measured.await {
-            on_their_way.store(number, Ordering::Relaxed);
+            in_flight.store(number, Ordering::Relaxed);
         }
         sleep(MEASURE_EVERY).await;
     }
@@ -67,11 +66,11 @@ async fn write(
     database: PostgresConnector,
     mut random: StdRng,
     until: Instant,
-    on_their_way: Arc<AtomicI64>,
+    in_flight: Arc<AtomicI64>,
 ) -> u64 {
     let (mut confirmed, mut connection) = (0, None);
     while Instant::now() < until {
-        if on_their_way.load(Ordering::Relaxed) > MAX_IN_FLIGHT {
+        if in_flight.load(Ordering::Relaxed) > MAX_IN_FLIGHT {
             sleep(PAUSE).await;
             continue;
         }

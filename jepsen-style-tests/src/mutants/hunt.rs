@@ -20,7 +20,7 @@ use crate::{nemesis, workload};
 const RUN_SECONDS: u64 = 12;
 /// Additional time for a run: the cluster's start, and the end of open transactions. A bug that prevents restarts causes
 /// several timeouts.
-const AROUND: Duration = Duration::from_secs(600);
+const RUN_OVERHEAD: Duration = Duration::from_secs(600);
 /// Timeout of one program's tests. They usually take a few seconds, except where a planted bug blocks them.
 const TESTS: Duration = Duration::from_secs(240);
 /// Timeout of their build.
@@ -112,8 +112,8 @@ impl Detector {
                 command.args(["run", "--workload", workload, "--nemesis", nemesis]);
                 command.args(["--seconds", &RUN_SECONDS.to_string(), "--seed", &seed.to_string()]);
                 command.arg("--folder").arg(folder);
-                let within = Duration::from_secs(RUN_SECONDS) + AROUND;
-                let ended = carry_out(command, mutant, folder, within).await?;
+                let within = Duration::from_secs(RUN_SECONDS) + RUN_OVERHEAD;
+                let ended = run_command(command, mutant, folder, within).await?;
                 let result = std::fs::read(folder.join("result.json"))
                     .ok()
                     .and_then(|text| serde_json::from_slice::<Value>(&text).ok());
@@ -128,7 +128,7 @@ impl Detector {
                 program,
                 filter,
             } => {
-                let built = carry_out(cargo_test(package, *program, &["--no-run"]), None, folder, BUILD);
+                let built = run_command(cargo_test(package, *program, &["--no-run"]), None, folder, BUILD);
                 if !built.await?.is_some_and(|status| status.success()) {
                     return Ok(HuntOutcome::Unclear(format!(
                         "the tests of {package} are not built: {}",
@@ -136,7 +136,7 @@ impl Detector {
                     )));
                 }
                 let command = cargo_test(package, *program, &["--", filter]);
-                Ok(match carry_out(command, mutant, folder, TESTS).await? {
+                Ok(match run_command(command, mutant, folder, TESTS).await? {
                     None => HuntOutcome::Caught(format!("{self} timed out")),
                     Some(_) => read_tests(&std::fs::read_to_string(folder.join(OUTPUT))?),
                 })
@@ -169,7 +169,7 @@ impl fmt::Display for Detector {
 const OUTPUT: &str = "output.log";
 
 /// Runs a command with a planted bug. Returns its exit status; None if it had to be killed.
-async fn carry_out(
+async fn run_command(
     mut command: Command,
     mutant: Option<Mutant>,
     folder: &Path,
@@ -247,7 +247,7 @@ fn judge(mutant: Option<Mutant>, result: &Value) -> HuntOutcome {
     let missing: Vec<String> = list(&result["faults_missing"]).iter().map(text).collect();
     match result["verdict"].as_str() {
         Some("valid") => HuntOutcome::Escaped,
-        Some("invalid") if let Some(kinds) = convincing(result) => HuntOutcome::Caught(kinds),
+        Some("invalid") if let Some(kinds) = conclusive_violations(result) => HuntOutcome::Caught(kinds),
         // A missing fault counts only for the mutant of the fault injection itself.
         _ if mutant == Some(Mutant::M30) && !missing.is_empty() => {
             HuntOutcome::Caught(format!("faults_missing: {}", missing.join(", ")))
@@ -270,14 +270,14 @@ fn judge(mutant: Option<Mutant>, result: &Value) -> HuntOutcome {
 /// Part of the message about a process that exited (`ClusterError::Ended`).
 const ENDED: &str = "exited on its own";
 
-/// Checkers that also complain about a process that is down.
-const OF_ABSENCE: [&str; 3] = ["in-doubt", "availability", "non-triviality"];
+/// Checkers that may report a violation merely because a process is down.
+const LIVENESS_CHECKERS: [&str; 3] = ["in-doubt", "availability", "non-triviality"];
 
 /// The violations of an invalid run; None if a problem of the harness may explain them.
 ///
-/// A problem of the harness may look like a violation. An unexpected exit is a problem of the product, but it makes other
-/// processes wait. So the findings of `OF_ABSENCE` count only if no fault had affected the exited process.
-fn convincing(result: &Value) -> Option<String> {
+/// A problem of the harness may look like a violation. An unexpected exit is a problem of the product, but it makes other processes wait.
+/// So the findings of `LIVENESS_CHECKERS` count only if no fault had affected the exited process.
+fn conclusive_violations(result: &Value) -> Option<String> {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let problems: Vec<String> = list(&result["problems"]).iter().map(text).collect();
@@ -288,7 +288,7 @@ fn convincing(result: &Value) -> Option<String> {
     let mut kinds = Vec::new();
     for findings in list(&result["findings"]) {
         let checker = text(&findings["checker"]);
-        if !unexplained && OF_ABSENCE.contains(&checker.as_str()) {
+        if !unexplained && LIVENESS_CHECKERS.contains(&checker.as_str()) {
             continue;
         }
         for violation in list(&findings["violations"]) {
@@ -391,7 +391,7 @@ mod tests {
         let left = loop {
             let mut command = Command::new("sh");
             command.args(["-c", "sleep 600 & echo $!; wait"]);
-            let ended = carry_out(command, None, folder.path(), within).await.unwrap();
+            let ended = run_command(command, None, folder.path(), within).await.unwrap();
             assert!(ended.is_none());
             match last_line(folder.path()).as_str() {
                 "" => within *= 2,

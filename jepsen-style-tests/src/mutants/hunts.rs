@@ -4,7 +4,7 @@ use unanimo_core::mutants::Mutant;
 
 use super::hunt::Detector;
 
-/// The detectors of a mutant, in order. The first that finds it ends the search, except if [`all_are_needed`].
+/// The detectors of a mutant, in order. The search ends when one detector finds the mutant, unless [`all_are_needed`].
 pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
     let bank = |nemesis| Detector::run("bank", nemesis);
     let register = |nemesis| Detector::run("register", nemesis);

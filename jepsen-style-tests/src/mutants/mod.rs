@@ -17,7 +17,7 @@ use hunt::{Detector, HuntOutcome};
 pub use table::{KillTable, MutantRow};
 
 /// Maximum attempts to get a conclusive result from a control run.
-const WITHOUT_BUG: u64 = 3;
+const CONTROL_ATTEMPTS: u64 = 3;
 
 /// The bugs to plant, and the limits of the search.
 pub struct Campaign {
@@ -107,8 +107,8 @@ impl Campaign {
                 HuntOutcome::Unclear(why) => row.note = Some(why),
             }
             let enough = match mutant {
-                // A hunt that needs more attempts is not clean.
-                None => row.attempts >= WITHOUT_BUG,
+                // A control run that is still inconclusive after these attempts fails the campaign.
+                None => row.attempts >= CONTROL_ATTEMPTS,
                 Some(_) => started.elapsed() >= self.timeout,
             };
             if !hunt.is_real() || enough {

@@ -15,7 +15,7 @@ use super::target::Target;
 use super::{Fault, HEALTHY_TIMEOUT, NemesisError};
 use crate::cluster::{Cluster, Member};
 
-/// Maximum readings of a clock. A slow reply proves nothing.
+/// Maximum attempts to read a process's clock. A slow reply bounds the offset too loosely to prove the fault.
 const READINGS: u32 = 100;
 
 /// Changes the wall clock of a process. The process runs under libfaketime during the fault, with a restart before and after

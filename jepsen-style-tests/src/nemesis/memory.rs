@@ -28,7 +28,7 @@ impl Memory {
 }
 
 /// Evaluates the effect of the limit.
-fn came(
+fn evaluate(
     member: Member,
     process: u32,
     ended: Option<ExitStatus>,
@@ -103,7 +103,7 @@ impl Fault for Memory {
                 .map_err(|error| NemesisError::Other(format!("the memory of {member}: {error}")))?;
             cluster.note_healed();
             let ended = cluster.wait_until_healthy_except(member, HEALTHY_TIMEOUT).await?;
-            came(member, process, ended, hits)
+            evaluate(member, process, ended, hits)
         }
         .boxed()
     }
@@ -115,20 +115,25 @@ mod tests {
 
     #[test]
     fn an_exit_without_a_refused_allocation_is_unexplained() {
-        let came = |status: Option<i32>, hits| {
+        let evaluate = |status: Option<i32>, hits| {
             let ended = status.map(ExitStatus::from_raw);
-            came(Member::Participant(1), 7, ended, hits)
+            evaluate(Member::Participant(1), 7, ended, hits)
         };
         // Raw wait status: 9 is a signal, 0x100 the exit code 1.
-        assert!(came(Some(9), 0).unwrap().unwrap().contains("expected to exit"));
         assert!(
-            came(Some(0x100), 3)
+            evaluate(Some(9), 0)
+                .unwrap()
+                .unwrap()
+                .contains("expected to exit")
+        );
+        assert!(
+            evaluate(Some(0x100), 3)
                 .unwrap()
                 .unwrap()
                 .contains("refused memory 3 times")
         );
-        assert!(came(Some(0x100), 0).is_err());
-        assert_eq!(came(None, 0).unwrap(), None);
-        assert!(came(None, 5).unwrap().unwrap().contains("continued"));
+        assert!(evaluate(Some(0x100), 0).is_err());
+        assert_eq!(evaluate(None, 0).unwrap(), None);
+        assert!(evaluate(None, 5).unwrap().unwrap().contains("continued"));
     }
 }

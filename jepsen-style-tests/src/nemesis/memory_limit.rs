@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The memory controller of cgroups v1.
-const FIRST: &str = "/sys/fs/cgroup/memory";
+const CGROUP_V1: &str = "/sys/fs/cgroup/memory";
 /// The mount points of cgroups v2, alone or beside v1.
-const SECOND: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"];
+const CGROUP_V2: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"];
 /// Prefix of a group's name, followed by the id of the process that created it.
 const PREFIX: &str = "jepsen-";
 
@@ -80,11 +80,11 @@ impl ControlGroup {
 
 /// The folder for groups with a memory limit.
 fn parent() -> io::Result<(&'static Path, &'static Files)> {
-    let first = Path::new(FIRST);
+    let first = Path::new(CGROUP_V1);
     if first.join(FIRST_FILES.limit).exists() {
         return Ok((first, &FIRST_FILES));
     }
-    for second in SECOND.map(Path::new) {
+    for second in CGROUP_V2.map(Path::new) {
         let controllers = fs::read_to_string(second.join("cgroup.controllers")).unwrap_or_default();
         if controllers.split_whitespace().any(|name| name == "memory") {
             fs::write(second.join("cgroup.subtree_control"), "+memory")?;

@@ -18,9 +18,9 @@ use super::{Counts, Host, Link, Rule};
 use crate::random::Seed;
 
 /// Bytes per read.
-const PIECE: usize = 16 * 1024;
-/// Buffered pieces in each direction of a connection.
-const ROOM: usize = 256;
+const CHUNK_BYTES: usize = 16 * 1024;
+/// Buffered chunks in each direction of a connection.
+const BUFFERED_CHUNKS: usize = 256;
 
 /// A proxy in front of each host. It identifies the caller, so that a link's rule applies to the bytes from one host to another,
 /// whichever of them opened the connection. Data on a cut link is delayed until the link is restored, as with TCP
@@ -68,7 +68,7 @@ impl Proxies {
         })
     }
 
-    /// Forwards connections to the listener to this host, which listens at `behind`.
+    /// Accepts connections at the listener and forwards them to this host, which listens at `behind`.
     pub(super) fn add(&self, host: Host, listener: StdListener, behind: SocketAddr) -> io::Result<()> {
         let Some(runtime) = &self.runtime else {
             return Err(io::Error::other("the proxies have stopped"));
@@ -169,7 +169,7 @@ impl ProxyState {
 
     /// Copies bytes in one direction until the end of the stream.
     async fn carry(&self, link: Link, from: impl AsyncRead + Unpin, to: impl AsyncWrite + Unpin) {
-        let (sender, receiver) = mpsc::channel(ROOM);
+        let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS);
         tokio::join!(self.take(link, from, sender), self.deliver(link, to, receiver));
     }
 
@@ -179,7 +179,7 @@ impl ProxyState {
         mut from: impl AsyncRead + Unpin,
         pieces: mpsc::Sender<(Instant, Vec<u8>)>,
     ) {
-        let mut buffer = vec![0; PIECE];
+        let mut buffer = vec![0; CHUNK_BYTES];
         let mut tail = Instant::now();
         loop {
             let length = tokio::select! {

@@ -12,7 +12,7 @@ use super::{Counts, Host, Link, Rule};
 use crate::random::Seed;
 
 /// Queue limit in packets. Further ones are dropped, as in any router.
-const ROOM: usize = 50_000;
+const QUEUE_LIMIT: usize = 50_000;
 
 /// Packets in transit, with the rules of their links. Has neither IO nor a clock: the router drives it.
 pub(super) struct Traffic {
@@ -69,7 +69,7 @@ impl Traffic {
     pub(super) fn arrive(&mut self, link: Link, packet: &[u8], now: Instant) {
         let number = self.next;
         self.next += 1;
-        let room = self.flying.len() < ROOM;
+        let room = self.flying.len() < QUEUE_LIMIT;
         let state = self.state(link, now);
         for due in state.fate(now, room) {
             self.flying.push(Reverse(PacketInTransit {

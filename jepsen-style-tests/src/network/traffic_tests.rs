@@ -210,9 +210,9 @@ fn packets_above_the_queue_limit_are_dropped() {
         delay: MS,
         ..Rule::default()
     });
-    for _ in 0..=ROOM {
+    for _ in 0..=QUEUE_LIMIT {
         traffic.arrive(link(), &[0], start);
     }
     assert_eq!(traffic.counts(link()).overflowed, 1);
-    assert_eq!(delivered(&mut traffic, start).len(), ROOM);
+    assert_eq!(delivered(&mut traffic, start).len(), QUEUE_LIMIT);
 }

@@ -40,9 +40,9 @@ pub(super) enum Relation {
 /// The name of the drawing's file.
 pub(super) const NAME: &str = "first-bad";
 /// Maximum number of operations shown because of their cells.
-const MOST_SHARING: usize = 20;
+const MAX_SHARING: usize = 20;
 /// Maximum number of operations shown because of their transaction.
-const MOST_NAMED: usize = 20;
+const MAX_NAMED: usize = 20;
 
 /// The first operation that a violation refers to, if any.
 pub(super) fn first_bad<'a>(seen: &RunView<'a>, findings: &'a [Findings]) -> Option<Context<'a>> {
@@ -126,11 +126,11 @@ fn around<'a>(seen: &RunView<'a>, bad: usize, violation: &Violation) -> Vec<Rela
         Relation::Bad => true,
         Relation::Named => {
             named += 1;
-            named <= MOST_NAMED
+            named <= MAX_NAMED
         }
         Relation::Shares(_) => {
             sharing += 1;
-            sharing <= MOST_SHARING
+            sharing <= MAX_SHARING
         }
     });
     found.sort_by_key(|(_, place, _)| *place);

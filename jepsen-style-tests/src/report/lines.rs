@@ -40,7 +40,7 @@ pub(super) enum Level {
 /// Interval before and after the start and end of a fault in which all lines are relevant.
 const AROUND_NS: i128 = 1_000_000_000;
 /// Maximum number of lines for each process.
-const MOST: usize = 150;
+const MAX_LINES: usize = 150;
 /// Maximum length of a line, in characters.
 const WIDTH: usize = 400;
 
@@ -91,7 +91,7 @@ fn relevant(
             .filter(|place| close(&lines[*place], &line));
         match same {
             Some(place) => lines[place].times += 1,
-            None if lines.len() < MOST => {
+            None if lines.len() < MAX_LINES => {
                 known.insert(shape, lines.len());
                 lines.push(line);
             }

@@ -219,7 +219,7 @@ impl Cells {
         Ok(())
     }
 
-    fn let_go(&self, transaction: TransactionId) {
+    fn release_locks(&self, transaction: TransactionId) {
         let mut state = self.lock();
         state.written.remove(&transaction);
         state.locks.release(transaction);
@@ -287,7 +287,7 @@ impl ResourceManager for Cells {
         let preparation = self.promise(transaction, Vec::new(), operation).await?;
         if let Preparation::No { .. } = preparation {
             // The participant does not call `abort` after this No, so the acquired locks would leak.
-            self.let_go(transaction);
+            self.release_locks(transaction);
         }
         Ok(preparation)
     }
@@ -305,7 +305,7 @@ impl ResourceManager for Cells {
         self.apply(transaction, decode_redo(&redo)?)?;
         // Released after the sync: otherwise the next prepare could rely on a change that a crash undoes.
         self.checkpointer.wait_durable().await.map_err(CellsError::from)?;
-        self.let_go(transaction);
+        self.release_locks(transaction);
         Ok(Durable::Already)
     }
 
@@ -317,7 +317,7 @@ impl ResourceManager for Cells {
             batch.put(key, unix_ms().to_be_bytes());
             self.table.apply(batch).map_err(CellsError::from)?;
         }
-        self.let_go(transaction);
+        self.release_locks(transaction);
         Ok(())
     }
 

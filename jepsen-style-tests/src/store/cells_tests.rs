@@ -273,7 +273,7 @@ async fn a_cancelled_waiter_leaves_the_lock_queue() {
     let mut waiting = Box::pin(cells.take_locks(tx(2), &steps));
     assert!(futures::poll!(&mut waiting).is_pending());
     drop(waiting);
-    cells.let_go(tx(1));
+    cells.release_locks(tx(1));
     assert!(cells.take_locks(tx(3), &[append(3)]).await);
 }
 

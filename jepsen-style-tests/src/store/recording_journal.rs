@@ -96,8 +96,8 @@ impl<M: ResourceManager> ResourceManager for DecisionTimes<M> {
     }
 }
 
-/// Records the promises of a journal in a database, because the journal deletes their rows before the end of the run. If a kill
-/// prevents a record, the next process that works on the transaction adds it, because it reads the journal first.
+/// Copies the promises of a shared journal to the reply log, because the journal deletes their rows before the end of the run. If a process
+/// is killed before it copies a promise, the next process that reads the transaction from the journal copies it.
 struct RecordingJournal {
     journal: Arc<dyn SharedJournal>,
     replies: Arc<ReplyLog>,

@@ -1,4 +1,4 @@
-//! The replies that bind a store, for comparison with its journal after the run.
+//! Records a store's Yes votes and Commit acknowledgements, for comparison with its journal after the run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
@@ -73,7 +73,7 @@ impl ReplyLog {
         self.append(transaction, &format!("promised {transaction} {digits}\n"));
     }
 
-    /// Records the end of a promise in a shared journal.
+    /// Records the outcome of a prepared branch in a shared journal.
     pub(super) fn note_end(&self, transaction: TransactionId, is_committed: bool) {
         let word = if is_committed { "commit" } else { "abort" };
         self.append(transaction, &format!("ended {transaction} {word}\n"));

@@ -20,7 +20,7 @@ use crate::tap::{self, tap_server};
 /// Metadata key of replayed calls. They are forwarded and not recorded.
 pub(crate) const LATE: &str = "jepsen-late";
 /// Maximum number of recorded calls.
-const MOST: usize = 2000;
+const MAX_CALLS: usize = 2000;
 /// Calls in one page.
 const PAGE: usize = 500;
 
@@ -134,7 +134,7 @@ impl TapState {
             done: held,
         };
         self.kept.insert(number, kept);
-        while self.kept.len() > MOST {
+        while self.kept.len() > MAX_CALLS {
             self.halve_sample();
         }
         match (held, silent) {
@@ -331,12 +331,12 @@ mod tests {
     #[test]
     fn whole_transactions_are_sampled_within_the_limit() {
         let mut state = TapState::default();
-        for number in 0..10 * MOST {
+        for number in 0..10 * MAX_CALLS {
             let transaction = format!("0190-{number:08x}");
             passes(&mut state, &transaction, "Prepare");
             passes(&mut state, &transaction, "Commit");
         }
-        assert!((100..=MOST).contains(&state.kept.len()));
+        assert!((100..=MAX_CALLS).contains(&state.kept.len()));
         let mut calls: BTreeMap<&str, u32> = BTreeMap::new();
         for kept in state.kept.values() {
             *calls.entry(&kept.transaction).or_default() += 1;

@@ -17,14 +17,14 @@ use crate::history::{Action, Call, Step, Style};
 /// Active lists at each participant.
 const LISTS: u64 = 10;
 /// Appends to a list before a new one replaces it: each read returns the whole list, so it has to be short.
-pub(super) const MOST_APPENDS: u64 = 32;
+pub(super) const MAX_APPENDS: u64 = 32;
 /// Maximum steps of a transaction at one participant.
-const MOST_STEPS: u64 = 2;
+const MAX_STEPS: u64 = 2;
 /// Percentage of each kind of operation. The rest is interactive, participant by participant.
 const ONE_SHOT: u32 = 35;
 const SNAPSHOTS: u32 = 12;
 const COMES_BACK: u32 = 8;
-/// At the first participant, one in this many choices is always the hot list.
+/// At the first participant, one in this many choices is forced to the hot list.
 const HOT_IN: u32 = 6;
 /// One in this many reads uses the previous list.
 const PREVIOUS_IN: u32 = 10;
@@ -125,7 +125,7 @@ impl Writer {
     fn visits(&mut self, names: &[String]) -> Vec<Step> {
         let mut steps = Vec::new();
         for name in names {
-            for _ in 0..self.random.random_range(1..=MOST_STEPS) {
+            for _ in 0..self.random.random_range(1..=MAX_STEPS) {
                 steps.push(match self.random.random() {
                     true => self.append(name),
                     false => self.read(name),
@@ -141,7 +141,7 @@ impl Writer {
         lists.values += 1;
         let value = lists.values;
         let appends = lists.appends.entry((participant.to_owned(), place)).or_default();
-        let turn = *appends / MOST_APPENDS;
+        let turn = *appends / MAX_APPENDS;
         *appends += 1;
         Step {
             participant: participant.to_owned(),
@@ -156,7 +156,7 @@ impl Writer {
         let lists = self.lists.lock().unwrap_or_else(PoisonError::into_inner);
         let appends = lists.appends.get(&(participant.to_owned(), place)).copied();
         // The list of the latest append, which may be full.
-        let turn = appends.unwrap_or_default().saturating_sub(1) / MOST_APPENDS;
+        let turn = appends.unwrap_or_default().saturating_sub(1) / MAX_APPENDS;
         let turn = turn.saturating_sub(u64::from(previous));
         read((participant.to_owned(), list(place, turn)))
     }

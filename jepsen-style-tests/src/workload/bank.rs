@@ -14,7 +14,7 @@ use crate::cluster::Layout;
 use crate::history::{Call, Step, Style};
 
 /// Maximum number of members in a transfer.
-const MOST_MEMBERS: usize = 5;
+const MAX_MEMBERS: usize = 5;
 /// Percentage of each kind of operation. The rest is one-shot transfers. An audit locks all accounts, so audits are rare.
 const AUDITS: u32 = 1;
 const REFUSED: u32 = 6;
@@ -22,9 +22,9 @@ const AT_HOME: u32 = 10;
 const INTERACTIVE: u32 = 12;
 const UNANSWERED: u32 = 2;
 const AFTER_BEGIN: u32 = 1;
-/// One in this many operations leaves its locks until the deadline. Rare, because other clients wait for them.
+/// In one of this many operations the client disappears, and its locks stay until the deadline. Rare, because they block other clients.
 const ONE_LEAVES_LOCKS_IN: u32 = 400;
-/// At the first participant, one in this many choices is always the hot account.
+/// At the first participant, one in this many choices is forced to the hot account.
 const HOT_IN: u32 = 16;
 
 /// Some transfers exceed every balance, and some clients disappear. The first account of the first participant is the hot one.
@@ -141,7 +141,7 @@ impl BankClient {
         let mut names = self.layout.names();
         let hot = names.first().cloned();
         names.shuffle(&mut self.random);
-        let most = names.len().min(MOST_MEMBERS);
+        let most = names.len().min(MAX_MEMBERS);
         let members = self.random.random_range(most.min(2)..=most);
         let mut accounts = Vec::new();
         for name in names.into_iter().take(members) {

@@ -18,7 +18,7 @@ const FREE: i64 = 20;
 /// Opening balance of each card, except the last one, which has nothing, so that its payments are always refused.
 const CREDIT: i64 = 100;
 /// Maximum price of a journey.
-const DEAREST: i64 = 10;
+const MAX_PRICE: i64 = 10;
 /// Journeys that a client remembers in order to cancel them later.
 const REMEMBERED: usize = 8;
 /// Percentage of each kind of operation. The rest is bookings.
@@ -26,7 +26,7 @@ const AUDITS: u32 = 4;
 const CANCELLED: u32 = 35;
 const UNANSWERED: u32 = 2;
 const AFTER_BEGIN: u32 = 2;
-/// One in this many operations leaves its locks until the deadline. Rare, because other clients wait for them.
+/// In one of this many operations the client disappears, and its locks stay until the deadline. Rare, because they block other clients.
 const ONE_LEAVES_LOCKS_IN: u32 = 200;
 
 /// Sold items are counted in cells of their own, so that every transaction adds up to zero. Some cards have too little credit, and some
@@ -147,7 +147,7 @@ impl Traveller {
             flight: skewed(&mut self.random, PLACES),
             hotel: self.random.random_range(0..PLACES),
             card: self.random.random_range(0..PLACES),
-            price: self.random.random_range(1..=DEAREST),
+            price: self.random.random_range(1..=MAX_PRICE),
         };
         self.pending = PendingOperation::ToBook(journey);
         transact(Style::Interactive, self.parts.steps(journey, 1))
@@ -183,7 +183,7 @@ impl Parts {
         }
     }
 
-    /// Books a journey, or cancels it (`-1`).
+    /// The steps that book a journey (`times` is 1) or cancel it (-1).
     fn steps(&self, journey: Journey, times: i64) -> Vec<Step> {
         let Journey {
             flight,

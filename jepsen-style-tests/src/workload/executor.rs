@@ -23,7 +23,7 @@ use crate::wire::{Add, Read, Steps, step};
 
 /// Timeout of a call to a single node, before the others are called or the client continues. Shorter than the allowed recovery
 /// time, so that clients of a failed node do not look like an outage.
-const ONE_NODE: Duration = Duration::from_secs(1);
+const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Executes the operations of clients, and records them. Cheap to clone.
 #[derive(Clone)]
@@ -274,7 +274,7 @@ impl Executor {
             let result = submission.send(&self.client, self.timeout).await;
             return result.map_err(SubmitFailure::Error);
         };
-        let unknown = match submission.send(node, ONE_NODE.min(self.timeout)).await {
+        let unknown = match submission.send(node, NODE_TIMEOUT.min(self.timeout)).await {
             Err(error @ (SubmitError::Unknown { .. } | SubmitError::KeyUnknown { .. })) => error,
             // The node has not started the transaction.
             Err(SubmitError::Refused {
@@ -298,7 +298,10 @@ impl Executor {
         let Some(client) = self.nodes.get(&node) else {
             return Outcome::Fail(None, format!("there is no node {node}"));
         };
-        match client.outcome(transaction.0, ONE_NODE.min(self.timeout)).await {
+        match client
+            .outcome(transaction.0, NODE_TIMEOUT.min(self.timeout))
+            .await
+        {
             Ok(Some(decision)) => Outcome::Ok(answer(decision)),
             Ok(None) => Outcome::Ok(Answer::Undecided),
             Err(CallError::Refused {

@@ -11,7 +11,7 @@ pub(super) const ACCOUNTS: u64 = 32;
 /// The opening balance of each account.
 pub(super) const OPENING: i64 = 100;
 /// Maximum amount of a transfer.
-const MOST: i64 = 5;
+const MAX_AMOUNT: i64 = 5;
 /// An amount above every balance.
 const TOO_MUCH: i64 = 1_000_000;
 
@@ -35,7 +35,7 @@ pub(super) fn opening(layout: Layout) -> Vec<Step> {
 
 /// An amount that most accounts have.
 pub(super) fn amount(random: &mut StdRng) -> i64 {
-    random.random_range(1..=MOST)
+    random.random_range(1..=MAX_AMOUNT)
 }
 
 /// An amount that no account has: the payer's participant votes No.

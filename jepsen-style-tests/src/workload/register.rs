@@ -27,7 +27,7 @@ const ABORTED_FIRST: u32 = 8;
 const ONE_ABORTED_IN: u32 = 3;
 const ONE_REFUSED_IN: u32 = 8;
 /// Maximum delay of concurrent queries and aborts: about the duration of a transaction.
-const WHILE_IT_RUNS_MS: u64 = 40;
+const MAX_RACE_DELAY_MS: u64 = 40;
 
 pub(super) struct RegisterWorkload {
     /// The clock for ids: the cluster refuses ids that are too old or too far ahead.
@@ -126,9 +126,9 @@ impl Work for RegisterClient {
 impl RegisterClient {
     /// A transaction with concurrent queries and aborts.
     fn race(&mut self, tx: Tx, call: Call) -> Request {
-        let mut asks = self.everywhere(tx, WHILE_IT_RUNS_MS);
+        let mut asks = self.everywhere(tx, MAX_RACE_DELAY_MS);
         if self.random.random_ratio(1, ONE_ABORTED_IN) {
-            let after = self.moment(WHILE_IT_RUNS_MS);
+            let after = self.moment(MAX_RACE_DELAY_MS);
             asks.push(Ask::from(abort_of(tx, &call)).after(after));
         }
         let node = self.random.random_range(1..=self.layout.coordinators);

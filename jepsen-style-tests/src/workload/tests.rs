@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use unanimo_core::{Timestamp, TransactionId};
 
-use super::append::{AppendWorkload, MOST_APPENDS};
+use super::append::{AppendWorkload, MAX_APPENDS};
 use super::bank::Bank;
 use super::booking::Booking;
 use super::keys::KeysWorkload;
@@ -195,7 +195,7 @@ fn lists_have_unique_values_and_a_limited_length() {
         comes_back += usize::from(interactive && visits > members(&ask.call).len());
     }
     let longest = lists.values().max().copied();
-    assert_eq!(longest, Some(MOST_APPENDS));
+    assert_eq!(longest, Some(MAX_APPENDS));
     let hot = lists
         .keys()
         .filter(|(name, cell)| *name == "p1" && cell.starts_with("list-0-"))

@@ -114,7 +114,7 @@ async fn the_bank_survives_faults_of_its_databases_and_an_unexplained_loss_is_fo
         .map(|violation| violation.kind.as_str())
         .collect();
     assert!(kinds.contains(&"promise_lost"), "{kinds:?}");
-    // Without the fault, delays count as violations, too.
+    // With the fault removed from the result, the delays that it caused count as violations, too.
     kinds.retain(|kind| !LATE.contains(kind));
     assert!(kinds.iter().all(|kind| *kind == "promise_lost"), "{kinds:?}");
 }

@@ -74,7 +74,7 @@ impl Graph {
 
     /// Strongly connected components with more than one node, by Tarjan's algorithm. Iterative, because a history is deeper
     /// than a thread's stack.
-    pub(super) fn circles(&mut self, follow: DependencyKinds<'_>) -> Vec<Vec<u32>> {
+    pub(super) fn components(&mut self, follow: DependencyKinds<'_>) -> Vec<Vec<u32>> {
         const NEW: u32 = u32::MAX;
         let nodes = self.nodes();
         let mut order = vec![NEW; nodes];
@@ -222,9 +222,12 @@ mod tests {
             edge(5, 5, Wrote),
         ];
         let mut graph = Graph::new(6, edges);
-        assert_eq!(graph.circles(&[Wrote]), Vec::<Vec<u32>>::new());
-        assert_eq!(graph.circles(&[Wrote, Read]), [[0, 1, 2]]);
-        assert_eq!(graph.circles(&[Wrote, Read, Missed]), [vec![3, 4], vec![0, 1, 2]]);
+        assert_eq!(graph.components(&[Wrote]), Vec::<Vec<u32>>::new());
+        assert_eq!(graph.components(&[Wrote, Read]), [[0, 1, 2]]);
+        assert_eq!(
+            graph.components(&[Wrote, Read, Missed]),
+            [vec![3, 4], vec![0, 1, 2]]
+        );
         let way = graph.way(1, 1, &[0, 1, 2], &[Wrote, Read], 100).unwrap();
         assert_eq!(way.iter().map(|edge| edge.from).collect::<Vec<_>>(), [1, 2, 0]);
         assert_eq!(graph.way(1, 1, &[0, 1, 2], &[Wrote, Read], 1), None);
@@ -239,7 +242,7 @@ mod tests {
             .map(|node| edge(node - 1, node, DependencyKind::Time))
             .collect();
         let mut graph = Graph::new(nodes as usize, edges);
-        assert!(graph.circles(&[DependencyKind::Time]).is_empty());
+        assert!(graph.components(&[DependencyKind::Time]).is_empty());
         assert_eq!(graph.steps, u64::from(nodes) - 1);
     }
 }

@@ -270,7 +270,7 @@ impl<'a> Lists<'a> {
         }
     }
 
-    /// Checks that a transaction sees its own appends, and the same prefix of the others' at each read.
+    /// Checks internal consistency: a transaction reads its own appends, and its reads of other transactions' appends are repeatable.
     fn judge_own(&self, txn: &Txn<'_>, findings: &mut Findings) {
         let mut seen: BTreeMap<u32, &[u64]> = BTreeMap::new();
         let none = Vec::new();

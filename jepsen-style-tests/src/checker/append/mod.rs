@@ -121,7 +121,7 @@ fn edges(lists: &Lists<'_>) -> Vec<Edge> {
             let order = lists.orders[read.list as usize];
             if order.starts_with(seen)
                 && let Some(next) = order.get(seen.len())
-                // A duplicated value was seen, and is reported as a duplicate.
+                // If the reader has seen `next` already, the value is a duplicate, which is reported separately.
                 && !seen.contains(next)
                 && let Some(writer) = committed(read.list, *next)
             {
@@ -181,7 +181,7 @@ fn time(lists: &Lists<'_>, edges: &mut Vec<Edge>) -> usize {
 /// Reports cycles by name, worst first. Others in the same strongly connected component are omitted.
 fn search(graph: &mut Graph, lists: &Lists<'_>, findings: &mut Findings) {
     let all = NAMES[NAMES.len() - 1].1;
-    if graph.circles(all).is_empty() {
+    if graph.components(all).is_empty() {
         return;
     }
     // The budget of all searches for a more specific name.
@@ -189,7 +189,7 @@ fn search(graph: &mut Graph, lists: &Lists<'_>, findings: &mut Findings) {
     let enough = graph.steps + budget;
     let mut named = vec![false; lists.txns.len()];
     for (name, follow) in NAMES {
-        for circle in graph.circles(follow) {
+        for circle in graph.components(follow) {
             let txns: Vec<u32> = circle
                 .iter()
                 .copied()
@@ -203,7 +203,7 @@ fn search(graph: &mut Graph, lists: &Lists<'_>, findings: &mut Findings) {
                 named[*node as usize] = true;
             }
             let Some(first) = txns.first() else { continue };
-            let single = with_one_missed(graph, &circle, follow, enough);
+            let single = find_single_rw_cycle(graph, &circle, follow, enough);
             let way = single
                 .or_else(|| graph.way(*first, *first, &circle, follow, u64::MAX))
                 .unwrap_or_default();
@@ -223,7 +223,7 @@ fn search(graph: &mut Graph, lists: &Lists<'_>, findings: &mut Findings) {
 }
 
 /// A cycle with exactly one rw edge, which distinguishes G-single from G2, if the budget suffices.
-fn with_one_missed(
+fn find_single_rw_cycle(
     graph: &mut Graph,
     circle: &[u32],
     follow: &[DependencyKind],

@@ -14,7 +14,7 @@ use super::Product;
 /// Timeout until a server has no connection left.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Retry delay after a refused connection.
-const PAUSE: Duration = Duration::from_millis(5);
+const RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// Connections of other programs to a database server, as many as it allows. Dropping it closes them.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ impl ForeignConnections {
                                 refused += 1;
                                 // `open` waits for the first refusal only.
                                 let _ = refuse.send(());
-                                tokio::time::sleep(PAUSE).await;
+                                tokio::time::sleep(RETRY_DELAY).await;
                             }
                         },
                     }

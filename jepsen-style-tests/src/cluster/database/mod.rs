@@ -207,7 +207,7 @@ pub(super) fn start_databases(
     Ok(databases)
 }
 
-/// The error of a server that its network or its disk does not support.
+/// Wraps an IO error of a database server's network or disk.
 pub(super) fn unusable(member: Member, source: io::Error) -> ClusterError {
     ClusterError::Unusable {
         what: format!("the database server of {member}"),

@@ -60,7 +60,7 @@ impl Fault for ManualRollback {
                 ..HoldRequest::default()
             };
             send_hold(cluster, member, hold).await?;
-            let taken = take_away(cluster, member).await;
+            let taken = commit_and_roll_back(cluster, member).await;
             send_hold(cluster, member, HoldRequest::default()).await?;
             self.taken = Some((member, taken?));
             Ok(format!(
@@ -184,7 +184,7 @@ fn branch(member: Member) -> Result<(ParticipantId, Operation), NemesisError> {
 }
 
 /// Commits a transaction with this participant as its only member, while the Commit is held back, and rolls it back at the server.
-async fn take_away(cluster: &mut Cluster, member: Member) -> Result<Tx, NemesisError> {
+async fn commit_and_roll_back(cluster: &mut Cluster, member: Member) -> Result<Tx, NemesisError> {
     let name: ClusterId = CLUSTER.parse().map_err(other)?;
     let client = cluster.client(name).map_err(other)?;
     let deadline = Instant::now() + SUBMIT;

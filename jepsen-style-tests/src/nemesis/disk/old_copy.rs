@@ -17,8 +17,8 @@ use crate::cluster::{Cluster, Member};
 use crate::evidence::{ParticipantEvidence, read_journal};
 use crate::network::{Host, Rule};
 
-/// Log messages of a process that refuses old data: the cluster knows the process, or a later start of it; or the node's table
-/// is ahead of its log.
+/// Log messages of a process that refuses old data: the cluster knows a later generation, the data folder of a known process is empty, or a
+/// node's log contradicts its table.
 const REFUSALS: [&str; 4] = [
     "runs from an old copy of its data",
     "data folder is empty, but the cluster",
@@ -209,9 +209,9 @@ fn is_refusal(why: &str) -> bool {
     REFUSALS.iter().any(|known| why.contains(known))
 }
 
-/// A prepare, or a commit without a prepare, that a participant has written since it started with an old or empty data folder.
-/// Both are violations, because the cluster has to refuse it. (Ends of branches that the old copy has prepared are right: a
-/// participant inquires about them at its start.)
+/// A prepare, or a commit without a prepare, that a participant has written since it started with an old or empty data folder. Both are
+/// violations, because the cluster has to refuse the participant. Outcomes of branches that were prepared in the old copy are allowed: a
+/// participant inquires about those branches at its start.
 fn written_since(old: Option<&Path>, data: &Path) -> io::Result<Option<String>> {
     let (before, now) = (
         old.map_or(Ok(ParticipantEvidence::default()), journal),

@@ -11,7 +11,7 @@ use super::{NemesisError, failed};
 use crate::cluster::{Cluster, ClusterError, Member};
 use crate::evidence::quote_log_line;
 
-/// Timeout for a process to refuse its files, or to serve. Ample for a busy machine: one that does neither fails the run.
+/// Timeout for a process to refuse its files, or to serve. Ample for a busy machine, because exceeding it fails the run.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(180);
 /// The prefix of a process's last message, before the reason of its exit.
 const REASON: &str = "jepsen-style-tests: ";
@@ -41,7 +41,7 @@ pub(super) enum StartOutcome {
     },
     /// It serves, and has caught up.
     Served,
-    /// Neither before the timeout.
+    /// It neither exited nor served before the timeout.
     Neither,
 }
 

@@ -14,7 +14,7 @@ use super::strace::{self, Injection, file_of};
 use super::{Fault, NemesisError, failed, one_process, restore_health};
 use crate::cluster::{Cluster, Member};
 
-/// Timeout for a process to sync, and to exit after the failure. Ample for a busy machine: one that continues fails the run.
+/// Timeout for a process to sync, and to exit after the failure. Ample for a busy machine, because exceeding it fails the run.
 const END: Duration = Duration::from_secs(180);
 /// System calls that sync.
 const SYNCS: &str = "fsync,fdatasync,sync_file_range";
@@ -28,7 +28,7 @@ struct Syncs {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SyncFault {
-    /// One call fails and those after it succeed. The process must not trust them (R10).
+    /// One call fails, and later calls succeed. The process must not trust their success (R10).
     Error,
     /// Every call is slow.
     Stall,
@@ -92,7 +92,7 @@ impl Fault for Syncs {
         strace::unavailable()
     }
 
-    /// strace reports a call when it returns, so a stall lasts longer than one.
+    /// strace reports a call only when it returns, so the fault has to last longer than one delayed call.
     fn lasts(&self, random: &mut StdRng) -> Duration {
         Duration::from_millis(match self.sync_fault {
             SyncFault::Error => random.random_range(200..2000),

@@ -101,7 +101,7 @@ impl Answers {
 
     /// Whether any recorded call was answered. Fabricated calls do not count. With `forgotten`, the call's transaction must have
     /// been below the receiver's watermark.
-    pub(super) fn to_kept(&self, forgotten: bool) -> bool {
+    pub(super) fn has_reply_to_recorded(&self, forgotten: bool) -> bool {
         let mut counted = self.counted.iter();
         counted.any(|(group, (_, transaction))| {
             let answered = !matches!(group.answer, Reaction::Nothing(_));
@@ -138,17 +138,17 @@ mod tests {
             answer,
         };
         let mut answers = Answers::default();
-        // The registration of an earlier generation, and a recorded call without a reply, prove no replay.
+        // Neither a fabricated registration nor a recorded call without a reply proves a replay.
         answers.add([
             answer(false, false, Reaction::Refused("OUTDATED".to_owned())),
             answer(true, true, Reaction::Nothing("silence".to_owned())),
         ]);
         assert!(answers.summary().is_some());
-        assert!(!answers.to_kept(false));
+        assert!(!answers.has_reply_to_recorded(false));
         answers.add([answer(false, true, Reaction::Yes)]);
-        assert!(answers.to_kept(false) && !answers.to_kept(true));
+        assert!(answers.has_reply_to_recorded(false) && !answers.has_reply_to_recorded(true));
         answers.add([answer(true, true, Reaction::Refused("EXPIRED".to_owned()))]);
-        assert!(answers.to_kept(true));
+        assert!(answers.has_reply_to_recorded(true));
     }
 
     #[test]

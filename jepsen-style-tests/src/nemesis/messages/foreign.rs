@@ -117,7 +117,10 @@ impl OtherCluster {
             let as_operator = channel(cluster, &Caller::Operator, node)?;
             answers.add(to_node(node, as_node, as_operator).await);
         }
-        self.latest = answers.to_kept(false).then(|| answers.summary()).flatten();
+        self.latest = answers
+            .has_reply_to_recorded(false)
+            .then(|| answers.summary())
+            .flatten();
         self.answers.absorb(answers);
         Ok(format!("messages of the cluster {ELSEWHERE:?} to all processes"))
     }

@@ -21,7 +21,7 @@ use crate::tap::HoldRequest;
 use crate::tap::tap_client::TapClient;
 
 /// Timeout for a matching call.
-const COMES: Duration = Duration::from_secs(4);
+const CALL_ARRIVAL_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Default)]
 pub(super) struct Hold {
@@ -69,10 +69,10 @@ impl Fault for Hold {
                 held: Vec::new(),
             };
             send_hold(cluster, at, hold).await?;
-            let deadline = Instant::now() + COMES;
+            let deadline = Instant::now() + CALL_ARRIVAL_TIMEOUT;
             while holding.held.is_empty() && Instant::now() < deadline {
                 tokio::time::sleep(Duration::from_millis(20)).await;
-                holding.look(cluster).await?;
+                holding.collect_held(cluster).await?;
             }
             self.holding = Some(holding);
             Ok(format!(
@@ -95,13 +95,13 @@ impl Fault for Hold {
             let Some(mut holding) = self.holding.take() else {
                 return Ok(None);
             };
-            holding.look(cluster).await?;
+            holding.collect_held(cluster).await?;
             holding.give_up_some(cluster).await?;
-            holding.look(cluster).await?;
+            holding.collect_held(cluster).await?;
             // Stops holding further calls.
             send_hold(cluster, holding.at, HoldRequest::default()).await?;
             cluster.note_healed();
-            holding.look(cluster).await?;
+            holding.collect_held(cluster).await?;
             if holding.restart {
                 cluster.kill_together(&[holding.at])?;
                 cluster.start_again(holding.at)?;
@@ -137,7 +137,7 @@ impl Fault for Hold {
 
 impl ActiveHold {
     /// Collects the calls held so far.
-    async fn look(&mut self, cluster: &Cluster) -> Result<(), NemesisError> {
+    async fn collect_held(&mut self, cluster: &Cluster) -> Result<(), NemesisError> {
         for kept in super::recorded_calls::take(cluster, self.at).await? {
             if kept.held {
                 self.held.push(kept);

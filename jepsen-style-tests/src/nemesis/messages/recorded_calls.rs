@@ -17,7 +17,7 @@ use crate::tap::tap_client::TapClient;
 use crate::tap::{Call, TakeRequest};
 
 /// Maximum number of recorded calls; the oldest are dropped.
-const MOST: usize = 60_000;
+const MAX_CALLS: usize = 60_000;
 
 #[derive(Clone, Debug)]
 pub(super) struct RecordedCall {
@@ -141,8 +141,8 @@ impl RecordedCalls {
             let watermark = self.watermarks.entry(kept.to).or_insert(watermark_sent);
             *watermark = (*watermark).max(watermark_sent);
         }
-        if self.kept.len() == MOST {
-            self.kept.drain(..MOST / 4);
+        if self.kept.len() == MAX_CALLS {
+            self.kept.drain(..MAX_CALLS / 4);
         }
         self.kept.push(kept);
     }

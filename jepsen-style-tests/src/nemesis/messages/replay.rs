@@ -24,7 +24,7 @@ const REPEATED_TRANSACTIONS: usize = 8;
 /// A retention that expires during a run.
 const WINDOW: Duration = Duration::from_secs(20);
 /// Time until a transaction has expired everywhere: the retention window, and the propagation of the watermark.
-const FORGETS: Duration = Duration::from_secs(40);
+const EXPIRY_TIME: Duration = Duration::from_secs(40);
 
 pub(super) struct Replay {
     after_forgetting: bool,
@@ -73,7 +73,7 @@ impl Replay {
     /// Waits until there are recorded calls to replay.
     async fn learn(&mut self, cluster: &Cluster) -> Result<(), NemesisError> {
         let within = if self.after_forgetting {
-            FORGETS
+            EXPIRY_TIME
         } else {
             Duration::from_secs(5)
         };
@@ -166,7 +166,7 @@ impl Replay {
             .collect();
         answers.absorb(self.to_participants(cluster, &chosen, random).await?);
         self.latest = answers
-            .to_kept(self.after_forgetting)
+            .has_reply_to_recorded(self.after_forgetting)
             .then(|| answers.summary())
             .flatten();
         self.answers.absorb(answers);
@@ -213,8 +213,8 @@ impl Fault for Replay {
         async move { Ok(self.latest.take()) }.boxed()
     }
 
-    /// The calls of the first seconds expire first, and a kill of a participant loses its recorded calls, so they are fetched
-    /// from the start of the run on.
+    /// Fetches recorded calls from the start of the run: the earliest calls expire first, and a participant loses its recorded calls when
+    /// it is killed.
     fn attend<'a>(&'a mut self, cluster: &'a Cluster) -> BoxFuture<'a, ()> {
         async move {
             if !self.after_forgetting {

@@ -118,7 +118,7 @@ pub(super) fn from_another_cluster(cluster: &str, kept: &RecordedCall) -> Partic
     }
 }
 
-/// The opposite decision, if the participant has acknowledged the right one in this process.
+/// A message with the opposite decision, if this process of the participant has confirmed the real outcome.
 pub(super) fn contradiction(
     memory: &RecordedCalls,
     process: u32,
