@@ -16,11 +16,14 @@ pub(crate) fn describe(letter: &Letter) -> String {
         let _ = writeln!(text, "{name:<13}{}", printable(value));
     };
     field("id", &letter.id.to_string());
-    let by = match &letter.consumer {
-        Some(consumer) => format!("by the consumer {consumer}"),
-        None => "by the relay, as the broker refuses it".to_owned(),
-    };
-    field("set aside", &format!("{} {by}", letter.since.date()));
+    let since = letter.since.date();
+    match &letter.consumer {
+        Some(consumer) => field(
+            "dead letter",
+            &format!("since {since}, in the consumer {consumer}"),
+        ),
+        None => field("refused", &format!("{since} by the broker")),
+    }
     // The next message of a key has no error before its first attempt.
     if !letter.error.is_empty() {
         field("error", &letter.error);
@@ -89,7 +92,7 @@ pub(crate) fn describe_saga(id: &SagaId, saga: &Instance) -> String {
     lines.concat()
 }
 
-/// The step of a saga, and since when.
+/// Describes the current step of a saga, and when the saga reached it.
 fn progress(saga: &Instance) -> String {
     let since = timestamp(saga.since).date();
     match &saga.reason {

@@ -170,11 +170,11 @@ impl<D: Database + Clone> Letters<D> {
 }
 
 fn unknown(id: LetterId) -> BoxError {
-    format!("no message {id} is set aside: it may have been handled since, or waits behind another one")
+    format!("there is no dead letter or refused message {id}: it may have been handled since, or waits behind another one")
         .into()
 }
 
-/// Passes all dead letters to `show`, page by page, until it returns false. Then the result is false as well.
+/// Passes all dead letters to `show`, page by page. Stops and returns false as soon as `show` returns false.
 async fn read_inbox<D: Database>(
     inbox: &DeadLetters<D>,
     mut show: impl FnMut(Vec<DeadLetter>) -> io::Result<bool>,

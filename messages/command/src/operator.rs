@@ -100,7 +100,7 @@ impl OperatorCommand {
                     .read(|page| print(&table.page(page.iter().map(letter_row))))
                     .await?;
                 if table.is_empty() {
-                    print("no message is set aside\n")?;
+                    print("no dead letters or refused messages\n")?;
                 }
             }
             Self::Sagas { json } => {

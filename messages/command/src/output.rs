@@ -1,4 +1,4 @@
-//! Prints results, with escapes for control characters, so that texts of users cannot control the terminal.
+//! Prints results, with escapes for control characters, so that untrusted text cannot control the terminal.
 
 use std::io::{self, Write as _};
 

@@ -137,7 +137,7 @@ async fn operators_settle_what_the_broker_and_a_consumer_refuse() {
     wait_until("an empty list", async || list(&database).await.is_empty()).await;
     assert_eq!(
         run(&database, &["list"]).await.output,
-        "no message is set aside\n"
+        "no dead letters or refused messages\n"
     );
 
     let metrics = relay.metrics().await;
@@ -155,7 +155,7 @@ async fn commands_work_on_mariadb_with_and_without_an_outbox() {
     for _ in 0..2 {
         assert_eq!(
             run(&world.url, &["list"]).await.output,
-            "no message is set aside\n"
+            "no dead letters or refused messages\n"
         );
         for id in ["inbox/7", "outbox/7"] {
             let shown = run(&world.url, &["show", id]).await;
