@@ -166,7 +166,7 @@ impl<'a> Member<'a> {
             // Without a position the group has no offset yet, which the next poll reports.
             let Some(position) = position else { continue };
             let next = stored.resume(&self.consumer, partition, position).await?;
-            // Only for Kafka's tools, which show the lag.
+            // The commit only serves Kafka's tools, which show the consumer lag.
             if next != position
                 && let Err(error) = store(&self.consumer, &self.source.topic, &[(partition, next)]).await
             {
@@ -231,7 +231,7 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// Calls the leader of one partition, another one each time, and the coordinator of the group.
+    /// Probes the group's coordinator and the leader of one partition, chosen round-robin.
     async fn check_connections(&self, turn: usize) -> Result<(), Failure> {
         let topic = &self.source.topic;
         let all = partitions(&self.consumer, topic).await?;
@@ -280,7 +280,7 @@ async fn commit(
 ) -> krafka::Result<()> {
     let mut offsets = progress.to_commit();
     if let Some(stored) = stored {
-        // The other offsets stay uncommitted, so the next call retries them.
+        // Offsets whose checkpoint fails stay uncommitted, so the next call retries them.
         offsets = stored.checkpoint(&offsets).await;
     }
     if !offsets.is_empty() {

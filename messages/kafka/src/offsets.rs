@@ -14,7 +14,7 @@ use crate::source::Source;
 use crate::stored_offsets::{StoredOffsets, report_lost};
 
 /// Polling interval while another member chooses the offsets of a new group.
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The partitions of a topic.
 pub(crate) async fn partitions(consumer: &Consumer, topic: &str) -> Result<Vec<i32>, Failure> {
@@ -46,7 +46,7 @@ pub(crate) async fn check(
     if committed(consumer, &source.topic, &partitions).await?.is_empty() {
         return first_offsets(consumer, source, stored, &partitions).await;
     }
-    // Fails while the database is unavailable, and the member could not resume its partitions.
+    // Probes the database: while it is unavailable, the member could not resume its partitions.
     has_stored(consumer, stored, &partitions[..1]).await?;
     Ok(Vec::new())
 }
@@ -89,7 +89,7 @@ pub(crate) async fn find(
         };
     } else {
         // All members of a new group find no offsets. The one with partition 0 commits them for all partitions, and the others wait.
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
     match store(consumer, topic, &offsets).await {
         Err(error) if is_rebalance(&error) => return Ok(()),

@@ -27,7 +27,7 @@ pub struct KafkaOptions {
     /// The first message if neither the consumer group nor the service's database has offsets, and the topic has messages already.
     /// Default none: the subscription is refused.
     pub start: Option<Start>,
-    /// Maximum unacknowledged deliveries, of 32 MiB together. Default 256.
+    /// Maximum unacknowledged deliveries. Their total size is limited to 32 MiB. Default 256.
     pub prefetch: usize,
     /// Time until other processes receive the messages of one that died: the session timeout of the group, for which brokers accept 6 s to
     /// 30 min. Default 10 s.

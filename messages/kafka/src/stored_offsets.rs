@@ -121,7 +121,7 @@ impl StoredOffsets {
         Some(self.store.offset(&resumed.log, from, offset))
     }
 
-    /// Stores that all messages before these offsets are acknowledged. Returns those that are stored.
+    /// Stores that all messages before these offsets are acknowledged. Returns the offsets whose checkpoint succeeded.
     pub(crate) async fn checkpoint(&self, offsets: &[Position]) -> Vec<Position> {
         let mut stored = Vec::new();
         for &(partition, offset) in offsets {
@@ -132,7 +132,7 @@ impl StoredOffsets {
                 .map(|resumed| resumed.log.clone());
             match log {
                 Some(log) if self.store.checkpoint(&log, offset).await => stored.push((partition, offset)),
-                // The next partition would wait for the same database.
+                // Stops at the first failure, because the other partitions use the same database.
                 Some(_) => break,
                 None => {}
             }
