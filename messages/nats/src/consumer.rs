@@ -56,7 +56,7 @@ fn new_config(source: &Source, start: Start) -> pull::Config {
     }
 }
 
-/// Refuses a consumer that could lose messages or their order, and updates the options of the others.
+/// Refuses an existing consumer whose settings could lose or reorder messages. Otherwise updates its options.
 async fn adjust(
     connection: &Connection,
     source: &Source,

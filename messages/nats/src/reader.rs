@@ -24,7 +24,7 @@ use crate::source::{LatestDelivery, Lease, NatsReceipt, Source};
 /// its network.
 const EXPIRES: Duration = Duration::from_secs(30);
 
-/// Maximum messages for one request: more than can arrive before it expires.
+/// Maximum messages for one request. Effectively unlimited: the request expires first.
 const BATCH: usize = 1_000_000_000;
 
 /// Interval of the server's heartbeats during a request.
@@ -33,8 +33,8 @@ const HEARTBEAT: Duration = Duration::from_secs(5);
 /// Retry delay after a failure, and polling interval while another process reads.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// If no message arrives for this long, the reader checks whether earlier ones are missing.
-const QUIET: Duration = Duration::from_millis(20);
+/// If no message arrives for this long, the reader checks whether earlier ones are missing. Also the delay before a reconnect.
+const GAP_CHECK_DELAY: Duration = Duration::from_millis(20);
 
 pub(crate) struct Reader {
     source: Arc<Source>,
@@ -85,7 +85,7 @@ impl Reader {
             self.source.lease.send_replace(None);
             match ended {
                 Ok(End::Lost) => {
-                    sleep(QUIET).await;
+                    sleep(GAP_CHECK_DELAY).await;
                     continue;
                 }
                 Ok(End::Vacant) => {}
@@ -135,7 +135,7 @@ impl Reader {
                     heard_at = Instant::now();
                     continue;
                 }
-                () = sleep(QUIET), if is_waiting => {
+                () = sleep(GAP_CHECK_DELAY), if is_waiting => {
                     order.is_kept = self.has_all(&connection, &consumer).await?;
                     if order.is_kept {
                         self.deliver_early().await;

@@ -63,7 +63,7 @@ impl Connection {
             .name("unanimo")
             .connection_timeout(CONNECT_TIMEOUT)
             .ping_interval(PING_EVERY)
-            // Attempts in a row, also after a loss. One for each server; zero would stand for an unlimited number.
+            // Limits consecutive connection attempts, including reconnects, to one for each server. Zero would mean unlimited.
             .max_reconnects(servers.len())
             .tls_client_config(tls(options.certificates.as_deref()).await?)
             .event_callback(move |event| {

@@ -43,8 +43,8 @@ async fn messages_wait_for_an_earlier_one_that_the_former_reader_still_has() {
         sleep(Duration::from_millis(20)).await;
     }
 
-    // If the server accepted this late acknowledgement of message 0, messages 1 and 2 would be pending. The next reader has received two
-    // messages as well, but 0 and 2.
+    // If the server accepted this late acknowledgement of message 0, messages 1 and 2 would be pending. The next reader has received
+    // messages 0 and 2, so the counts would match although message 1 is missing.
     network.switch(true);
     let _ = former.acknowledge(vec![receipts.remove(0)]).await;
     for n in 0..3 {
