@@ -21,7 +21,7 @@ pub struct RedisOptions {
     /// The first message for a consumer group that is new to the server, if the stream has messages already. Default none: the subscription
     /// is refused.
     pub start: Option<Start>,
-    /// Maximum unacknowledged deliveries, of 32 MiB together. Default 256.
+    /// Maximum unacknowledged deliveries. Their total size is limited to 32 MiB. Default 256.
     pub prefetch: usize,
     /// Time until the unacknowledged messages of a dead process are redelivered. Default 5 s, and at least 1 s.
     pub redeliver_after: Duration,

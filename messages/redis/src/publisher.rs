@@ -13,7 +13,7 @@ use crate::session::{Connection, failure};
 /// The default maximum size of a value in Redis. It closes the connection for a larger one.
 const MAX_PAYLOAD: usize = 512 * 1024 * 1024;
 
-/// The lowest maximum that a server's setting can have.
+/// The lowest value that Redis accepts for `proto-max-bulk-len`.
 const LOWEST_MAX_PAYLOAD: usize = 1024 * 1024;
 
 /// Publishes to the stream that has the name of a message's topic, and creates it if there is none.

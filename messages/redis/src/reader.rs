@@ -18,7 +18,7 @@ use crate::source::{RedisReceipt, Source};
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// Polling interval while another process reads.
-const STAND_BY: Duration = Duration::from_millis(200);
+const STANDBY_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) struct Reader {
     source: Arc<Source>,
@@ -65,8 +65,8 @@ impl Reader {
         consumer.delete_dead_consumers(&connection).await.map_err(fail)?;
 
         let limit = source.options.prefetch.max(1);
-        // First reads the messages again that were delivered to an earlier connection, but not acknowledged. Reads them one by one,
-        // because a reply with all of them may have been too large, and have ended that connection.
+        // First rereads the unacknowledged messages of an earlier connection. Reads them one by one, because an oversized reply may be what
+        // ended that connection.
         let mut last = "0".to_owned();
         loop {
             source.held.room(limit).await;
@@ -102,7 +102,7 @@ impl Reader {
                         );
                     }
                     self.stands_by = true;
-                    sleep(STAND_BY).await;
+                    sleep(STANDBY_INTERVAL).await;
                 }
                 TakeReply::Nothing(last) => {
                     let mut command = redis::cmd("XREAD");

@@ -58,7 +58,7 @@ async fn another_process_waits_for_the_last_deadline() {
     run(&url, "XGROUP CREATE takeover billing 0").await.unwrap();
     let read = run(&url, "XREADGROUP GROUP billing dead STREAMS takeover >").await;
     let read: Vec<(String, Vec<(String, Value)>)> = redis::from_redis_value(read.unwrap()).unwrap();
-    // As if the process had crashed while it extended the deadlines, after that of the fifth message.
+    // Simulates a process that crashed after extending only the first five deadlines.
     for (id, _) in &read[0].1[5..] {
         let overdue = format!("XCLAIM takeover billing dead 0 {id} IDLE 60000 JUSTID");
         run(&url, &overdue).await.unwrap();
