@@ -19,7 +19,7 @@ pub struct SqsOptions {
     pub client: Client,
     /// How long SQS may take to store a message. Default 30 s.
     pub confirm_timeout: Duration,
-    /// Maximum unacknowledged deliveries, of 32 MiB together. Default 256.
+    /// Maximum unacknowledged deliveries. Their total size is limited to 32 MiB. Default 256.
     pub prefetch: usize,
     /// The visibility timeout, after which SQS redelivers the unacknowledged messages of a dead process: whole seconds, up to twelve
     /// hours. Default 30 s.
