@@ -23,7 +23,7 @@ impl SecretFile {
     }
 
     /// Reads the keys in the file. None after an error, which is logged only if it differs from the last one: otherwise any client could
-    /// fill the log with requests.
+    /// flood the log by sending requests.
     pub(crate) async fn keys(&self) -> Option<Keys> {
         let keys = match tokio::fs::read_to_string(&self.path).await {
             Ok(text) => {
