@@ -69,7 +69,7 @@ pub trait Connection: Sql + 'static {
     }
 }
 
-/// [`Connection::begin_with`] with a message for each statement.
+/// Implements [`Connection::begin_with`] with a round trip for each statement.
 pub(crate) async fn begin_in_steps<C: Connection + ?Sized>(
     connection: &mut C,
     statements: &[(&'static str, &[Value<'_>])],

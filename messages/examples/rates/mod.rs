@@ -113,8 +113,8 @@ async fn measure_source<P: Publisher>(
     // Resets the process's peak of resident memory, if the system allows it.
     let _ = fs::write("/proc/self/clear_refs", "5");
     let before = memory("VmRSS:");
-    // A relay reads from the table what was committed before its start. So the log gets the messages while the relay follows it, and the
-    // time includes writing them.
+    // The log does not report messages that were committed before the relay's start. So with `follow_log` the backlog is written after the
+    // start, and the measured time includes the writes.
     let (relay, begun) = if follow_log {
         let relay = Relay::start(relay, publisher).await?;
         wait_until(
@@ -144,15 +144,15 @@ async fn measure_source<P: Publisher>(
     Ok(json!({ "writers": writers, "backlog": backlog, "delays": delays, "idle_queries": idle }))
 }
 
-/// The queries a second of a relay that has sent all messages, counted in the server's log. Its statistics would not do: they include
-/// autovacuum, and sessions report to them up to ten seconds late.
+/// The queries a second of a relay that has sent all messages, counted in the server's log. The server's statistics are unsuitable: they
+/// include autovacuum, and sessions report to them up to ten seconds late.
 async fn measure_idle(server: &PostgresServer, sql: &Client, duration: Duration) -> Result<f64, BoxError> {
     wait_until(sql, "select not exists (select from unanimo_outbox)").await?;
     sql.batch_execute("alter system set log_statement = 'all'")
         .await?;
     sql.batch_execute("select pg_reload_conf()").await?;
     let logged = || fs::read_to_string(server.log()).map(|log| log.matches(RELAY_STATEMENT).count());
-    // Counts from a statement on, so that the relay's session has the new setting.
+    // Waits for the first logged statement, which shows that the relay's session has the new setting.
     let earlier = logged()?;
     while logged()? == earlier {
         sleep(Duration::from_millis(1)).await;

@@ -12,7 +12,7 @@ use unanimo_messages::{
 use super::quartiles::quartiles;
 use super::{ACCOUNTS, TIMED, TOPIC};
 
-/// The length of a turn. Short, so that the turns of a round meet the same speed of disk and processors.
+/// The length of a turn. Short, so that the turns of a round run under the same disk and CPU conditions.
 const TURN: Duration = Duration::from_millis(100);
 
 /// What a transaction does besides its change.

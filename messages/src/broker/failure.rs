@@ -2,7 +2,7 @@
 
 use crate::{PublishError, SubscribeError};
 
-/// The cause, by whether a retry can succeed.
+/// The cause of a failure, classified by whether a retry can succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
     /// The broker cannot be reached, or cannot execute the call at the moment.

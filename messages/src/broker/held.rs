@@ -28,7 +28,7 @@ struct HeldDelivery<V> {
 pub struct Room {
     /// Deliveries.
     pub messages: usize,
-    /// Their bytes. The last delivery may exceed them.
+    /// Remaining bytes. The last delivery may exceed this limit.
     pub bytes: usize,
 }
 
@@ -42,8 +42,8 @@ impl<P, V> Default for HeldDeliveries<P, V> {
 }
 
 impl<P: Ord + Clone, V: Clone> HeldDeliveries<P, V> {
-    /// Adds a delivery. None if the message is held already: then only its value is replaced, because the broker may accept only the
-    /// latest one.
+    /// Adds a delivery. If the message is held already, replaces its value and returns None: the broker may accept only the latest
+    /// delivery's value.
     pub fn hold(self: &Arc<Self>, position: P, value: V, bytes: usize) -> Option<Hold<P, V>> {
         let delivered = HeldDelivery { value, bytes };
         let earlier = self.deliveries().insert(position.clone(), delivered);

@@ -1,4 +1,4 @@
-//! Shared by the crates for brokers: sockets and TLS, a connection for many callers, the task that reads a subscription, and
+//! Building blocks for the broker crates: sockets and TLS, a connection for many callers, the task that reads a subscription, and
 //! deliveries that are not acknowledged yet.
 
 mod deliveries;

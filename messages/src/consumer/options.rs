@@ -7,9 +7,9 @@ use std::time::Duration;
 pub struct ConsumerOptions {
     /// Maximum concurrent handlers, each for a different key. 16 by default.
     pub parallel: usize,
-    /// Maximum messages in memory, including those that wait behind another one of their key. 256 by default. If a failing message blocks
-    /// all the others, the consumer receives nothing, for any key, until the failing one becomes a dead letter: after nine seconds, or
-    /// after `handler_timeout` if the handler hangs.
+    /// Maximum messages in memory, including those that wait behind another one of their key. 256 by default. If all of them wait behind
+    /// one failing message, the consumer receives nothing for any key (head-of-line blocking) until that message becomes a dead letter:
+    /// after nine seconds, or after `handler_timeout` if the handler hangs.
     pub in_flight: usize,
     /// The number of attempts before a message waits for an operator: 10 by default, which take half an hour. After five attempts the
     /// message becomes a dead letter, and is retried from there.

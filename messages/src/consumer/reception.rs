@@ -15,7 +15,7 @@ use crate::outage::Outage;
 use crate::subscriber::{SubscribeError, Subscriber};
 
 /// Retry delay after an error. The subscription reconnects in the next call.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Maximum messages that are received before an acknowledgement. After a lost connection the broker redelivers unacknowledged ones.
 const BATCH: u32 = 32;
 /// After this time without an error the subscription counts as connected, even if no message has arrived: a failing connection attempt
@@ -69,13 +69,13 @@ impl<S: Subscriber, D: Database> Reception<S, D> {
                             received += 1;
                         }
                         None => {
-                            resume_at = Instant::now() + PAUSE;
+                            resume_at = Instant::now() + RETRY_DELAY;
                             self.messages.note_loss();
                         }
                     }
                 }
-                // Last in this biased `select!`, so only when nothing else is ready: the busier the consumer, the more messages share one
-                // acknowledgement.
+                // This branch is last in the biased `select!`, so it runs only when nothing else is ready: the busier the consumer, the
+                // more messages share one acknowledgement.
                 () = ready(()), if has_settled => {
                     self.acknowledge().await;
                     received = 0;

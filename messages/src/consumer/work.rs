@@ -23,12 +23,13 @@ use crate::outage::Outage;
 use crate::sql::BoxError;
 
 /// Maximum attempts in memory. Their total backoff outlasts an election or the restart of a service. After `handler_timeout`
-/// there are no further attempts in memory, because later messages of the key would fill it.
-const IN_MEMORY: u32 = 5;
-/// Attempts in memory after which a message that fails makes room for others, with one last attempt. A deadlock needs no more.
-const QUICK: u32 = 3;
+/// there are no further attempts in memory, because later messages of the key would use up `in_flight`.
+const IN_MEMORY_ATTEMPTS: u32 = 5;
+/// After this many attempts, `room_needed` cuts a failing message's retries short: it gets one last attempt in memory. These attempts are
+/// enough to get past a deadlock.
+const QUICK_ATTEMPTS: u32 = 3;
 /// Maximum backoff while the database is unavailable.
-const OUTAGE_PAUSE: Duration = Duration::from_secs(5);
+const MAX_OUTAGE_BACKOFF: Duration = Duration::from_secs(5);
 
 /// A service's handler.
 pub(super) type Handler = Arc<dyn Fn(Message) -> BoxFuture<'static, Result<(), BoxError>> + Send + Sync>;
@@ -42,7 +43,8 @@ pub(super) struct Work<D: Database> {
     pub(super) stop: CancellationToken,
     pub(super) database: Outage,
     pub(super) metrics: ConsumerMetrics,
-    /// Notified when a message has succeeded and the memory is full. Failing messages then make one last attempt without backoff.
+    /// Notified when a message has succeeded and the in-flight limit is reached. Failing messages then make one last attempt without
+    /// backoff.
     pub(super) room_needed: Notify,
     handler: Handler,
     running: Semaphore,
@@ -122,7 +124,7 @@ impl<D: Database> Work<D> {
             if let Some(outcome) = settled {
                 return outcome;
             }
-            let pause = self.options.pause_after(failures).min(OUTAGE_PAUSE);
+            let pause = self.options.pause_after(failures).min(MAX_OUTAGE_BACKOFF);
             if !self.pause(pause).await {
                 break;
             }
@@ -142,7 +144,7 @@ impl<D: Database> Work<D> {
         let (error, attempts) = match delivered {
             Ok(message) => {
                 let begun = Instant::now();
-                let (mut attempts, mut most) = (1, IN_MEMORY.min(self.options.attempts));
+                let (mut attempts, mut most) = (1, IN_MEMORY_ATTEMPTS.min(self.options.attempts));
                 loop {
                     let error = match self.attempt(message, attempts).await? {
                         Attempt::Done => return Ok(Outcome::Handled),
@@ -153,7 +155,7 @@ impl<D: Database> Work<D> {
                     if !is_last {
                         select! {
                             () = self.stop.cancelled() => return Ok(Outcome::Stopped),
-                            () = self.room_needed.notified(), if attempts >= QUICK => most = attempts + 1,
+                            () = self.room_needed.notified(), if attempts >= QUICK_ATTEMPTS => most = attempts + 1,
                             () = sleep(self.options.pause_after(attempts)) => {}
                         }
                     }
@@ -233,7 +235,7 @@ impl<D: Database> Work<D> {
 
     async fn handle(&self, message: Message) -> Result<(), String> {
         let span = self.begin_span(&message);
-        // Called within the future, because the handler may panic before it returns its own.
+        // Called within the future, because the handler may panic before it returns a future.
         let handling = span.scope(async { (self.handler)(message).await });
         let handled = guard("the handler", self.options.handler_timeout, handling).await;
         // The error text may contain parts of the message, so it is logged, but not added to the span.
@@ -313,7 +315,7 @@ mod tests {
                 .map(|number| options.pause_after(number))
                 .sum::<Duration>()
         };
-        assert!(pauses(QUICK) < Duration::from_secs(1));
-        assert!((5..options.handler_timeout.as_secs()).contains(&pauses(IN_MEMORY).as_secs()));
+        assert!(pauses(QUICK_ATTEMPTS) < Duration::from_secs(1));
+        assert!((5..options.handler_timeout.as_secs()).contains(&pauses(IN_MEMORY_ATTEMPTS).as_secs()));
     }
 }

@@ -29,7 +29,7 @@ pub struct DeadLetter {
     pub error: String,
     /// The number of failed attempts.
     pub attempts: u32,
-    /// When the message became a dead letter, or the first message of its key.
+    /// When the message became a dead letter, or moved to the head of its key's queue.
     pub since: SystemTime,
     /// When the consumer retries the message. None if it waits for an operator.
     pub next_attempt: Option<SystemTime>,

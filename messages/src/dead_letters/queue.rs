@@ -190,7 +190,7 @@ impl<D: Database> Queue<D> {
         .await
     }
 
-    /// Adds a message to a key whose row is locked, unless an earlier delivery of it waits there.
+    /// Queues a message under a key whose row is locked, unless an earlier delivery of the message is already queued.
     async fn add(
         &self,
         sql: &mut D::Connection,

@@ -104,7 +104,7 @@ pub(super) static BLOCK: Statement = Statement::new(
 pub(super) static UNBLOCK: Statement =
     Statement::new("delete from unanimo_blocked_keys where consumer = $1 and lane = $2");
 
-/// Changes the row of a key by a microsecond, so that the server has something to commit.
+/// Shifts a time in the key's row by a microsecond, so that the commit has to flush the log.
 pub(super) static TOUCH: Statement =
     Statement::new("update unanimo_blocked_keys set since = since + 1 where consumer = $1 and lane = $2");
 

@@ -1,4 +1,4 @@
-//! `unanimo-mariadb`: the SQL transaction of a branch or a reservation, and a consumer's own connections.
+//! Adapters for `unanimo-mariadb`: the SQL transaction of a branch or a reservation, and a consumer's own connections.
 
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};

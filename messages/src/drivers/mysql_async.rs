@@ -1,4 +1,4 @@
-//! `mysql_async`: a connection within a transaction, or its [`Transaction`].
+//! Adapters for `mysql_async`: a connection within a transaction, or its [`Transaction`].
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! `unanimo-postgres`: the SQL transaction of a branch or a reservation, and a consumer's own connections.
+//! Adapters for `unanimo-postgres`: the SQL transaction of a branch or a reservation, and a consumer's own connections.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -68,7 +68,7 @@ pub struct PostgresConnection {
     statements: Option<StatementCache>,
     /// The statements that scripts call, each prepared under its index in this list.
     named: Vec<&'static str>,
-    /// Whether a commit is still to come, which reads the reply to a pipelined statement.
+    /// Whether `begin` has opened a transaction, whose commit will read the reply to a pipelined statement.
     has_begun: bool,
 }
 
@@ -248,7 +248,7 @@ impl Connection for PostgresConnection {
             SimpleQueryMessage::CommandComplete(rows) => Some(rows),
             _ => None,
         });
-        // The first number is that of `begin`.
+        // Skips the row count of `begin`.
         Ok(rows.skip(1).collect())
     }
 

@@ -1,4 +1,4 @@
-//! sqlx 0.9 and 0.8 on PostgreSQL: their connections, of which `&mut *transaction` is one, and their pools as the database of a service.
+//! Adapters for sqlx 0.9 and 0.8 on PostgreSQL: connections, including `&mut *transaction`, and pools as a service's database.
 
 use crate::database::{Column, Connection, Database, Row};
 use crate::sql::{BoxError, Dialect, Sql, Value};
@@ -89,7 +89,7 @@ macro_rules! implement {
             }
 
             async fn commit(&mut self) -> Result<(), BoxError> {
-                // After a failed statement the server refuses the `select`, and so the commit. A commit alone would roll back, and
+                // After a failed statement the server refuses the `select`, so the call fails. A commit alone would roll back, and
                 // report success.
                 $sqlx::Executor::execute(self, $sqlx::raw_sql("select 1; commit")).await?;
                 Ok(())

@@ -1,4 +1,4 @@
-//! `tokio-postgres`: a client within a transaction, or its [`Transaction`].
+//! Adapters for `tokio-postgres`: a client within a transaction, or its [`Transaction`].
 
 use std::collections::HashMap;
 

@@ -63,8 +63,8 @@ impl From<&Message> for Mark {
         let id = match &uuid {
             Some(uuid) => uuid.to_string(),
             None => {
-                // A NUL, which no text of a message has, ends a source with a space. Otherwise the source "a b" with the id "c" would equal
-                // the source "a" with the id "b c".
+                // If the source contains a space, the separator is a NUL, which no text of a message contains. Otherwise the source "a b"
+                // with the id "c" would equal the source "a" with the id "b c".
                 let end = if message.source.contains(' ') { '\0' } else { ' ' };
                 bounded(format!("{}{end}{}", message.source, message.id))
             }
@@ -89,7 +89,7 @@ impl From<&Mark> for Mark {
 }
 
 /// Parses an id that is unique without its source: a UUID that is random or has a time. Any other UUID may be derived from a name, which
-/// two sources may have in common. So may 32 digits without hyphens, which are as likely an MD5 hash.
+/// two sources may have in common. An id of 32 digits without hyphens is not unique either, because it may be an MD5 hash.
 fn unique_uuid(id: &str) -> Option<Uuid> {
     let uuid = Uuid::try_parse(id).ok().filter(|_| id.contains('-'))?;
     let is_unique = uuid.get_variant() == Variant::RFC4122

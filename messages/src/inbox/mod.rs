@@ -99,7 +99,7 @@ impl Inbox {
     /// As [`once`](Self::once), but does not count a repeated delivery in the metrics.
     pub(crate) async fn mark(&self, sql: &mut impl Sql, mark: &Mark) -> Result<bool, BoxError> {
         let is_new = self.insert_mark(sql, mark).await?;
-        // Also for a repeated message, which a relay may have sent again, to another offset.
+        // Stores the offset of a duplicate, too: a message that the relay has sent again has a new offset.
         if let Some(offset) = mark.offset() {
             offset_table::store(sql, &self.consumer, offset).await?;
         }
@@ -141,7 +141,7 @@ impl Inbox {
     }
 
     /// Stores that this consumer needs its marks from today on. Otherwise a consumer with a shorter window would delete them. Returns the
-    /// day.
+    /// current day, by the server's clock.
     pub(crate) async fn keep_marks(&self, connection: &mut impl Connection) -> Result<i64, BoxError> {
         // The server's clock is the same for all processes.
         let today = match connection.dialect() {

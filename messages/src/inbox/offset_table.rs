@@ -58,8 +58,8 @@ static DELETE_ALL: Statement =
 const POSTGRES_COMPACT: &str =
     "delete from unanimo_inbox_offsets where consumer = $1 and log = $2 and next_offset between 0 and $3";
 
-/// Deletes one run of adjacent ranges, because a gap may hide the locked row of a dead letter whose branch is in doubt. The limit is their
-/// number: without it the statement would lock the next row, too.
+/// Deletes only one run of adjacent ranges, because a gap may hide the locked row of a dead letter whose branch is in doubt. The limit is
+/// the number of ranges in the run: without it the statement would lock the next row, too.
 const MARIADB_COMPACT: &str = "set statement innodb_lock_wait_timeout = 0 for delete from unanimo_inbox_offsets \
      where consumer = ? and log = ? and next_offset between ? and ? limit ?";
 
@@ -110,7 +110,8 @@ impl<D: Database> OffsetTable for Pool<D> {
             let mut next = found.first().map(|row| row.integer(0));
             if let Some(next) = &mut next {
                 *next = first_uncovered(*next, &read_ranges(sql, key, *next).await?);
-                // A range may be visible before it is durable. This write on the same connection returns only when it is durable, too.
+                // A range may be visible before it is durable. This write on the same connection returns only when the range is durable,
+                // too.
                 write_checkpoint(sql, key, *next).await?;
             }
             lease.give_back();

@@ -14,7 +14,7 @@ use crate::database::Database;
 use crate::message::Message;
 use crate::sql::BoxError;
 
-/// The reason of a No from a branch for which [`Inbox::once`] has returned false.
+/// The reason with which a branch votes No if [`Inbox::once`] has returned false.
 pub const HANDLED: &str = "the message was handled before";
 
 impl Inbox {
@@ -45,8 +45,8 @@ impl Inbox {
         let key = self.idempotency_key(message)?;
         let new_abort = match client.submit_with_key(&key, branches.clone(), timeout).await {
             Ok((transaction, Decision::Abort(reason))) if !is_repeated(&reason) => {
-                // Otherwise the idempotency key has returned the abort of an earlier attempt. Its cause may have been temporary, so the
-                // branches run again.
+                // A transaction from before this call belongs to an earlier attempt with the same idempotency key. The cause of its abort
+                // may have been temporary, so the branches run again.
                 let made = UNIX_EPOCH + Duration::from_millis(transaction.timestamp().unix_ms() + 1);
                 (made > began).then_some(reason)
             }

@@ -25,7 +25,8 @@ const POSTGRES: &str = "insert into unanimo_outbox (id, aggregatetype, aggregate
      where pg_advisory_xact_lock(hashtextextended($3::text, hashtextextended($2::text, \
      'unanimo_outbox'::regclass::oid::bigint))) is not null";
 
-/// As [`POSTGRES`]. The lock is one of 4,096 rows, chosen by the hash of topic and key, and taken before the position is drawn.
+/// MariaDB's version of [`POSTGRES`]. The lock is one of 4,096 rows, chosen by the hash of topic and key, and taken before the position is
+/// drawn.
 const MARIADB: &str = "insert into unanimo_outbox (id, aggregatetype, aggregateid, type, payload, trace_parent, transaction) \
      select ?, ?, ?, ?, ?, ?, ? from unanimo_outbox_turns where slot = crc32(concat(?, ' ', ?)) & 4095 for update";
 
@@ -176,7 +177,7 @@ impl Outbox {
         })
     }
 
-    /// The parameters of [`POSTGRES`], with which those of [`MARIADB`] begin.
+    /// The parameters of [`POSTGRES`], which are also the first parameters of [`MARIADB`].
     fn values<'a>(&'a self, headers: &'a Headers, event: Event<'a>) -> [Value<'a>; 6] {
         [
             Value::Text(&headers.id),

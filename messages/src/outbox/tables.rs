@@ -48,7 +48,7 @@ pub(crate) const PUBLICATION: &str = "select \
     'unanimo_outbox_' || outbox.oid::text \
     from pg_class outbox join pg_namespace namespace on namespace.oid = relnamespace where outbox.oid = 'unanimo_outbox'::regclass";
 
-/// As [`POSTGRES`]. Keys are compared byte by byte.
+/// MariaDB's version of [`POSTGRES`]. Keys are compared byte by byte.
 const MARIADB: &str = "create table if not exists unanimo_outbox (
     id char(36) character set ascii not null,
     aggregatetype varchar(255) not null,

@@ -24,13 +24,13 @@ pub(crate) struct Gaps {
     undeleted: BTreeSet<i64>,
 }
 
-/// A range of open positions, with both ends.
+/// An inclusive range of open positions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Gap {
     first: i64,
     last: i64,
-    /// Whether a skipped row lies between the previous gap and this one. Then they are never merged: skipped rows stay in the outbox, and
-    /// if they were open again, they could fill every page.
+    /// Whether a skipped row lies between the previous gap and this one. Such gaps are never merged: skipped rows stay in the outbox, and
+    /// reading them again could fill every page.
     follows_skipped: bool,
 }
 
@@ -60,7 +60,7 @@ impl Gaps {
         (!gaps.is_empty()).then(|| format!("(false{})", or_between(gaps)))
     }
 
-    /// Marks positions as read, which are in ascending order. True if there are more gaps now; the caller then calls
+    /// Marks positions as read. `rows` must be in ascending order. True if there are more gaps now; the caller then calls
     /// [`keep`](Self::keep) and [`merge`](Self::merge).
     pub(crate) fn close(&mut self, rows: &[(i64, RowUse)]) -> bool {
         let before = self.gaps.len();

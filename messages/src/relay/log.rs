@@ -25,23 +25,23 @@ const START_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Creating a slot waits for running transactions, and the server keeps log files until then. The timeout limits this wait, because one
 /// of the transactions may be a branch in doubt.
-const WAIT: &str = "set lock_timeout = '60s'";
+const SET_LOCK_TIMEOUT: &str = "set lock_timeout = '60s'";
 
 /// Interval at which the relay confirms what it has read, so that the server can delete log files.
-const CONFIRM_PAUSE: Duration = Duration::from_secs(1);
+const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Number of confirmations without a reply after which the connection counts as lost.
-const UNANSWERED: u32 = 60;
+const MAX_UNANSWERED: u32 = 60;
 
 /// Initial and maximum backoff before the relay restarts the replication.
-const FIRST_RETRY: Duration = Duration::from_secs(1);
-const LAST_RETRY: Duration = Duration::from_secs(60);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
 /// Initial and maximum backoff before the relay rereads the outbox, if a transaction that the log has reported is not visible yet.
-const FIRST_LOOK: Duration = Duration::from_millis(1);
-const LAST_LOOK: Duration = Duration::from_millis(50);
+const INITIAL_REREAD_BACKOFF: Duration = Duration::from_millis(1);
+const MAX_REREAD_BACKOFF: Duration = Duration::from_millis(50);
 
-/// Maximum number of queued transactions. Any further ones are found by the reads that the queued ones trigger.
+/// Maximum number of queued transactions. Further transactions are not queued: the pending reads find their messages.
 const TRANSACTIONS: usize = 1024;
 
 /// Reads `wal_level`, whether it is too low, and the synchronous standbys. From version 19 on the server raises the level when a slot is
@@ -74,7 +74,7 @@ impl Log {
         Self {
             committed,
             unseen: Vec::new(),
-            look_again: Backoff::new(FIRST_LOOK, LAST_LOOK),
+            look_again: Backoff::new(INITIAL_REREAD_BACKOFF, MAX_REREAD_BACKOFF),
             is_followed,
             follower: AbortOnDropHandle::new(tokio::spawn(follower.keep_following())),
         }
@@ -130,7 +130,7 @@ struct Follower {
 
 impl Follower {
     async fn keep_following(self) {
-        let (mut backoff, mut reported) = (Backoff::new(FIRST_RETRY, LAST_RETRY), String::new());
+        let (mut backoff, mut reported) = (Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF), String::new());
         loop {
             let Err(error) = self.follow().await;
             if self.is_followed.swap(false, Ordering::Relaxed) {
@@ -149,7 +149,7 @@ impl Follower {
     async fn follow(&self) -> Result<Infallible, BoxError> {
         let mut log = with_timeout(START_TIMEOUT, start(&self.connector)).await?;
         tracing::info!("the relay follows PostgreSQL's log");
-        let mut confirm = interval(CONFIRM_PAUSE);
+        let mut confirm = interval(CONFIRM_INTERVAL);
         confirm.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut unanswered, mut changes) = (0, Changes::default());
         loop {
@@ -171,7 +171,7 @@ impl Follower {
                     // While the server decodes a large transaction, it neither replies nor reports later transactions, so the relay
                     // polls.
                     self.is_followed.store(unanswered == 0, Ordering::Relaxed);
-                    if unanswered == UNANSWERED {
+                    if unanswered == MAX_UNANSWERED {
                         return Err("the server has not answered for a minute".into());
                     }
                     unanswered += 1;
@@ -192,7 +192,7 @@ async fn start(connector: &Connector) -> Result<Replication, BoxError> {
         format!("{error}. The role needs the attribute REPLICATION, and the server a free WAL sender (max_wal_senders)")
     })?;
     let process = log.run("select pg_backend_pid()").await?;
-    log.run(WAIT).await?;
+    log.run(SET_LOCK_TIMEOUT).await?;
     let create =
         format!("CREATE_REPLICATION_SLOT {slot}_{process} TEMPORARY LOGICAL pgoutput NOEXPORT_SNAPSHOT");
     log.run(&create).await.map_err(|error| {
@@ -307,7 +307,7 @@ mod tests {
         let mut log = Log {
             committed,
             unseen: Vec::new(),
-            look_again: Backoff::new(FIRST_LOOK, LAST_LOOK),
+            look_again: Backoff::new(INITIAL_REREAD_BACKOFF, MAX_REREAD_BACKOFF),
             is_followed: Arc::default(),
             follower: AbortOnDropHandle::new(tokio::spawn(pending())),
         };
@@ -315,7 +315,7 @@ mod tests {
         assert!(timeout(hour, log.committed()).await.is_err());
         assert!(sender.try_send(805).is_ok());
         for _ in 0..5 {
-            assert!(timeout(LAST_LOOK, log.committed()).await.is_ok());
+            assert!(timeout(MAX_REREAD_BACKOFF, log.committed()).await.is_ok());
             log.remove_visible("800:810:805");
         }
         log.remove_visible("806:810:");

@@ -33,10 +33,10 @@ use crate::sql::{BoxError, Dialect};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Interval between a standby relay's attempts to take over.
-const STANDBY_PAUSE: Duration = Duration::from_secs(1);
+const STANDBY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Interval of checks for rare changes: keys that an operator has released, a truncated outbox, and gaps of rolled back transactions.
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
+const CHANGE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum bytes of payloads in one read. A larger message is returned alone.
 const PAGE_BYTES: u64 = 8 << 20;
@@ -68,7 +68,7 @@ const CHECK: &str = "select @@innodb_autoinc_lock_mode = 2, concat(@@read_only) 
                      @@innodb_flush_log_at_trx_commit not in (1, 3) or @@log_bin and @@sync_binlog <> 1";
 
 /// Variants of the relay's statements that change no row, to test whether it has the rights for them.
-const TRIALS: [(&str, &str); 4] = [
+const PRIVILEGE_PROBES: [(&str, &str); 4] = [
     ("unanimo_outbox", "delete from unanimo_outbox where position = 0"),
     (
         "unanimo_outbox_turns",
@@ -87,7 +87,7 @@ const TRIALS: [(&str, &str); 4] = [
 ];
 
 /// Reads whether an operator has released a key, and the position of the next message.
-const LOOK: &str = "select exists (select 1 from unanimo_outbox_refused where is_released), \
+const CHECK_CHANGES: &str = "select exists (select 1 from unanimo_outbox_refused where is_released), \
      (select auto_increment from information_schema.tables where table_schema = database() and table_name = 'unanimo_outbox')";
 const DELETE_RELEASED: &str = "delete from unanimo_outbox_refused where is_released";
 const COUNT_STOPPED: &str = "select count(*) from unanimo_outbox_refused";
@@ -157,7 +157,7 @@ impl OutboxDatabase for MariaDbDatabase {
                 stands_by = true;
             }
             answered_at.send_replace(Instant::now());
-            sleep(STANDBY_PAUSE).await;
+            sleep(STANDBY_INTERVAL).await;
         }
         // Checked last, because the server may have become a replica while this relay stood by.
         outbox.check().await?;
@@ -174,9 +174,9 @@ impl Store for MariaDbStore {
     async fn read(&mut self, except: &[String], most: usize) -> Result<Page, BoxError> {
         let mut must_look = self.look_at <= Instant::now();
         if must_look {
-            self.look_at = Instant::now() + LOOK_PAUSE;
-            let (is_released, next): (bool, Option<i64>) = self.outbox.value(LOOK).await?;
-            // An error, because the positions of the messages in memory have to be dropped, too.
+            self.look_at = Instant::now() + CHANGE_CHECK_INTERVAL;
+            let (is_released, next): (bool, Option<i64>) = self.outbox.value(CHECK_CHANGES).await?;
+            // Fails the session, because the positions of the messages in memory are invalid, too.
             if next.is_some_and(|next| next <= self.gaps.after()) {
                 return Err("the positions of the outbox have started again, as after TRUNCATE; use DELETE while a relay runs".into());
             }
@@ -185,7 +185,7 @@ impl Store for MariaDbStore {
                 self.read_again().await?;
             }
         }
-        // Topics are never empty.
+        // The list in the query starts with `''`, which matches no topic.
         let topics: String = except
             .iter()
             .map(|topic| format!(", {}", literal(topic)))
@@ -278,7 +278,7 @@ impl MariaDbStore {
         Ok(found)
     }
 
-    /// Like [`read_gaps`](Self::read_gaps), for the gaps from this position on, as far as one look-up reaches.
+    /// Like [`read_gaps`](Self::read_gaps), for the gaps from this position on, limited to one query.
     async fn read_gaps_from(&mut self, first: i64) -> Result<Vec<GapRow>, BoxError> {
         let Some(gaps) = self.gaps.gaps_from(first) else {
             return Ok(Vec::new());
@@ -349,7 +349,7 @@ impl MariaDbOutbox {
                  innodb_flush_log_at_trx_commit and sync_binlog to 1"
             );
         }
-        for (table, trial) in TRIALS {
+        for (table, trial) in PRIVILEGE_PROBES {
             self.check_rights(table, trial).await?;
         }
         Ok(())

@@ -37,8 +37,8 @@ pub use refusals::Refusals;
 pub use refused::RefusedMessage;
 
 /// Initial and maximum backoff before the relay reopens the outbox.
-const FIRST_RETRY: Duration = Duration::from_millis(100);
-const LAST_RETRY: Duration = Duration::from_secs(10);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
 
 /// Sends the messages of a service's outbox to a broker, each after the commit of its transaction, and deletes those that the broker has
 /// confirmed.
@@ -136,7 +136,7 @@ async fn keep_working<D: OutboxDatabase, P: Publisher>(
     relay: RelayTask<D, P>,
     mut stop: watch::Receiver<bool>,
 ) {
-    let (mut backoff, mut reported) = (Backoff::new(FIRST_RETRY, LAST_RETRY), String::new());
+    let (mut backoff, mut reported) = (Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF), String::new());
     loop {
         let begun = Instant::now();
         // Runs as a separate task, so that a panic is handled like an error.
@@ -147,8 +147,8 @@ async fn keep_working<D: OutboxDatabase, P: Publisher>(
             Ok(Err(error)) => error,
             Err(panicked) => panicked.into(),
         };
-        // The length of the attempt does not count, because it may have waited for a single answer.
-        if *relay.answered_at.borrow() > begun + LAST_RETRY {
+        // Uses the time of the database's last reply, not the session's duration: the session may have hung on a single call.
+        if *relay.answered_at.borrow() > begun + MAX_BACKOFF {
             backoff.reset();
             reported.clear();
         }
@@ -212,7 +212,7 @@ mod tests {
                 answered_at.send_replace(Instant::now());
                 sleep(Duration::from_secs(1)).await;
             }
-            sleep(2 * LAST_RETRY).await;
+            sleep(2 * MAX_BACKOFF).await;
             Err("the freezing database did not answer".into())
         }
     }

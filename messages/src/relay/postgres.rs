@@ -33,17 +33,17 @@ use crate::sql::{BoxError, Dialect};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Interval between a standby relay's attempts to take over.
-const STANDBY_PAUSE: Duration = Duration::from_secs(1);
+const STANDBY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum number of positions in one read of a backlog, so that the read ends in time even if it skips all their messages.
-const STRETCH: i64 = 200_000;
+const MAX_SCAN_POSITIONS: i64 = 200_000;
 
 /// Maximum bytes of payloads in one read. A larger message is returned alone.
 const PAGE_BYTES: i64 = 8 << 20;
 
-/// The table is empty at one moment and full at the next, so the server's statistics may be outdated. These settings leave only the plan
-/// with the indexes, which the server makes once. It is not parallel, because the start of workers takes ten times as long as a usual
-/// read. The relay's commits need not be durable: if one is lost, the messages that it has deleted are sent again.
+/// The table is empty at one moment and full at the next, so the server's statistics may be outdated. These settings force an index plan,
+/// which the server makes once. Parallel plans are disabled, because starting their workers takes ten times as long as a usual read. The
+/// relay's commits need not be durable: if one is lost, the messages that it has deleted are sent again.
 const SETTINGS: &str = "set enable_seqscan = off; set enable_bitmapscan = off; set enable_hashjoin = off; set enable_mergejoin = off; \
                         set jit = off; set max_parallel_workers_per_gather = 0; set plan_cache_mode = force_generic_plan; \
                         set synchronous_commit = off; set statement_timeout = '60s'; set lock_timeout = '30s'";
@@ -179,7 +179,7 @@ struct Backlog {
 impl Backlog {
     /// The highest position of the next read.
     fn next_stop(&self) -> i64 {
-        self.after.saturating_add(STRETCH).min(self.last)
+        self.after.saturating_add(MAX_SCAN_POSITIONS).min(self.last)
     }
 }
 
@@ -207,7 +207,7 @@ impl OutboxDatabase for PostgresDatabase {
                 stands_by = true;
             }
             answered_at.send_replace(Instant::now());
-            sleep(STANDBY_PAUSE).await;
+            sleep(STANDBY_INTERVAL).await;
         }
         store.outbox.query(ADOPT, &[]).await?;
         store.read_again().await?;

@@ -1,11 +1,11 @@
-//! The messages in the relay's memory: which of them may be sent, have to wait, or were confirmed. Without IO.
+//! Tracks which messages in the relay's memory may be sent, have to wait, or were confirmed. This module does no IO.
 //!
 //! - At most one message of a key is in flight, so that the messages of a key keep their order at any broker.
 //! - A refused message stops its key until an operator has decided about it.
 //! - When the broker is unavailable for a topic, the relay retries one message of the topic with backoff, and drops the others from
 //!   memory, so that a full queue takes no memory from other topics. When the broker accepts messages for the topic again, the relay
 //!   first finishes its current pass over the outbox, and then reads the dropped messages in another pass. If it started again
-//!   immediately, a queue that is often full would prevent it from reaching the other topics behind a backlog.
+//!   immediately, a queue that is often full would starve the topics behind its backlog.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::time::Duration;
@@ -31,8 +31,8 @@ const UNAVAILABLE_TOPICS: usize = 512;
 const RETRIED_BYTES: usize = 128 << 20;
 
 /// Initial and maximum backoff for an unavailable topic.
-const FIRST_RETRY: Duration = Duration::from_millis(50);
-const LAST_RETRY: Duration = Duration::from_secs(10);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
 
 /// A message in the outbox.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -236,7 +236,7 @@ impl Queues {
                     None => {
                         self.drop_waiting(&topic);
                         self.recovered.remove(&topic);
-                        let mut backoff = Backoff::new(FIRST_RETRY, LAST_RETRY);
+                        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
                         let outage = TopicOutage {
                             position: row.position,
                             waiting: Some(row),
@@ -531,7 +531,7 @@ pub(crate) mod tests {
         assert_eq!(world.sent(), "full/b2");
         assert_eq!(world.queues.next_retry(), None);
         assert_eq!(world.fail("full/b2"), unavailable);
-        assert_eq!(world.queues.next_retry(), Some(world.now + 2 * FIRST_RETRY));
+        assert_eq!(world.queues.next_retry(), Some(world.now + 2 * INITIAL_BACKOFF));
 
         world.now = world.queues.next_retry().unwrap();
         assert_eq!(world.sent(), "full/b2");

@@ -92,7 +92,7 @@ impl Refusals {
         Ok(count.unsigned_abs())
     }
 
-    /// As [`count_behind`](Self::count_behind), for all refused messages, by their number. Messages behind which none waits are left out.
+    /// As [`count_behind`](Self::count_behind), for all refused messages, by their number. Counts of zero are left out.
     ///
     /// # Errors
     ///

@@ -23,23 +23,23 @@ use crate::sql::BoxError;
 const PAGE: usize = 512;
 
 /// Polling intervals while idle and while busy. With a longer interval each read and each deletion has a larger batch.
-const IDLE_PAUSE: Duration = Duration::from_millis(60);
-const BUSY_PAUSE: Duration = Duration::from_millis(10);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(60);
+const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Linger: minimum time between two reads that the log has triggered, so that the second one returns a batch.
 const LINGER: Duration = Duration::from_millis(2);
 
 /// Interval at which stopped keys are counted.
-const COUNT_PAUSE: Duration = Duration::from_secs(10);
+const COUNT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Timeout of a call to the broker, in case the publisher has none.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Grace period for calls in flight when the relay stops.
-const LAST_CALLS: Duration = Duration::from_secs(5);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
 /// Minimum time between two equal log lines.
-const REPORT_PAUSE: Duration = Duration::from_secs(60);
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Maximum number of log lines that are kept to suppress duplicates.
 const REPORTS: usize = 256;
@@ -73,7 +73,7 @@ impl<P: Publisher> RelaySession<P> {
             publisher,
             queues: Queues::new(in_flight),
             calls: JoinSet::new(),
-            busy_pauses: Backoff::new(BUSY_PAUSE, IDLE_PAUSE),
+            busy_pauses: Backoff::new(BUSY_POLL_INTERVAL, IDLE_POLL_INTERVAL),
             metrics,
             answered_at,
             reported: HashMap::new(),
@@ -93,7 +93,7 @@ impl<P: Publisher> RelaySession<P> {
             if begun >= count_at {
                 let stopped = self.meanwhile(store.count_stopped()).await?;
                 self.metrics.show_stopped(stopped);
-                count_at = begun + COUNT_PAUSE;
+                count_at = begun + COUNT_INTERVAL;
             }
             // Called before the read, because the read also returns messages that were committed while the log reported none.
             let log_pause = store.log_pause();
@@ -101,7 +101,7 @@ impl<P: Publisher> RelaySession<P> {
             // Calls to the broker continue during the clean-up.
             if begun >= clean_up_at || self.queues.room() < PAGE {
                 self.clean_up(store).await?;
-                clean_up_at = begun + BUSY_PAUSE;
+                clean_up_at = begun + BUSY_POLL_INTERVAL;
             }
             self.answered_at.send_replace(Instant::now());
             if has_more && self.queues.room() >= PAGE {
@@ -110,9 +110,9 @@ impl<P: Publisher> RelaySession<P> {
             let pause = match log_pause {
                 _ if self.queues.is_busy() => self.busy_pauses.next_pause(),
                 Some(pause) if self.queues.is_idle() => pause,
-                _ => IDLE_PAUSE,
+                _ => IDLE_POLL_INTERVAL,
             };
-            // If no call is free, or the memory is full, new messages would only wait in memory. A later read returns them in a larger
+            // Backpressure: at the limit of calls or of memory, new messages would only wait. A later read returns them in a larger
             // batch.
             let listens = self.queues.has_free_calls() && self.queues.room() >= PAGE;
             let waiting = async {
@@ -129,7 +129,7 @@ impl<P: Publisher> RelaySession<P> {
             self.meanwhile(waiting).await;
         }
         self.queues.close();
-        let deadline = Instant::now() + LAST_CALLS;
+        let deadline = Instant::now() + SHUTDOWN_GRACE;
         while let Ok(Some(ended)) = timeout_at(deadline, self.calls.join_next()).await {
             self.finish(ended);
         }
@@ -236,7 +236,7 @@ impl<P: Publisher> RelaySession<P> {
             self.reported.clear();
         }
         let before = self.reported.get(&text);
-        let is_new = before.is_none_or(|before| now > *before + REPORT_PAUSE);
+        let is_new = before.is_none_or(|before| now > *before + REPORT_INTERVAL);
         if is_new {
             self.reported.insert(text, now);
         }

@@ -1,4 +1,4 @@
-//! The order of the steps, and how a saga moves between them. Without IO and clock.
+//! The order of the steps, and how a saga moves between them. This module does no IO and reads no clock.
 
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use super::step::{Action, Step};
 use crate::dead_letters::NEVER;
 use crate::sql::BoxError;
 
-/// After this time a saga gets its command again, because a broker may have lost it, or an operator may have discarded it. The time is
-/// long, because a command may also be late behind the backlog of a slow consumer. But a command may repeat a call, so the time is
-/// shorter than the day for which external services often store idempotency keys.
+/// After this time a saga gets its command again, because a broker may have lost it, or an operator may have discarded it. The timeout is
+/// long, because a command may also be late behind the backlog of a slow consumer. But a command may repeat a call, so the timeout stays
+/// below one day, a common retention of idempotency keys.
 pub(super) const LOST_AFTER: Duration = Duration::from_secs(12 * 60 * 60);
 
 /// The steps of a saga in this version of the service. A stored saga may have begun with another version.
@@ -88,7 +88,7 @@ impl<C, S> Plan<C, S> {
     /// Begins the compensation after the current step has failed, or was given up.
     pub(super) fn fail(&self, record: &mut Record, reason: String, now: i64) {
         let step = self.find(&record.step);
-        // A step that runs in a transaction was rolled back; if it has waited before, `effects` has it already. A call may have had its
+        // A step that runs in a transaction was rolled back; if it has waited before, it is already in `effects`. A call may have had its
         // effect at an earlier attempt whose reply was lost, even if the last attempt was refused.
         if step.is_none_or(|step| matches!(step.run, Action::Call(_))) {
             record.add_effect();

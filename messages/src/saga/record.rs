@@ -71,7 +71,7 @@ impl Record {
         matches!(self.status, Status::Finished | Status::Compensated)
     }
 
-    /// Adds the current step to those that have to be compensated if the saga fails.
+    /// Records that the current step has to be compensated if the saga fails.
     pub(super) fn add_effect(&mut self) {
         if self.effects.last() != Some(&self.step) {
             self.effects.push(self.step.clone());

@@ -122,13 +122,13 @@ pub(super) static FIND: Statement = select!(
      where s.saga = $1 and s.id = $2"
 );
 
-/// Without sagas that need an operator.
+/// Lists the sagas with a status, except those that need an operator.
 pub(super) static LIST: Statement = select!(
     "from unanimo_sagas s left join unanimo_blocked_keys k on k.consumer = s.saga and k.lane = concat('saga ', s.id) \
      where s.saga = $1 and s.status = $2 and s.id > $3 and (k.due is null or k.due < 9223372036854775807) order by s.id limit $4"
 );
 
-/// Only sagas that need an operator.
+/// Lists the sagas that need an operator.
 pub(super) static LIST_STOPPED: Statement = select!(
     "from unanimo_blocked_keys k join unanimo_sagas s on s.saga = k.consumer and s.id = substring(k.lane from 6) \
      where k.consumer = $1 and k.lane like 'saga %' and k.due = 9223372036854775807 and s.id > $2 order by s.id limit $3"

@@ -27,7 +27,8 @@ use crate::outbox::MAX_PAYLOAD;
 use crate::sql::{BoxError, Dialect, Sql as _};
 
 /// After a deadlock MariaDB rolls back the whole transaction, but the step may ignore the error and continue. Without autocommit its next
-/// statement begins another transaction. That one lacks the savepoint, so the release of the savepoint before the commit fails.
+/// statement begins another transaction. The new transaction lacks the savepoint, so releasing the savepoint fails, and nothing is
+/// committed.
 const WITHOUT_AUTOCOMMIT: &str = "set autocommit = 0";
 const SAVEPOINT: &str = "savepoint unanimo_step";
 const RELEASE: &str = "release savepoint unanimo_step";
@@ -162,7 +163,7 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
                 (progress, Some(sql))
             }
             Some(Action::Call(run)) => {
-                // Closed before the call, so that it holds no locks during the call.
+                // Closes the connection, so that no locks are held during the call.
                 drop(sql);
                 let keys = record.call_keys(&self.saga.name);
                 let running = async { run(keys, &mut state).await };

@@ -75,8 +75,8 @@ pub(crate) async fn unacknowledged_messages_come_again_before_later_ones<S: Subs
     }
 }
 
-/// Receives message `n`, and skips redeliveries of earlier ones. A stall of the machine may cause these, although the messages are
-/// acknowledged.
+/// Receives message `n`, and skips redeliveries of earlier ones. A stall of the machine may cause redeliveries even of acknowledged
+/// messages.
 pub(crate) async fn receive_nth<S: Subscriber>(n: usize, subscriber: &mut S) -> Delivery<S::Receipt> {
     let receiving = async {
         loop {

@@ -166,7 +166,7 @@ async fn running_steps_do_not_delay_the_deadlines_of_other_sagas() {
     running.begin().await.unwrap();
     for id in ["1", "2", "3"] {
         assert!(shop.begin(&saga, id).await);
-        // Due before the last one. The row stays locked, as by a step.
+        // This saga is due before the last saga. Its row stays locked, as if a step were running.
         let lock = format!("update unanimo_sagas set due = 0 where saga = 'locked' and id = '{id}'");
         shop.world.run(&lock).await;
         running.run(&lock).await.unwrap();

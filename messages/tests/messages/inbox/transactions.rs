@@ -174,7 +174,7 @@ async fn a_message_has_its_effects_in_all_services_once() {
     for process in processes {
         process.await.unwrap();
     }
-    // Awaited, because participants apply a commit after its outcome is reported.
+    // The test waits, because participants apply a commit after its outcome is reported.
     let nothing_prepared = "select count(*) from pg_prepared_xacts where gid like 'unanimo/shop/%'";
     shop.shipping.wait_for(0, nothing_prepared).await;
     assert_eq!(shop.shipped().await, [30, 30]);

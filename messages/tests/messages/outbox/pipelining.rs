@@ -90,7 +90,7 @@ async fn each_next_call_returns_the_error_of_a_message_and_nothing_is_committed(
         .unwrap_err();
     send(&mut sql, "a2").await.unwrap();
     sql.commit().await.unwrap_err();
-    // Outside of a transaction there may be no next call.
+    // Outside of a transaction `send` does not pipeline, because there may be no next call to return the error.
     send(&mut sql, "bad").await.unwrap_err();
     sql.begin().await.unwrap();
     send(&mut sql, "bad").await.unwrap();
