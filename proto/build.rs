@@ -29,8 +29,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Declares lists of members as `bytes`, which has the same wire format. Most lists equal that of an earlier message, and comparing
-/// the encoded bytes takes a tenth of decoding them. If a sender repeats the field, the last list counts instead of a merged one.
+/// Declares lists of members as `bytes`, which has the same wire format. Most messages repeat the list of an earlier message, and comparing
+/// the encoded bytes is ten times as fast as decoding them. If a sender repeats the field, the last list wins; the lists are not merged.
 fn keep_lists_encoded(descriptors: &mut FileDescriptorSet) {
     let messages = descriptors
         .file

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! The tag is a checksum, the first eight bytes of a SHA-256 over the other fields. It detects corruption, truncation and manual
-//! edits. It is no signature: anyone can compute one. TLS and the services' own authentication keep forgers out, as for every other
+//! edits. It is not a signature: anyone can compute one. TLS and the services' own authentication keep forgers out, as for every other
 //! field of a call.
 
 use std::fmt::Write as _;
@@ -34,7 +34,7 @@ pub const HOLD_KEY: &str = "unanimo-hold-ms";
 /// Format version of both values.
 const VERSION: &str = "1";
 /// Maximum length of a value. Valid ones are shorter: two names of 64 bytes, an id and numbers.
-const LONGEST_BYTES: usize = 512;
+const MAX_VALUE_BYTES: usize = 512;
 
 /// The transaction that a call belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ pub struct BranchReport {
     pub transaction: TransactionId,
     /// The participant that the call reached.
     pub participant: ParticipantId,
-    /// The participant's generation. Work that joined in an earlier one is lost.
+    /// The participant's generation. Work that joined in an earlier generation is lost.
     pub generation: Generation,
     /// The state of the branch after the call.
     pub state: BranchState,
@@ -242,9 +242,9 @@ fn seal(key: &'static str, fields: &[&str]) -> String {
 
 /// Checks version and tag, and returns the fields between them.
 fn open<'a, const N: usize>(key: &'static str, text: &'a str) -> Result<[&'a str; N], BadContext> {
-    let fields: Vec<&str> = text.split(';').take(LONGEST_BYTES).collect();
+    let fields: Vec<&str> = text.split(';').take(MAX_VALUE_BYTES).collect();
     let version = fields[0];
-    if version != VERSION || fields.len() != N + 2 || text.len() > LONGEST_BYTES {
+    if version != VERSION || fields.len() != N + 2 || text.len() > MAX_VALUE_BYTES {
         return Err(BadContext::OtherForm {
             key,
             fields: fields.len(),

@@ -13,7 +13,7 @@ use unanimo_core::with_causes;
 pub const ERROR_DOMAIN: &str = "unanimo";
 
 /// Upper limit for retry hints.
-const LONGEST_HINT: Duration = Duration::from_secs(2);
+const MAX_RETRY_HINT: Duration = Duration::from_secs(2);
 
 /// Why a call was refused, sent as `google.rpc.ErrorInfo.reason`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -158,7 +158,7 @@ pub fn refusal(reason: ErrorReason, message: impl Into<String>) -> Status {
     )
 }
 
-/// Refuses a caller without permission. The reason is that of a malformed call, because released clients know it and treat it as
+/// Refuses a caller without permission. The reason is `MALFORMED`, because released clients know it and treat it as
 /// definite.
 pub fn forbidden(message: impl Into<String>) -> Status {
     refuse_caller(Code::PermissionDenied, message)
@@ -210,7 +210,7 @@ pub fn describe(status: &Status) -> String {
 /// The retry hint of a refusal, two seconds at most. Unanimo's own hints never exceed that, and a proxy's value is not trusted.
 pub fn retry_after(status: &Status) -> Option<Duration> {
     let hint = status.get_details_retry_info()?.retry_delay?;
-    Some(hint.min(LONGEST_HINT))
+    Some(hint.min(MAX_RETRY_HINT))
 }
 
 /// Whether a retry of the unchanged call is pointless.
@@ -279,7 +279,7 @@ mod tests {
         for seconds in [3, 3600, i64::MAX as u64] {
             let hint = Duration::from_secs(seconds);
             let status = with_retry_after(ErrorReason::NoLeader, "electing", hint);
-            assert_eq!(retry_after(&status), Some(LONGEST_HINT));
+            assert_eq!(retry_after(&status), Some(MAX_RETRY_HINT));
         }
     }
 

@@ -15,7 +15,7 @@ use crate::{ErrorReason, refusal};
 /// In a coordinator's call to a participant or another node: the identity of its cluster. In an initiator's call: the identity that
 /// it expects.
 const CLUSTER: &str = "unanimo-cluster-identity";
-/// In a participant's call to its cluster: the identity of the cluster that it made its promises to.
+/// In a participant's call to its cluster: the identity of the cluster in which it prepared its branches.
 const MEMBER_OF: &str = "unanimo-member-of";
 
 /// The role of the caller, which selects the header.
@@ -107,7 +107,7 @@ pub fn named_identity(metadata: &MetadataMap, caller: Caller) -> Result<Option<C
         .map_err(|error| refusal(ErrorReason::Malformed, format!("{}: {error}", caller.key())))
 }
 
-/// Refuses a call to a cluster with these settings if it names another identity.
+/// Refuses a call that names another cluster identity than the one in these settings.
 ///
 /// # Errors
 ///

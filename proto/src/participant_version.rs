@@ -4,7 +4,7 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 
 const VERSION: &str = "unanimo-version";
 
-/// Longer values come from other software.
+/// Maximum length of a version. This library never sends a longer value.
 const MAX_BYTES: usize = 64;
 
 /// Adds the version of this library to a registration.
@@ -12,7 +12,7 @@ pub fn add_version(metadata: &mut MetadataMap) {
     metadata.insert(VERSION, MetadataValue::from_static(env!("CARGO_PKG_VERSION")));
 }
 
-/// The version in a registration; none from earlier versions and other libraries.
+/// The version in a registration; none if the participant uses an earlier version or another library.
 pub fn version_in(metadata: &MetadataMap) -> Option<&str> {
     let version = metadata.get(VERSION)?.to_str().ok()?;
     Some(version).filter(|version| version.len() <= MAX_BYTES)

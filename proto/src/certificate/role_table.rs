@@ -1,4 +1,4 @@
-//! Maps certificates to roles, including those of authorities that write no role into them.
+//! Maps certificates to roles. Also supports external authorities, whose certificates name no role.
 
 use std::collections::BTreeMap;
 use std::str::FromStr as _;
@@ -23,9 +23,9 @@ pub struct RoleTable {
 /// The name by which an entry matches a certificate. The whole name must be equal.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Holder {
-    /// By the only URI among its subject alternative names.
+    /// The only URI among the certificate's subject alternative names.
     Uri(String),
-    /// By its subject, such as `CN=billing,O=Shop`.
+    /// The certificate's subject, such as `CN=billing,O=Shop`.
     Subject(String),
 }
 
@@ -79,7 +79,7 @@ impl RoleTable {
     ///
     /// # Errors
     ///
-    /// Those of [`insert`](Self::insert).
+    /// The errors of [`insert`](Self::insert).
     pub fn of_names<'a>(
         cluster: ClusterId,
         names: impl IntoIterator<Item = (&'a str, &'a str)>,
@@ -104,7 +104,7 @@ impl RoleTable {
     pub fn insert(&mut self, holder: Holder, role: Role) -> Result<(), BadEntry> {
         let principal = Principal::new(self.cluster.clone(), role)?;
         let holder = match holder {
-            Holder::Subject(subject) => Holder::Subject(usual_spelling(&subject)?),
+            Holder::Subject(subject) => Holder::Subject(normalize_subject(&subject)?),
             uri @ Holder::Uri(_) => uri,
         };
         if self.entries.contains_key(&holder) {
@@ -150,7 +150,7 @@ impl RoleTable {
 }
 
 /// The subject as [`Certificate::subject`] spells it.
-fn usual_spelling(subject: &str) -> Result<String, BadEntry> {
+fn normalize_subject(subject: &str) -> Result<String, BadEntry> {
     let name = Name::from_str(subject).ok().filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| BadEntry::BadSubject(subject.to_owned()))?;
     Ok(name.to_string())

@@ -48,7 +48,7 @@ pub fn encode_members(members: &Members) -> Bytes {
     encode_unless_known(|known| known == members, || members.clone())
 }
 
-/// The cached list of the same members, if there is one, else the list itself. Shared lists are compared by pointer instead of by
+/// Interns a list: returns the cached list of the same members, or else the argument. Interned lists are compared by pointer instead of by
 /// names.
 pub fn known_members(members: Members) -> Members {
     RECENT.with_borrow_mut(|recent| match recent.find(|(_, known)| *known == members) {

@@ -34,7 +34,7 @@ pub enum ParticipantReply {
         /// The end of the journal at that time, if the participant reports it.
         reached: Option<Witness>,
     },
-    /// Reply to an Abort: the branch holds nothing. If a crash loses its tombstone, a branch that had promised takes its holds again, and
+    /// Reply to an Abort: the branch holds nothing. If a crash loses its tombstone, a branch that was prepared reacquires its holds and
     /// inquires.
     Aborted,
 }
@@ -101,7 +101,7 @@ fn write(last: &mut Option<Sender>, answer: ParticipantAnswer) -> (Option<wire::
         }
         ParticipantReply::Aborted => (None, Answer::Aborted(wire::Aborted {})),
     };
-    // Without a position the generation does not matter, so that of the previous sender is kept.
+    // Without a position the generation does not matter, so the previous sender's generation is reused.
     let generation = witness.map(|witness| witness.generation);
     let known = last.as_ref().map(|last| last.generation);
     let sender = Sender {

@@ -151,7 +151,7 @@ impl LastCall {
     }
 
     fn read(&mut self, call: v1::ParticipantCall) -> Result<ParticipantCall, MalformedMessage> {
-        // Cleared first: if these fields are malformed, later calls must not inherit those of an earlier call.
+        // Cleared first: if these fields are malformed, later calls must not inherit stale values from an earlier call.
         if matches!(&call.call, Some(Call::Prepare(prepare)) if prepare.members.is_some()) {
             self.members = None;
         }

@@ -73,7 +73,7 @@ fn shared(addresses: &[String]) -> Result<Addresses, MalformedMessage> {
         });
     }
     let parsed = addresses.iter().map(|address| match parse(FIELD, address)? {
-        // The call's source address could stand in for the host of one process only.
+        // An unspecified host means the call's source address, which is right for only one of the processes.
         address if address.is_unspecified() => Err(MalformedMessage::UnspecifiedHost { address }),
         address => Ok(address.to_string()),
     });

@@ -9,8 +9,8 @@ use tokio::task::yield_now;
 /// tasks. More than three yields add nothing to a batch.
 const YIELDS: u8 = 3;
 
-/// Yields to the ready tasks of this worker three times. Called before messages are sent or entries proposed: without it
-/// transactions that began together drift apart, and each costs messages and fsyncs of its own.
+/// Yields to the ready tasks of this worker three times. Called before messages are sent or Raft entries are proposed. Without the yields,
+/// transactions that began together drift apart and stop sharing messages and fsyncs.
 ///
 /// A task that blocks the worker delays the caller, even if another worker is idle.
 pub async fn yield_to_ready_tasks() {
@@ -66,7 +66,7 @@ mod tests {
     const CHAINS: usize = 4;
     const LINKS: usize = 12;
 
-    /// Tasks that each do something and make the next one ready.
+    /// Spawns chains of tasks, in which each task wakes the next.
     fn begin_chains() -> (JoinSet<()>, Arc<AtomicUsize>) {
         let done = Arc::new(AtomicUsize::new(0));
         let mut chains = JoinSet::new();

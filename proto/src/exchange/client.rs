@@ -39,7 +39,7 @@ pub struct StreamClient<E: Exchange> {
 
 struct ClientState<E: Exchange> {
     stream: Option<Arc<StreamHandle<E>>>,
-    /// Set if the server has no streams: until then all calls are unary.
+    /// Set if the server does not support streams: all calls are unary until this time.
     unary_until: Option<Instant>,
 }
 
@@ -52,7 +52,7 @@ impl<E: Exchange> Drop for StreamHandle<E> {
     }
 }
 
-/// Drop guard: forgets the call if its caller goes away.
+/// Drop guard: forgets the call if the caller's future is dropped.
 struct ForgetOnDrop<E: Exchange>(PendingCall<E>);
 
 impl<E: Exchange> Drop for ForgetOnDrop<E> {
@@ -74,7 +74,7 @@ enum StartedCall<E: Exchange> {
     Failed(Status),
 }
 
-/// Drop guard of the task that receives answers: fails the pending calls if the task ends in any way, also with its runtime. The
+/// Drop guard of the task that receives answers: fails the pending calls however the task ends, including at runtime shutdown. The
 /// next call opens another stream.
 struct FailOnDrop<E: Exchange>(Arc<PendingCalls<E>>);
 
@@ -114,7 +114,7 @@ impl<E: Exchange> StreamClient<E> {
     ///
     /// # Errors
     ///
-    /// Those of the unary call. After `UNAVAILABLE` without an [`ErrorReason`](crate::ErrorReason) the outcome is unknown, unless
+    /// The errors of the unary call. After `UNAVAILABLE` without an [`ErrorReason`](crate::ErrorReason) the outcome is unknown, unless
     /// no connection was made.
     pub async fn call<F: Future<Output = Result<E::Answer, Status>>>(
         &self,
@@ -144,7 +144,7 @@ impl<E: Exchange> StreamClient<E> {
     ///
     /// # Errors
     ///
-    /// Those of [`call`](Self::call), and `DEADLINE_EXCEEDED`.
+    /// The errors of [`call`](Self::call), and `DEADLINE_EXCEEDED`.
     pub async fn call_until<F: Future<Output = Result<E::Answer, Status>>>(
         &self,
         deadline: Instant,
@@ -178,7 +178,7 @@ impl<E: Exchange> StreamClient<E> {
     ///
     /// # Errors
     ///
-    /// The call, if the stream cannot take it. Make it with [`call`](Self::call) then, and also if the answer is `UNIMPLEMENTED`.
+    /// Returns the call if the stream cannot take it. In that case, or if the answer is `UNIMPLEMENTED`, fall back to [`call`](Self::call).
     pub fn call_for(
         &self,
         listener: Arc<dyn Listener<E::Answer>>,
@@ -282,7 +282,7 @@ async fn receive_answers<E: Exchange>(opening: BoxFuture<'static, OpenResult<E>>
     }
 }
 
-/// The outgoing messages of one stream: all calls that are unsent when the connection has room share one.
+/// The outgoing messages of one stream. Whenever the connection can take a message, the unsent calls are batched into it.
 pub struct CallStream<E: Exchange> {
     calls: Arc<PendingCalls<E>>,
     some_unsent: bool,

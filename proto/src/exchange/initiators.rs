@@ -100,7 +100,7 @@ impl Exchange for Initiators {
     }
 }
 
-/// Serves a coordinator's stream with its unary calls, each cancelled at its deadline. See [`answer`].
+/// Serves a coordinator's stream: dispatches each call to its unary handler, and cancels it at its deadline. See [`answer`].
 pub fn answer_initiators<C: Coordinator + Clone>(
     coordinator: &C,
     calls: Request<Streaming<v1::InitiatorCalls>>,
@@ -137,7 +137,7 @@ pub fn answer_initiators<C: Coordinator + Clone>(
     ))
 }
 
-/// Adds the deadline, which [`DeadlineLayer`](crate::transport::DeadlineLayer) adds to a unary call.
+/// Adds the deadline to a streamed call, as [`DeadlineLayer`](crate::transport::DeadlineLayer) does for a unary call.
 fn with_deadline<M>(mut request: Request<M>, until: Instant) -> Request<M> {
     request.extensions_mut().insert(Deadline::at(until));
     request

@@ -1,11 +1,11 @@
-//! Many calls over one stream.
+//! Multiplexes many calls over one gRPC stream.
 //!
 //! A unary gRPC call costs more than everything that a coordinator and a participant do for a transaction. So concurrent calls are
 //! batched: [`StreamClient`] puts the waiting calls into one message, and [`answer`] carries out each call individually and puts
 //! the ready answers into one message. Before a message is sent, ready tasks run, because transactions advance in step and their
 //! next calls can join the batch. A low-priority call may also linger: see [`SendTiming`].
 //!
-//! The semantics are those of unary calls: the messages carry the same fields, an error is that of the unary call, and a broken
+//! The semantics are those of unary calls: the messages carry the same fields, a call fails with the same errors, and a broken
 //! stream leaves the outcome of each pending call unknown.
 
 mod batching;
@@ -27,8 +27,8 @@ pub use participants::{Participants, answer_participant};
 pub use pending::{Listener, PendingCall, SendTiming};
 pub use server::{Answers, MAX_PENDING, Responder, answer, answer_later};
 
-/// Maximum size of the calls in one message, in bytes: a quarter of the message limit. Batching gains nothing for larger calls and
-/// delays those behind them, so they are made as unary calls. Answers are small: their longest text is a reason of about a KiB.
+/// Maximum size of the calls in one message, in bytes: a quarter of the message limit. Larger calls are made as unary calls, because they
+/// gain nothing from batching and would cause head-of-line blocking. Answers are small: their longest text is a reason of about a KiB.
 const MESSAGE_BYTES: usize = crate::transport::MAX_MESSAGE_BYTES / 4;
 /// Maximum number of calls or answers in one message.
 const PER_MESSAGE: usize = 512;
@@ -44,7 +44,7 @@ pub trait Exchange: 'static {
     /// A batch of answers.
     type Answers: Send + 'static;
 
-    /// About how much the call adds to its message, in bytes.
+    /// The approximate encoded size of the call, in bytes.
     fn bytes(call: &Self::Call) -> usize;
     /// True if this call may block on locks that a queued Commit releases. Until it is answered, no call lingers.
     fn may_block(_call: &Self::Call) -> bool {

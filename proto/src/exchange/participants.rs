@@ -62,7 +62,7 @@ impl Exchange for Participants {
     }
 }
 
-/// Serves a participant's stream with its unary calls. See [`answer`].
+/// Serves a participant's stream: dispatches each call to its unary handler. See [`answer`].
 pub fn answer_participant<P: Participant + Clone>(
     participant: &P,
     calls: Request<Streaming<v1::ParticipantCalls>>,

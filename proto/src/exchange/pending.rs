@@ -25,8 +25,8 @@ pub trait Listener<A>: Send + Sync {
 pub enum SendTiming {
     /// As soon as the connection has room and the ready tasks have run.
     Soon,
-    /// With the next call that is sent soon, or after the linger time of a millisecond or two. There is no linger time while a call
-    /// that [may block](Exchange::may_block) has no answer.
+    /// With the next `Soon` call, or after a linger of one to two milliseconds. No call lingers while a call that [may
+    /// block](Exchange::may_block) is unanswered.
     Linger,
 }
 
@@ -41,7 +41,7 @@ pub(super) enum ReplyTo<A> {
 impl<A> ReplyTo<A> {
     fn send(self, answer: Result<A, Status>) {
         match self {
-            // Fails if the caller has gone away, which is no error.
+            // Fails if the caller has stopped waiting, which is harmless.
             Self::Caller(caller) => drop(caller.send(answer)),
             Self::Listener(listener, number) => listener.on_answer(number, answer),
         }
@@ -76,7 +76,7 @@ struct PendingState<E: Exchange> {
 }
 
 struct UnansweredCall<E: Exchange> {
-    /// The number of timeout checks before the call. A timer for each call would cost as much as sending it.
+    /// The count of timeout checks when the call was queued. It replaces a timer, which would cost as much as sending the call.
     checks: u64,
     may_block: bool,
     reply_to: ReplyTo<E::Answer>,
@@ -164,7 +164,7 @@ impl<E: Exchange> PendingCalls<E> {
         };
         state.unanswered.push_back((number, unanswered));
         state.unsent.push_back((number, call));
-        // The first unsent call wakes the sender. Later ones only matter if they end its linger.
+        // The first unsent call wakes the sender. Later calls wake it only if they end the linger.
         let sender = if state.unsent.len() == 1 || state.is_due() {
             state.sender.take()
         } else {
@@ -192,7 +192,7 @@ impl<E: Exchange> PendingCalls<E> {
         }
     }
 
-    /// Ready with true when a call is unsent, and with false when there will never be one.
+    /// Ready with true when a call waits to be sent, and with false when no further call will be added.
     pub(super) fn poll_unsent(&self, context: &mut Context<'_>) -> Poll<bool> {
         let mut state = self.lock();
         if !state.unsent.is_empty() {
@@ -229,7 +229,7 @@ impl<E: Exchange> PendingCalls<E> {
         batch
     }
 
-    /// Passes answers on. An answer to an unknown call is dropped: its caller has gone away.
+    /// Passes each answer to its caller. An answer to an unknown call is dropped: its caller has stopped waiting.
     pub(super) fn answer(&self, answers: Vec<NumberedMessage<Result<E::Answer, Status>>>) {
         let mut state = self.lock();
         let found: Vec<_> = answers

@@ -16,7 +16,7 @@ use crate::MalformedMessage;
 use crate::transport::Peer;
 
 /// Default limit for the calls of one stream whose answers have not been sent (R14), equal to the limit of concurrent unary calls on a
-/// connection. Beyond it the server stops reading, which is backpressure for the client.
+/// connection. At the limit the server stops reading (backpressure).
 pub const MAX_PENDING: usize = 4096;
 
 /// The answers of one stream, in the form that tonic expects.
@@ -138,7 +138,7 @@ impl<E: Exchange> Responder<E> {
         }
         state.unanswered -= 1;
         state.ready.push((self.number, answer));
-        // The first answer wakes the stream, which sends all that are ready. The last one ends its wait for more.
+        // The first answer wakes the stream, which sends all ready answers. The last outstanding answer ends the wait for a larger batch.
         let wakes = state.ready.len() == 1 || state.unanswered == 0;
         drop(state);
         if wakes {
@@ -205,7 +205,7 @@ where
     S: Stream<Item = Result<E::Calls, Status>> + Unpin,
     B: Fn(Result<E::Call, MalformedMessage>, Responder<E>) -> Option<BoxFuture<'static, ()>>,
 {
-    /// Accepts the calls that have arrived, up to the bound. Fails if later ones cannot be read.
+    /// Accepts the calls that have arrived, up to the bound. Fails if the next message cannot be read.
     fn accept_calls(&mut self, context: &mut Context<'_>) -> Result<(), Status> {
         if self.calls.is_some() && self.stopping.as_mut().poll(context).is_ready() {
             self.calls = None;
@@ -229,8 +229,8 @@ where
                 // The client has half-closed. If its connection broke, tonic drops this stream and with it the running calls, as it
                 // does with unary calls.
                 Poll::Ready(None) => self.calls = None,
-                // Ends the stream, because no further message can be read: the client would go on sending calls, and a pending one may wait
-                // for them.
+                // Ends the stream, because no further message can be read. Otherwise the client would keep sending calls that are never
+                // read, and a pending call may wait for one of them.
                 Poll::Ready(Some(Err(error))) => {
                     self.calls = None;
                     return Err(Status::unavailable(format!(

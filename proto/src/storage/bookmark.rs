@@ -33,7 +33,7 @@ pub struct Bookmark {
     pub closed: Option<(TransactionId, Position)>,
     /// Replay reads every record from this position on.
     pub read_from: Position,
-    /// Positions of the earlier promises that are open, oldest first. Replay reads them, too.
+    /// Positions of the earlier Prepared records whose branches have not ended, oldest first. Replay reads them, too.
     pub promises: Vec<Position>,
     /// Extents of ended branches above the watermark, oldest first.
     pub ends: Vec<EndsOfBranches>,

@@ -15,7 +15,7 @@ use super::{Connection, PlainText, descriptor_limit};
 
 /// Backoff after a failed accept, for example without a free file descriptor. The connection stays in the queue, so an immediate
 /// retry would spin.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Accepts the connections of one server.
 ///
@@ -37,8 +37,8 @@ impl Acceptor {
 
     /// As [`new`](Self::new), with this connection limit.
     pub fn with_limit(listener: TcpListener, connections: usize) -> Self {
-        // The default backlog is 128 connections. Further ones are delayed by a second, for example when all clients reconnect. If the call
-        // fails, the default remains.
+        // The default backlog is 128 connections. When it overflows, for example because all clients reconnect, further connections are
+        // delayed by a second. If `listen` fails, the default remains.
         let _ = listen(&listener, Backlog::MAXCONN);
         Self {
             listener,
@@ -79,7 +79,7 @@ impl Acceptor {
                              raise their limit (ulimit -n, LimitNOFILE= of systemd)"
                         );
                     }
-                    sleep(ACCEPT_PAUSE).await;
+                    sleep(ACCEPT_BACKOFF).await;
                 }
             }
         }

@@ -26,11 +26,10 @@ use crate::{ErrorReason, with_retry_after};
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Limit of the bytes in all unfinished messages of a server.
 const MAX_UNFINISHED_BYTES: usize = 256 * 1024 * 1024;
-/// Separate limit for services that need no permission, so that their callers cannot use up the other one. Their messages are
+/// Separate limit for services that need no permission, so that their callers cannot exhaust the main limit. Their messages are
 /// small.
 const MAX_UNFINISHED_PUBLIC_BYTES: usize = 1024 * 1024;
-/// Divisor of the limit: one caller other than a node may use a quarter of it, over all its connections, so that it cannot shut out
-/// the others.
+/// Quota for each caller other than a node: a quarter of the limit over all its connections, so that it cannot starve other callers.
 const CALLERS_PER_LIMIT: usize = 4;
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
@@ -151,8 +150,8 @@ impl Budget {
     }
 }
 
-/// The role whose messages count together. None for nodes, which forward the messages of all clients, and for callers without TLS, which
-/// cannot be distinguished.
+/// The role whose quota the peer's messages count against. None for nodes, which forward the messages of all clients, and for callers
+/// without TLS, which cannot be distinguished.
 fn limited_caller(peer: &Peer) -> Option<String> {
     let role = peer.principal()?.role();
     (role.kind() != RoleKind::Node).then(|| role.to_string())
@@ -168,9 +167,9 @@ struct ArrivingBody {
     budget: Arc<Budget>,
     /// How much of the budget this body uses.
     counted: usize,
-    /// The sender, until the body uses the budget for the first time.
+    /// The sender. Converted to `caller` when the body first uses the budget.
     peer: Option<Peer>,
-    /// The [limited caller](limited_caller) after that.
+    /// The [limited caller](limited_caller) whose quota this body uses.
     caller: Option<String>,
 }
 
@@ -286,7 +285,7 @@ mod tests {
     const MESSAGES: &[u8] = b"\0\0\0\0\x03abc\0\0\0\0\x01d";
     const FIRST: usize = 8;
 
-    /// Sends the parts with this pause before each, and then nothing more.
+    /// Sends each part after a delay, and then stalls.
     struct SlowBody {
         parts: VecDeque<&'static [u8]>,
         pause: Duration,

@@ -139,7 +139,8 @@ impl<IO: AsyncRead + Unpin> AsyncRead for Connection<IO> {
             return read;
         };
         if read.is_pending() {
-            // Received bytes are read before the deadline is checked, so a stalled server closes no client that was in time.
+            // Received bytes are read before the deadline is checked, so a stalled server does not disconnect a client whose preface
+            // arrived in time.
             let deadline = preface.deadline.as_mut();
             return deadline
                 .poll(context)

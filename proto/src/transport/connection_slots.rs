@@ -1,9 +1,9 @@
-//! Connection limits for each peer of a server, so that one host cannot shut out the others.
+//! Connection limits for each peer of a server, so that one host cannot starve the others.
 //!
-//! Before the handshake a server cannot tell a node from any other peer. So a new connection takes a slot as unfinished. Once half
-//! of all slots are taken, one address may have only a few unfinished connections; up to then it may have any number, because a
-//! proxy may connect for many clients concurrently. After the handshake a node always keeps its slot. All other peers share the slots
-//! that are not reserved for nodes, and one address gets at most three quarters of them.
+//! Before the handshake a server cannot tell a node from any other peer. So a new connection takes a slot, and counts as *unfinished* until
+//! its handshake is complete. Once half of all slots are taken, one address may have only a few unfinished connections; below that
+//! threshold it may have any number, because a proxy may connect for many clients concurrently. After the handshake a node always keeps its
+//! slot. All other peers share the slots that are not reserved for nodes, and one address gets at most three quarters of them.
 
 use std::collections::HashMap;
 use std::io;
@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::log_limiter::LogLimiter;
 
 /// One address may always have this many unfinished connections, also at a server with a low limit: browsers preconnect.
-const FEWEST_UNFINISHED: usize = 8;
+const MIN_UNFINISHED: usize = 8;
 
 /// Counts the refusals of all servers of the process, because they share its file descriptors.
 static REFUSED: AtomicU64 = AtomicU64::new(0);
@@ -87,11 +87,11 @@ impl ConnectionSlots {
         self.limit
     }
 
-    /// A slot for the handshake of a new connection. None if the limit is reached: the connection must be closed. The log reports
-    /// that at a limited rate.
+    /// A slot for the handshake of a new connection. None if the limit is reached: the connection must be closed. Refusals are logged with
+    /// a rate limit.
     pub(super) fn admit(self: &Arc<Self>, peer: SocketAddr) -> Option<ConnectionSlot> {
         let mut taken = self.taken();
-        let most = (self.limit / 16).max(FEWEST_UNFINISHED);
+        let most = (self.limit / 16).max(MIN_UNFINISHED);
         if taken.all >= self.limit {
             self.note_refusal(taken, peer, "");
             return None;

@@ -31,8 +31,8 @@ pub trait Connector: Send + Sync + 'static {
         0
     }
 
-    /// This connector as a shared object, with which a client can create channels in each runtime that uses it. If there is none, the
-    /// client creates its channels in its constructor, and they end with the runtime of that call.
+    /// This connector as a shared object, with which a client can create channels in each runtime that uses it. If this returns `None`, the
+    /// client creates its channels in its constructor, and they close with the runtime in which the constructor ran.
     fn to_shared(&self) -> Option<Arc<dyn Connector>> {
         None
     }

@@ -12,7 +12,7 @@ use tower::{Layer, Service};
 /// Header with the timeout of a call.
 const HEADER: &str = "grpc-timeout";
 /// tonic ends an overdue call with `CANCELLED`. This layer ends it a millisecond earlier, with `DEADLINE_EXCEEDED`.
-const AHEAD: Duration = Duration::from_millis(1);
+const DEADLINE_MARGIN: Duration = Duration::from_millis(1);
 
 /// The deadline of a request, in its extensions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +73,7 @@ where
             return Either::Left(self.inner.call(request));
         };
         request.extensions_mut().insert(Deadline::at(until));
-        let answering = timeout_at(until - AHEAD, self.inner.call(request));
+        let answering = timeout_at(until - DEADLINE_MARGIN, self.inner.call(request));
         Either::Right(
             async move {
                 match answering.await {

@@ -1,4 +1,4 @@
-//! Accepted connections for a tonic server, after the handshakes of those with TLS.
+//! The stream of accepted connections for a tonic server. A TLS connection is yielded after its handshake.
 
 use std::io;
 use std::net::SocketAddr;

@@ -2,7 +2,7 @@
 //!
 //! A broken network path can leave a dead HTTP/2 connection to which the channel keeps sending calls. So every call has a deadline,
 //! both ends use keep-alive, and a channel reconnects once keep-alive has closed the connection. Participants are not pinged;
-//! coordinators probe those that have not answered a call.
+//! coordinators probe a participant that has not answered a call.
 
 mod accept;
 mod address;

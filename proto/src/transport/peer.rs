@@ -43,7 +43,7 @@ impl Peer {
         extensions.get()
     }
 
-    /// Replaces the principal of the node that forwarded a call by that of the client. None if the client used plain text.
+    /// For a forwarded call: replaces the forwarding node's principal with the client's, which is None if the client used plain text.
     #[must_use]
     pub fn on_behalf_of(self, principal: Option<Principal>) -> Self {
         let principal = principal.map(Arc::new);

@@ -3,7 +3,7 @@
 /// Size of the prefix of each message: a byte that says whether it is compressed, and four with its length.
 const PREFIX_BYTES: usize = 5;
 
-/// The message of which a part has arrived.
+/// A partially received message.
 #[derive(Debug, Default)]
 pub(super) struct UnfinishedMessage {
     prefix: [u8; PREFIX_BYTES],

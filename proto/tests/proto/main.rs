@@ -1,6 +1,6 @@
-//! Messages, records, and the calls that carry them.
+//! Tests of messages, records, streams and transport.
 
-// In a test a panic is the report.
+// A test reports its failure by a panic.
 #![allow(clippy::unwrap_used)]
 
 mod authority;

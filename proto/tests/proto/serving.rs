@@ -23,7 +23,7 @@ pub(crate) const HOST: Ipv4Addr = Ipv4Addr::LOCALHOST;
 pub(crate) const OTHER_HOST: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 
 /// For servers whose clients do not answer pings.
-pub(crate) const PATIENT: Keepalive = Keepalive {
+pub(crate) const LONG_KEEPALIVE: Keepalive = Keepalive {
     connect_timeout: TIMEOUT,
     interval: TIMEOUT,
     timeout: TIMEOUT,
@@ -42,7 +42,7 @@ async fn serve(connections: usize) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let incoming = Acceptor::with_limit(listener, connections).incoming();
-    let server = PATIENT.server().add_service(SilentService);
+    let server = LONG_KEEPALIVE.server().add_service(SilentService);
     tokio::spawn(server.serve_with_incoming(incoming));
     address
 }
@@ -197,7 +197,7 @@ async fn a_call_whose_deadline_passes_ends_with_deadline_exceeded() {
     // tonic's own client would enforce the deadline itself.
     let (mut client, connection) = h2::client::handshake(stream).await.unwrap();
     tokio::spawn(connection);
-    // Many calls, because a race between tonic's timer and that of `DeadlineLayer` would change the code of only some.
+    // Many calls, because a race between the timers of tonic and `DeadlineLayer` would change the status code of only a few calls.
     for _ in 0..50 {
         let request = http::Request::post("http://test/test.SilentService/Call")
             .header("content-type", "application/grpc")

@@ -35,7 +35,7 @@ use unanimo_proto::v1::coordinator_client::CoordinatorClient;
 use unanimo_proto::{describe, never_sent};
 
 use crate::authority::{Authority, Validity};
-use crate::serving::{HOST, OTHER_HOST, PATIENT, connect_from, is_served};
+use crate::serving::{HOST, LONG_KEEPALIVE, OTHER_HOST, connect_from, is_served};
 
 /// How long anything may take before a test fails.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -138,7 +138,7 @@ async fn a_refused_end_gets_a_definite_error_with_the_reason() {
     let [authority, namesake, other] = ["authority", "authority", "other authority"].map(authority);
     let good = authority.folder("node/1");
     let (address, _) = serve(Some(&good)).await;
-    // A stranger trusts the authority of the good end, so that the good end refuses the connection.
+    // The untrusted peer trusts the server's authority, so that the refusal comes from the end with the valid certificate.
     let stranger = |issuer: &Authority| {
         let folder = issuer.folder("node/2");
         fs::write(folder.join("ca.crt"), authority.pem()).unwrap();
@@ -241,7 +241,7 @@ async fn connect(authority: &Authority, address: &str, folder: Option<&Path>) ->
     connector.connect(name, stream).await.unwrap()
 }
 
-/// A server that prefers P-384 gets a client's only share, and needs no second round trip.
+/// A server that prefers P-384 accepts the client's only key share, and needs no second round trip.
 #[tokio::test]
 #[allow(deprecated, reason = "the provider that the library uses")]
 async fn a_client_offers_only_quick_key_exchanges() {
@@ -348,7 +348,7 @@ async fn a_server_that_is_full_has_places_for_nodes() {
     let address = listener.local_addr().unwrap();
     let credentials = Credentials::open(authority.folder("node/1")).unwrap();
     let incoming = Acceptor::with_limit(listener, 16).incoming_with(Some(credentials));
-    let server = PATIENT.server().add_service(CallerEcho);
+    let server = LONG_KEEPALIVE.server().add_service(CallerEcho);
     tokio::spawn(server.serve_with_incoming(incoming));
     let mut open = Vec::new();
     for number in 0..14 {

@@ -91,7 +91,7 @@ impl TlsConfig {
         }
     }
 
-    /// Why peers refuse the certificate of this process, whatever authorities they trust.
+    /// Why peers refuse the certificate of this process, regardless of which authorities they trust.
     pub(super) fn refusal(&self) -> Option<String> {
         match self.check_own() {
             Ok(())
@@ -102,8 +102,7 @@ impl TlsConfig {
         }
     }
 
-    /// Refuses certificates for another role, because a process checks its role only at its start, and certificates that peers
-    /// would refuse.
+    /// Refuses a new certificate if peers would refuse it, or if it names another role: a process checks its role only at startup.
     pub(super) fn check_successor(&self, next: &Self) -> Result<(), String> {
         let (started, found) = (&self.principal, &next.principal);
         // The text of a role leaves out the participants that a client may use, which may change.
@@ -123,8 +122,8 @@ impl TlsConfig {
     }
 }
 
-/// Why peers would refuse the certificate of this process. Replaces the library's text, which includes the time of the check:
-/// with it, every check would log the same problem again.
+/// Why peers would refuse the certificate of this process. Replaces the library's text, which includes the time of the check and would
+/// defeat the deduplication of log lines.
 fn explain_refusal(error: &Error) -> String {
     let date = |time: UnixTime| Timestamp::from_unix_ms(time.as_secs().saturating_mul(1000)).date();
     match error {
@@ -163,7 +162,8 @@ fn expiry(verifier: &Verifier, chain: &[CertificateDer<'_>], own: &Certificate) 
     ends.into_iter().find(is_needed).unwrap_or(own.expires())
 }
 
-/// The last third of the validity: authorities that renew automatically issue certificates for days or hours.
+/// A renewal is due in the last third of the validity period, because authorities that renew automatically issue certificates for days or
+/// hours.
 fn renewal_due(valid_from: SystemTime, expires: SystemTime) -> SystemTime {
     let validity = expires.duration_since(valid_from).unwrap_or_default();
     expires - MAX_RENEWAL_TIME.min(validity / 3)
@@ -179,7 +179,7 @@ fn cluster(certificate: &Certificate) -> Result<ClusterId, String> {
     }
 }
 
-/// Not the process's default provider: a program with several providers has none.
+/// Avoids the process's default provider, because a program with several providers has no default.
 #[cfg(feature = "tls")]
 #[allow(
     deprecated,
@@ -204,7 +204,7 @@ fn client(
 ) -> Result<ClientConfig, Error> {
     let mut provider = CryptoProvider::clone(provider);
     let groups = &mut provider.kx_groups;
-    // A server would choose P-384, which takes many times the processor time, and a lost node makes all its peers reconnect.
+    // A server would choose P-384, which costs many times more CPU time, and a lost node makes all its peers reconnect.
     if groups.iter().any(|group| group.name() == NamedGroup::X25519) {
         groups.retain(|group| group.name() != NamedGroup::secp384r1);
     }

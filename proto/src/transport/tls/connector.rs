@@ -109,8 +109,8 @@ impl Credentials {
     /// transactions.
     ///
     /// Its connection keeps the certificates that it was made with, and ends in the middle of calls when one of them expires or its
-    /// authority is removed. So make another channel once a day, and whenever [`reloads`](Self::reloads) has risen; running
-    /// calls continue on the earlier one.
+    /// authority is removed. So make another channel once a day, and whenever [`reloads`](Self::reloads) has risen; running calls continue
+    /// on the old channel.
     ///
     /// # Errors
     ///

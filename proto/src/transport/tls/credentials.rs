@@ -29,9 +29,9 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(SECONDS_PER_DAY);
 
 /// The certificate, the key and the trusted authorities of this process, from a folder with `ca.crt`, `tls.crt` and `tls.key`.
 ///
-/// Changes of the files apply to new connections within seconds. Open ones continue until their peer's certificate expires, or the
-/// new authorities do not admit it. If changed files are unusable, the log has an error, and the earlier ones stay in force; a
-/// certificate that is not valid yet replaces them once it is. Clones share the state.
+/// Changes of the files apply to new connections within seconds. An open connection continues until the peer's certificate expires or the
+/// new authorities refuse it. If the changed files are unusable, an error is logged, and the previous certificates stay in use. A
+/// certificate that is not valid yet takes effect once it becomes valid. Clones share the state.
 #[derive(Clone)]
 pub struct Credentials {
     shared: Arc<CredentialsState>,
@@ -68,8 +68,8 @@ impl Credentials {
     }
 
     /// As [`open`](Self::open), for certificates of another authority, which name no role. `names` has the subject or the URI of
-    /// each certificate, with its role: that of this process, and those of the nodes, of its callers and of the participants that it
-    /// calls. The nodes' configuration files have the same table (`[[roles]]`).
+    /// each certificate, with its role. It must cover this process, the nodes, its callers, and the participants that it calls. The nodes'
+    /// configuration files have the same table (`[[roles]]`).
     ///
     /// ```no_run
     /// # use unanimo_proto::transport::{Credentials, CredentialsError};
@@ -140,7 +140,7 @@ impl Credentials {
         self.current().renewal_due
     }
 
-    /// Why peers refuse the certificate of this process, such as its time or its extended key usage. None if they may accept it.
+    /// Why peers refuse the certificate of this process, such as its validity period or its extended key usage. None if they may accept it.
     pub fn refusal(&self) -> Option<String> {
         self.current().refusal()
     }

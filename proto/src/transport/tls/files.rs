@@ -42,7 +42,7 @@ pub enum CredentialsError {
     Unusable {
         /// The file.
         file: PathBuf,
-        /// The reason, without its content.
+        /// The reason, which never quotes the file's content.
         problem: String,
     },
     /// A name of another authority's certificates, or its role, is malformed.

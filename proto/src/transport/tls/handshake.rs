@@ -206,7 +206,7 @@ fn explain(error: &Error) -> String {
             CertificateError::Revoked => {
                 "an operator has revoked the peer's certificate: give the peer another one"
             }
-            // Authorities of one cluster have the same name: the library then tries the key of the wrong one.
+            // Authorities of one cluster have the same name: the library may try the wrong authority's key and report a bad signature.
             CertificateError::UnknownIssuer | CertificateError::BadSignature => {
                 "the authority of the peer's certificate is not trusted: use one of the cluster's authority there, or add its \
                  authority to ca.crt here"

@@ -9,7 +9,7 @@ use unanimo_core::access::Server;
 
 /// How long a server is remembered as one that speaks TLS. Later another server may have its address.
 const REMEMBERED_FOR: Duration = Duration::from_secs(600);
-/// Limit of the remembered servers. Beyond it no server is called in plain text.
+/// Limit of the remembered servers. Beyond the limit no server is called in plain text.
 const MAX_SERVERS: usize = 65_536;
 
 /// Servers that have spoken TLS lately, and are therefore not called in plain text.
