@@ -32,7 +32,7 @@ pub enum OpenError {
         /// The name of the file.
         file: String,
     },
-    /// Segments are missing between others, or before the oldest one.
+    /// There is a gap in the segments, or unreleased segments are missing before the oldest one.
     #[error("the {journal} lacks {file}: {reason}. {repair}")]
     MissingSegment {
         /// The name of the journal.

@@ -1,4 +1,4 @@
-//! The final error of a journal.
+//! The fatal error of a journal (fail stop).
 
 use std::io;
 use std::sync::Arc;

@@ -38,11 +38,11 @@ pub struct InspectedSegment {
     pub length: u64,
     /// The error in its header, if any.
     pub header_fault: Option<String>,
-    /// All valid frames, and the invalid one after the last record, by offset.
+    /// All valid frames, and the invalid frame after the last record, sorted by offset.
     pub frames: Vec<InspectedFrame>,
     /// The offset at which its records end. `None` if the journal ended in an earlier segment.
     pub tail: Option<u64>,
-    /// The range after the records that is not zero, although it should be.
+    /// The range of unexpected nonzero bytes after the records.
     pub leftover: Option<Range<u64>>,
 }
 
@@ -53,7 +53,7 @@ pub struct InspectedFrame {
     pub offset: u64,
     /// Its kind; `None` if it is not readable.
     pub kind: Option<FrameKind>,
-    /// Its position, or that of the last record before it.
+    /// The position of the record. In other frames, the position of the preceding record.
     pub sequence: Sequence,
     /// Everything up to this position was durable when the frame was written.
     pub durable_before: Sequence,

@@ -54,8 +54,8 @@ impl Journal {
 
     /// Appends a record and returns its position. `durable` is called when the record is on disk, or the journal has failed.
     ///
-    /// Positions and callbacks have the order of the calls. Callbacks run on the writer's thread, so they must be short and must not
-    /// panic. If this call returns an error, the callback is not called, and the record is not in the journal.
+    /// Positions are assigned, and callbacks run, in the order of the calls. Callbacks run on the writer's thread, so they must be short
+    /// and must not panic. If this call returns an error, the callback is not called, and the record is not in the journal.
     pub fn append(
         &self,
         payload: impl Into<Bytes>,
@@ -117,7 +117,7 @@ impl Journal {
     }
 
     /// Atomically truncates the journal after position `after`, and appends `payload`. After this call the truncated records cannot be
-    /// read. Positions are never reused: that of the new record is higher than those of the truncated ones. Otherwise as
+    /// read. Positions are never reused: the new record has a higher position than the truncated records. In other respects it behaves like
     /// [`append`](Journal::append).
     ///
     /// # Panics
@@ -307,7 +307,7 @@ fn locate(journal: &'static str, state: &State, sequence: Sequence) -> Result<Re
         ));
     }
     let behind = state.index.partition_point(|segment| segment.first <= sequence);
-    // Skips segments without records, because the record is in the one before them.
+    // Skips empty segments: the record is in the last segment before them.
     let segment = state
         .index
         .range(..behind)

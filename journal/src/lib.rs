@@ -22,7 +22,7 @@
 //! # Guarantees
 //!
 //! - Callbacks run in the order of the appends, after the forced write that covers them.
-//! - Positions ([`Sequence`]) increase by one. That of a durable record is never reused, not even after a truncation.
+//! - Positions ([`Sequence`]) increase by one. The position of a durable record is never reused, not even after a truncation.
 //! - The first error of a write or a sync is final (R10): every waiting and every later append gets [`JournalFailure`], nothing is retried,
 //!   and the hook of [`Journal::on_failure`] notifies the owner, which stops the process.
 //! - An opening removes a torn tail, and nothing else. If a durable record is missing or damaged, the opening returns an error with the
@@ -78,6 +78,6 @@ pub type Known<'a> = ReplayHint<'a>;
 #[deprecated(note = "use `DeferredCheck`")]
 pub type Unread = DeferredCheck;
 
-// The name of 0.1.0. Not an alias, through which a program could not import the variants.
+// The name in 0.1.0. A re-export, because a program cannot import variants through a type alias.
 #[doc(hidden)]
 pub use write::running_writer::DiskExecutor as Writing;

@@ -142,7 +142,7 @@ impl Disk for RealDisk {
 
 struct RealFile(File);
 
-/// Maximum bytes of one write. Segments are zeroed in writes of megabytes. The kernel would cache each of these as one large page, and
+/// Maximum bytes of one write. Segments are zeroed in writes of megabytes. The kernel would cache each such write as one large page, and
 /// each later write of a small record would traverse the whole page.
 const PIECE_BYTES: usize = 64 * 1024;
 

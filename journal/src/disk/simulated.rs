@@ -228,7 +228,7 @@ struct Handle {
 }
 
 impl Handle {
-    /// The machine. An error if it has restarted since the handle was opened.
+    /// Locks the machine. Fails if the machine has restarted since the handle was opened.
     fn machine(&self) -> io::Result<MutexGuard<'_, Machine>> {
         let machine = self.disk.lock();
         if machine.boot != self.boot {

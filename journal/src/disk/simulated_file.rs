@@ -66,7 +66,7 @@ impl SimulatedFile {
         }
     }
 
-    /// The unsynced bytes stay readable, but no later sync writes them.
+    /// Marks the unsynced bytes as clean: they stay readable, but no later sync writes them.
     pub(crate) fn forget_unsynced(&mut self) {
         self.unsynced.clear();
     }

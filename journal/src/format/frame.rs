@@ -10,20 +10,19 @@
 //! 24  durable_before  u64   everything up to this position was durable when the frame was written
 //! ```
 //!
-//! All numbers are little-endian. The checksum covers the address, so a frame at another address is invalid: after a misdirected write,
-//! as a copy in a payload, or from another segment. `previous` links each frame to the one before, so remnants of a torn group cannot
-//! become a part of the journal. A *chained* frame is any frame except a seal, which the next frame in the same segment
-//! overwrites.
+//! All numbers are little-endian. The checksum covers the address, so a misplaced frame is invalid: a misdirected write, a copy inside a
+//! payload, or a frame of another segment. `previous` links each frame to the one before, so remnants of a torn group cannot become a part
+//! of the journal. A *chained* frame is any frame except a seal, which the next frame in the same segment overwrites.
 
 use crate::sequence::Sequence;
 
 pub(crate) const ALIGNMENT: u64 = 8;
 pub(crate) const HEADER_BYTES: usize = 32;
 
-/// The body of a truncation begins with the last position that it keeps, and that of a release with the first one that it keeps.
+/// The body of a truncation or a release begins with a position: the last that a truncation keeps, or the first that a release keeps.
 const POSITION_BYTES: usize = 8;
 
-/// The maximum that a frame adds to its payload, without padding. A truncation adds the most.
+/// Maximum overhead of a frame, without padding. A truncation has the largest overhead.
 pub(crate) const OVERHEAD_BYTES: usize = HEADER_BYTES + POSITION_BYTES;
 
 /// The kind of a frame.
@@ -36,7 +35,7 @@ pub enum FrameKind {
     Record,
     /// Truncates the journal after a position. Its payload is the record that follows.
     Truncation,
-    /// Releases the records before a position. Segments without later records may be missing.
+    /// Releases the records before a position. Segments that hold only released records may be missing.
     Release,
     /// States that all records before it are durable. The next frame in the same segment overwrites it.
     Seal,

@@ -1,12 +1,12 @@
 //! Scans the frames of all segments in order, and finds the records, the tail, and the proof of durability. Read-only. Used to open and
 //! to inspect a journal.
 //!
-//! A frame belongs to the journal if its checksum is valid at its address, if it contains the checksum of the last frame before it that is
-//! not a seal, and if its position is the next one. The *tail* is the first address where this is not the case.
+//! A frame belongs to the journal if its checksum is valid at its address, if it contains the checksum of the previous frame (not counting
+//! seals), and if it has the next position. The *tail* is the first address without such a frame.
 //!
 //! Each frame contains the position up to which all records were durable when it was written. The *proof* is the highest such position in
-//! any valid frame, before or after the tail. If it is higher than that of the last valid record, durable records are missing, which a
-//! power loss cannot cause.
+//! any valid frame, before or after the tail. If the proof is higher than the position of the last valid record, durable records are
+//! missing, which a power loss cannot cause.
 
 use std::ops::Range;
 
@@ -22,7 +22,7 @@ pub(crate) enum FrameRole {
     Chained,
     /// The seal at the end of its segment.
     Seal,
-    /// Is after the tail: a remnant of a torn group.
+    /// A remnant of a torn group, after the tail.
     Stray,
 }
 
@@ -53,7 +53,7 @@ pub(crate) struct Tail {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentScan {
-    /// The range after the records and their seal that is not zero, although it should be.
+    /// The range of unexpected nonzero bytes after the records and their seal.
     pub(crate) leftover: Option<Range<u64>>,
     /// Where the records end. `None` if the journal ended in an earlier segment.
     pub(crate) end: Option<(u64, Stop)>,
@@ -141,7 +141,7 @@ impl Scan {
         }
     }
 
-    /// Adds the segments that the opening has not read, and the releases that the owner knows.
+    /// Accounts for the segments that the opening has skipped, and for the release position in the owner's replay hint.
     pub(crate) fn account_for_unread(&mut self, unread: &[SegmentStart], released: Sequence) {
         if let Some(oldest) = unread.first() {
             self.start = Some(oldest.first.previous());
@@ -154,7 +154,7 @@ impl Scan {
         self.proof.filter(|proof| proof.sequence > self.last)
     }
 
-    /// Whether segments are missing before the oldest one. This is the case if records before it were not released.
+    /// Whether segments with unreleased records are missing before the oldest segment.
     pub(crate) fn lacks_segments_before(&self, oldest: u64) -> bool {
         oldest > 1 && self.start.is_some_and(|start| start.next() > self.released)
     }

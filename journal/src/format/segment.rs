@@ -119,8 +119,8 @@ pub(crate) struct Segment {
     pub(crate) length: u64,
 }
 
-/// The bytes of a new segment before its zeros. Only the first segment of a journal has its first frame already. In later segments the
-/// writer writes that frame, because it contains the checksum of the frame before.
+/// The initial content of a new segment, which zeros follow. Only segment 1 is created with its first frame. In later segments the writer
+/// adds that frame, because it contains the checksum of the previous frame.
 pub(crate) fn initial_bytes(number: u64, length: u64) -> Vec<u8> {
     let mut bytes = encode_header(number, length);
     if number == 1 {

@@ -65,8 +65,8 @@ impl SegmentDirectory {
         }))
     }
 
-    /// Removes a segment, and returns when the removal is durable. Otherwise a power loss could restore an earlier segment, but not a
-    /// later one.
+    /// Removes a segment, and returns when the removal is durable. Otherwise a power loss could undo this removal and keep a later one,
+    /// which would leave a gap.
     pub(crate) fn remove_segment(&self, number: u64) -> Result<(), JournalFailure> {
         let name = self.names.segment(number);
         self.attempt("remove", &name, self.disk.remove(&name))?;

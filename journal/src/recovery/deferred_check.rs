@@ -1,8 +1,8 @@
 //! Deferred verification: the oldest segments, whose records the owner has stored elsewhere, are verified after the journal is open.
 //!
-//! The opening reads the first frame of each segment, and the whole segment only if the owner wants one of its records. Damage to the
-//! others is harmless as long as the owner has their records elsewhere. [`DeferredCheck::check_next`] detects it before a full replay needs
-//! them.
+//! The opening reads the first frame of each segment, and the whole segment only if the owner wants one of its records. Damage to a skipped
+//! segment is harmless as long as the owner has its records elsewhere. [`DeferredCheck::check_next`] detects the damage before a full
+//! replay needs the segment.
 
 use std::collections::VecDeque;
 
@@ -52,8 +52,8 @@ impl DeferredCheck {
     /// Chooses the segments whose reading can be deferred.
     ///
     /// The record `known.from` and all earlier ones are durable, so frames of a torn group can only have later positions. Therefore the
-    /// record is in the last segment that begins at or before it. The opening also reads the segment before that one, because the seal at
-    /// its end may be the only proof that the following records were durable.
+    /// record is in the last segment that begins at or before `known.from`. The opening also reads the preceding segment, because its seal
+    /// may be the only proof that the following records were durable.
     pub(crate) fn plan(
         directory: &SegmentDirectory,
         options: &Options,
@@ -105,8 +105,8 @@ impl DeferredCheck {
         Ok(())
     }
 
-    /// Reads up to 1 MiB of the oldest unread segment that has not been released. After the last part it verifies the segment. False if
-    /// no segment is left.
+    /// Reads up to 1 MiB of the oldest unread segment that has not been released. Verifies the segment after its last chunk. Returns false
+    /// if no segment is left.
     ///
     /// An error means that the segment is damaged or cannot be read. The journal remains usable, and the next call continues with the
     /// next segment.

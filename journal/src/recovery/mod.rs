@@ -1,4 +1,4 @@
-//! Opens a journal: scans it, returns an error or repairs it, and replays its records.
+//! Recovery: scans a journal, repairs a torn tail, and replays the records. Any other damage is an error.
 //!
 //! Nothing is changed on disk before the scan has shown that the journal is valid. No record is replayed before it is durable, and none
 //! can be appended before a torn tail is zeroed.

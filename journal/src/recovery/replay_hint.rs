@@ -23,7 +23,7 @@ pub struct ReplayHint<'a> {
     pub released: Sequence,
     /// A record that was durable when the hint was taken, at `from` or after it.
     pub landmark: Sequence,
-    /// Whether this payload is that of the landmark. This detects a hint that belongs to another journal.
+    /// Returns whether a payload is the landmark's. This detects a hint that belongs to another journal.
     pub recognise: &'a dyn Fn(&[u8]) -> bool,
 }
 

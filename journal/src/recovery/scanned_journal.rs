@@ -125,8 +125,8 @@ impl ScannedJournal {
             records.push(Extent::new(address.offset, frame.bytes()));
         });
         if self.segments.is_empty() && scan.end.is_none() {
-            // A crash cannot cause this: the first frame of segment 1 is durable before the file gets its final name, and that of a later
-            // segment before the segments before it are removed.
+            // A crash cannot cause this: the first frame of segment 1 is durable before the file gets its final name, and the first frame
+            // of a later segment is durable before older segments are removed.
             return Err(options.unusable_segment(&segment.name, "its first frame is damaged".to_string()));
         }
         let first = Sequence::new(self.scan.last.get() + 1 - records.len() as u64);

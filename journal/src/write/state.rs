@@ -30,7 +30,7 @@ pub(crate) struct QueuedRecord {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Priority {
-    /// The writer writes it as soon as it is free.
+    /// The record does not linger: the writer writes it as soon as possible.
     Urgent,
     /// The record may linger, to share a sync with later ones.
     Deferrable,

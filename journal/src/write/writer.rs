@@ -13,7 +13,7 @@ use crate::write::segment_allocator::SegmentAllocator;
 use crate::write::shared_state::SharedState;
 use crate::write::state::{Callback, QueuedRecord};
 
-/// The writer of a journal. It has to run, because records become durable only through it.
+/// The writer of a journal. The owner has to run it, or no record becomes durable.
 ///
 /// [`spawn`](Writer::spawn) runs it on a thread. A simulation calls [`step`](Writer::step) whenever
 /// [`poll_work`](Writer::poll_work) is ready. Dropping it before the journal is closed fails the journal.
@@ -157,7 +157,7 @@ impl Writer {
             }
             records.extend(state.pop_front());
         }
-        // If the group has reached its limit, the wake-up remains for the other records, so that they do not linger.
+        // If the group has reached its limit, the wake-up stays pending, so that the remaining records do not linger.
         state.wake_requested &= state.front().is_some();
         // A release frame is written only if the release frees a whole segment, and covers only records before the frame. An earlier
         // release frame is not enough, because it may be in one of the removed segments.

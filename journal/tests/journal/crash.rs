@@ -80,7 +80,7 @@ fn used() -> (SimulatedDisk, Oracle) {
 }
 
 /// Runs the workload with a power loss at each of its operations in turn.
-fn cut_short(mut each: impl FnMut(u64, &SimulatedDisk, &Oracle)) {
+fn for_each_power_loss(mut each: impl FnMut(u64, &SimulatedDisk, &Oracle)) {
     for (disk, oracle) in [(SimulatedDisk::new(), Oracle::default()), used()] {
         let whole = disk.fork();
         run_workload(&whole, &mut oracle.clone()).unwrap();
@@ -101,7 +101,7 @@ fn cut_short(mut each: impl FnMut(u64, &SimulatedDisk, &Oracle)) {
 
 #[test]
 fn a_power_loss_at_any_operation_loses_nothing_acknowledged() {
-    cut_short(|operation, disk, oracle| {
+    for_each_power_loss(|operation, disk, oracle| {
         for seed in 0..40 {
             let (disk, mut oracle) = (disk.fork(), oracle.clone());
             disk.crash(seed);
@@ -112,7 +112,7 @@ fn a_power_loss_at_any_operation_loses_nothing_acknowledged() {
 
 #[test]
 fn a_killed_process_loses_nothing_it_has_written() {
-    cut_short(|operation, disk, oracle| {
+    for_each_power_loss(|operation, disk, oracle| {
         let (disk, mut oracle) = (disk.fork(), oracle.clone());
         disk.power_on();
         go_on(&disk, &mut oracle, &format!("killed at {operation}"));
@@ -121,7 +121,7 @@ fn a_killed_process_loses_nothing_it_has_written() {
 
 #[test]
 fn a_power_loss_during_recovery_loses_nothing_acknowledged() {
-    cut_short(|operation, disk, oracle| {
+    for_each_power_loss(|operation, disk, oracle| {
         for seed in 0..4 {
             let disk = disk.fork();
             disk.crash(seed);
@@ -195,7 +195,7 @@ fn a_failed_sync_acknowledges_no_lost_record_even_if_it_drops_the_data() {
 
 #[test]
 fn a_recovery_repeats_what_an_earlier_one_failed_to_sync() {
-    cut_short(|operation, disk, oracle| {
+    for_each_power_loss(|operation, disk, oracle| {
         for nth in 1..=3 {
             let (disk, mut oracle) = (disk.fork(), oracle.clone());
             disk.power_on();
@@ -260,7 +260,7 @@ fn a_torn_record_stays_away_even_if_the_sync_of_its_zeros_failed() {
         disk.fail_nth_sync(1, Lose::Data);
         assert!(Driver::try_open(&disk, small()).is_err());
         disk.power_on();
-        // If the first record is appended again, the old second one would be a valid continuation.
+        // If the first record is appended again, the stale second record would be a valid continuation.
         let mut driver = Driver::open(&disk);
         driver
             .journal

@@ -310,7 +310,7 @@ fn a_record_of_another_history_is_refused_though_it_fits() {
         disk.contents(FIRST_SEGMENT).unwrap()
     };
     let (mut ours, theirs) = (history("one", "two"), history("eno", "owt"));
-    // The second record of the other history has the position and address of ours, and a valid checksum.
+    // The second records of both journals have the same position and address, so the copied frame has a valid checksum.
     ours[136..176].copy_from_slice(&theirs[136..176]);
     let disk = SimulatedDisk::new();
     disk.put(FIRST_SEGMENT, &ours);

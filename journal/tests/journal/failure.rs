@@ -1,4 +1,4 @@
-//! Refused calls, and failures.
+//! Tests of refused calls, and of fail stop after a disk error.
 
 use std::sync::{Arc, Mutex};
 
