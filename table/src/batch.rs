@@ -27,7 +27,8 @@ pub(crate) fn find<'a>(changes: &'a Changes, key: &[u8]) -> Option<Option<&'a [u
 pub struct Batch {
     /// Shared with the memtable from which the batch was made, because it still serves reads.
     changes: Arc<Changes>,
-    /// Whether a [`PackedTable`](crate::PackedTable) has made this batch from one that was checked. Such a batch may exceed the limits.
+    /// Whether a [`PackedTable`](crate::PackedTable) has built this batch from an already validated batch. Such a batch may exceed the
+    /// limits.
     packed: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The format of a block: many entries in one value, stored under the key of the last of them.
+//! The format of a block: many entries in one value, stored under the key of the last entry.
 //!
 //! ```text
 //! for each but the last:   length of the key (2 bytes, not zero), length of the value (4 bytes), key, value
@@ -62,8 +62,8 @@ impl<'a> Entries<'a> {
     }
 }
 
-/// Applies changes to one block, or after the last block if there is none, and adds the resulting changes of blocks
-/// to `blocks`.
+/// Applies changes to one block, and adds the resulting block writes and removals to `blocks`. Without a block, the changes go after the
+/// last block.
 pub(crate) fn change(
     block: Option<&Entry>,
     changes: &[ChangeRef<'_>],

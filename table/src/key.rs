@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::ops::Deref;
 
-/// Maximum length of an inline key. Those of transactions fit.
+/// Maximum length of an inline key. The keys of transactions fit.
 const INLINE: usize = 24;
 
 /// A key that is compared in the order of its bytes.

@@ -7,7 +7,7 @@
 //! | Table | What it is |
 //! |---|---|
 //! | [`SledTable`] | A directory, kept by sled 0.34.7. |
-//! | [`MemoryTable`] | The same in memory, for simulations; crashes and fails on demand. |
+//! | [`MemoryTable`] | A table in memory, for simulations; crashes and fails on demand. |
 //! | [`WriteBackTable`] | A write-back cache in front of another table, for values that are soon overwritten and that a log or journal has anyway. |
 //! | [`PackedTable`] | Packs many small entries into each entry of another table, for keys that arrive in order. |
 //!
@@ -55,18 +55,18 @@
 //!   keys and values, keep all pages smaller than that.
 //! - *Verification.* sled silently drops unreadable data at the end of its log, so a table that opens may have lost durable data.
 //!   Therefore each batch stores a digest of the whole table. When a table is opened, it reads every entry, compares the digest, and
-//!   compares the number of batches with that of the last checkpoint, which is in a separate file.
+//!   compares the number of batches with the count at the last checkpoint, which is in a separate file.
 //! - *Set aside, not repaired.* A table that does not open (by an error or a panic) or fails the verification is renamed, and an
 //!   empty one takes its place. The owner rebuilds it: see [`OpenedTable::set_aside`].
 //! - *Fail stop.* After its first error a table returns only that error (R10).
 //!
 //! # Costs and limits
 //!
-//! - A batch of ten changes costs sled about as much as one of a single change. For many small changes, group them, or put a
+//! - A batch of ten changes costs sled about as much as a batch of one. For many small changes, group them, or put a
 //!   [`WriteBackTable`] in front.
 //! - sled applies the batches of all tables in a process one after another, and reads wait for them.
-//! - Opening a table reads every file, and then every entry. The entries take one to two seconds for a million small ones. The speed of
-//!   the disk determines the time for the files; those in the page cache take about a quarter of a second for each GB.
+//! - Opening a table reads every file, and then every entry. Reading a million small entries takes one to two seconds. Reading the files is
+//!   bound by the disk, or takes about a quarter of a second for each GB in the page cache.
 //! - There are no read-modify-write transactions: each table has one owner, which orders its changes.
 //! - The digest detects data that a disk or sled has lost or corrupted, but not deliberate manipulation.
 //! - Catching sled's panics needs unwinding: programs with a [`SledTable`] must not be built with `panic = "abort"`.

@@ -11,11 +11,11 @@ use crate::{Batch, Entry, Table, TableError};
 const PAGE: usize = 64;
 
 /// The assumed number of entries in a block, by which a scan estimates how many blocks it needs.
-const FEW: usize = 8;
+const ESTIMATED_BLOCK_ENTRIES: usize = 8;
 
 /// A table that packs many small entries into each entry of a base table, in *blocks* of about 4 KiB.
 ///
-/// Small changes cost sled about as much as large ones, and one of its pages has about sixteen entries. Keys that arrive in order, such
+/// A small change costs sled about as much as a large one, and a sled page has about sixteen entries. Keys that arrive in order, such
 /// as those of transactions, fill one block after another, so that sled writes one change instead of dozens. This requires large batches,
 /// such as those of a [`WriteBackTable`](crate::WriteBackTable), because each batch begins a new block after the last key. With keys in
 /// random order it is inefficient, because each small change rewrites a whole block.
@@ -92,7 +92,7 @@ impl Table for PackedTable {
         let mut found = Vec::new();
         let mut next = from.to_vec();
         loop {
-            let wanted = ((limit - found.len()) / FEW + 1).min(PAGE);
+            let wanted = ((limit - found.len()) / ESTIMATED_BLOCK_ENTRIES + 1).min(PAGE);
             let blocks = self.base.scan(&next, None, wanted)?;
             for block in &blocks {
                 for entry in block::entries(block) {

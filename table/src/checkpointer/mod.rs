@@ -60,7 +60,7 @@ impl Checkpointer {
     ///
     /// # Errors
     ///
-    /// Those of [`Table::checkpoint`], and [`TableError::Closed`].
+    /// The errors of [`Table::checkpoint`], and [`TableError::Closed`].
     pub fn wait_durable(&self) -> impl Future<Output = Result<(), TableError>> + Send + 'static {
         let (sender, receiver) = oneshot::channel();
         self.durable(move |result| {
@@ -76,7 +76,7 @@ impl Checkpointer {
         self.handle.queue.on_failure(Box::new(hook));
     }
 
-    /// Refuses further callers. The writer ends after a last checkpoint for those that wait.
+    /// Refuses further callers. The writer ends after a last checkpoint for the waiting callers.
     pub fn close(&self) {
         self.handle.queue.close();
     }

@@ -10,7 +10,7 @@ use crate::TableError;
 /// one caller as for hundreds.
 const LINGER: Duration = Duration::from_millis(100);
 
-/// This many callers end the linger.
+/// The linger ends early when this many callers are queued.
 const LINGER_MAX_CALLERS: usize = 256;
 
 pub(crate) type Callback = Box<dyn FnOnce(Result<(), TableError>) + Send>;

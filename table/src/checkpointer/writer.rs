@@ -19,7 +19,7 @@ pub struct CheckpointWriter {
 /// The result of one [`CheckpointWriter::step`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CheckpointStep {
-    /// Nothing: no caller was waiting.
+    /// No caller was waiting.
     Idle,
     /// Wrote one checkpoint for all waiting callers.
     Written {

@@ -8,7 +8,7 @@ use crate::sled_table::handle::SledHandle;
 use crate::sled_table::watchdog::watch;
 
 /// Held for writing by each batch, and for reading by each flush, of all tables in the process. sled itself has such a lock. But a batch
-/// that waits for sled's lock blocks further flushes, and [`SledHandle::wake`] needs one to wake a flush that hangs.
+/// that waits for sled's lock blocks further flushes, and [`SledHandle::wake`] needs a second flush to wake a flush that hangs.
 static BATCH_LOCK: RwLock<()> = RwLock::new(());
 
 pub(crate) struct Database(SledHandle);

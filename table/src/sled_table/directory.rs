@@ -22,7 +22,7 @@ const ASIDE: &str = ".damaged-";
 
 /// Timeout for sled's own lock. After this process has closed a table, sled's threads hold the lock for some milliseconds. If it is held
 /// for longer, another process has the table open.
-const RELEASE_DEADLINE: Duration = Duration::from_secs(2);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 const RELEASE_POLL: Duration = Duration::from_millis(2);
 
 const READ_BYTES: usize = 256 * 1024;
@@ -142,7 +142,7 @@ impl Directory {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(error) => return Err(TableError::open("open", path, error)),
         };
-        let deadline = Instant::now() + RELEASE_DEADLINE;
+        let deadline = Instant::now() + LOCK_TIMEOUT;
         loop {
             match file.try_lock() {
                 // Unlocked explicitly, as in `drop`: a child process may have inherited the handle.
@@ -202,7 +202,7 @@ impl Directory {
         Ok(())
     }
 
-    /// The path of the directory that was set aside last.
+    /// The path of the most recently set-aside directory.
     pub(crate) fn last_set_aside(&self) -> Result<Option<PathBuf>, TableError> {
         Ok(self.set_aside_before()?.map(|number| self.aside(number)))
     }

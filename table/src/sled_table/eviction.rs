@@ -8,7 +8,7 @@ const EVICT_AFTER_BYTES: usize = 256 * 1024;
 /// The number of accesses that make sled check the size of a cache shard: it does so at the first access after every 64.
 const ACCESSES: usize = 65;
 
-/// The most entries of a leaf, which sled loads as a whole.
+/// The maximum number of entries in a leaf, which sled loads as a whole.
 const ENTRIES: usize = 16;
 
 /// Makes sled evict pages before they exceed the configured size of its cache.

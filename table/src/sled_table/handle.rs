@@ -34,7 +34,7 @@ impl SledHandle {
 
     /// Wakes a flush that hangs after an error: a second flush finds the error immediately, and notifies all others.
     pub(crate) fn wake(self) {
-        // Both return the error, and the caller of the first one reports it.
+        // Both flushes return the error, and the caller of the first flush reports it.
         drop(catch(move || self.database.flush()));
     }
 }

@@ -24,10 +24,10 @@ const ENTRIES: usize = 4;
 
 /// The last segment of sled's log.
 ///
-/// sled treats all of its writes as durable: the header of each segment says so for the earlier ones, and sled reuses segments whose
-/// pages it has written elsewhere. If a power loss then destroys a segment on which others depend, sled recovers only the state of its
-/// last opening. Until the segment after that of the last checkpoint is full, sled depends on no unsynced one, so one checkpoint for each
-/// segment is enough.
+/// sled treats all of its writes as durable: the header of each segment declares the earlier segments durable, and sled reuses segments
+/// whose pages it has written elsewhere. If a power loss then destroys a segment on which others depend, sled recovers only the state of
+/// its last opening. sled depends on no unsynced segment until it has filled the segment that follows the last checkpoint's segment, so one
+/// checkpoint for each segment is enough.
 #[derive(Debug)]
 pub(crate) struct LogEnd {
     segment: u64,

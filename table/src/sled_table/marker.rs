@@ -1,7 +1,7 @@
 //! The marker file, which makes a directory a complete table.
 
-/// The format version of a table's directory. Increment it with each change that older builds cannot read: of the layout, of sled's
-/// version or of the segment size.
+/// The format version of a table's directory. Increment it with each change that older builds cannot read, such as another layout, sled
+/// version or segment size.
 const FORMAT: u32 = 1;
 
 const TITLE: &str = "unanimo table, format ";

@@ -124,7 +124,7 @@ impl SledTable {
     ///
     /// # Errors
     ///
-    /// Those of [`Table::checkpoint`].
+    /// The errors of [`Table::checkpoint`].
     pub fn rebuilt(&self) -> Result<(), TableError> {
         self.checkpoint()?;
         self.directory
@@ -276,7 +276,7 @@ impl Table for SledTable {
 
 impl Drop for SledTable {
     fn drop(&mut self) {
-        // Writes no checkpoint: after a drop only the last one is durable.
+        // Writes no checkpoint: after a drop, only changes up to the last checkpoint are durable.
         if let Some(database) = self.database.take() {
             database.close();
         }

@@ -20,7 +20,7 @@ impl SledOptions {
 
     /// The minimum size. sled divides the cache into 256 shards, and panics if a shard has no room. The table would mistake this panic
     /// for damage.
-    pub(crate) const LEAST_CACHE_BYTES: u64 = 64 * 1024;
+    pub(crate) const MIN_CACHE_BYTES: u64 = 64 * 1024;
 
     /// The options of a table of this name, with the default cache.
     pub fn new(name: &'static str) -> Self {

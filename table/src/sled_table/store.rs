@@ -66,7 +66,7 @@ impl Store {
     /// unreadable data at the end of its log, and does not check older pages.
     pub(crate) fn open(directory: &Directory, options: &SledOptions) -> Result<Self, OpenFailure> {
         let mut checkpoint_count =
-            CheckpointCount::open(directory.path()).map_err(|error| judge_io(directory, &error))?;
+            CheckpointCount::open(directory.path()).map_err(|error| classify_io_error(directory, &error))?;
         let recovered = catch(|| {
             let database = Database::open(options.name, config(directory, options))?;
             let found = read_everything(&database)?;
@@ -75,7 +75,9 @@ impl Store {
         });
         let (database, found) = match recovered {
             Ok(recovered) => recovered,
-            Err(SledFault::Error(sled::Error::Io(error))) => return Err(judge_io(directory, &error)),
+            Err(SledFault::Error(sled::Error::Io(error))) => {
+                return Err(classify_io_error(directory, &error));
+            }
             Err(fault) => return Err(OpenFailure::Damaged(fault.to_string())),
         };
         let digest = match compare(&found, &checkpoint_count) {
@@ -90,8 +92,9 @@ impl Store {
         directory.sync_everything().map_err(OpenFailure::Refused)?;
         checkpoint_count
             .raise(digest.batches)
-            .map_err(|error| judge_io(directory, &error))?;
-        let log_end = LogEnd::of(&file, found.largest).map_err(|error| judge_io(directory, &error))?;
+            .map_err(|error| classify_io_error(directory, &error))?;
+        let log_end =
+            LogEnd::of(&file, found.largest).map_err(|error| classify_io_error(directory, &error))?;
         Ok(Self {
             log_end,
             database,
@@ -105,7 +108,7 @@ impl Store {
 fn config(directory: &Directory, options: &SledOptions) -> sled::Config {
     sled::Config::new()
         .path(directory.path())
-        .cache_capacity(options.cache_bytes.max(SledOptions::LEAST_CACHE_BYTES))
+        .cache_capacity(options.cache_bytes.max(SledOptions::MIN_CACHE_BYTES))
         .segment_size(SEGMENT_BYTES)
         // No periodic flush: checkpoints make changes durable, and writes also trigger the clean-up of half-empty segments. In addition,
         // sled only logs a failed sync of the flush thread.
@@ -170,7 +173,7 @@ fn compare(found: &StoredContents, checkpoint_count: &CheckpointCount) -> Result
 /// Decides whether an error means that the contents are damaged. Other errors of the operating system, such as missing permissions, space
 /// or file descriptors, or a broken device, must not set the table aside. When sled reads damaged data, its errors have one of the kinds
 /// below.
-fn judge_io(directory: &Directory, error: &io::Error) -> OpenFailure {
+fn classify_io_error(directory: &Directory, error: &io::Error) -> OpenFailure {
     let text = error.to_string();
     if text.contains("could not acquire lock") {
         return OpenFailure::Refused(TableError::Locked {
@@ -194,7 +197,8 @@ mod tests {
     fn only_errors_caused_by_the_contents_are_damage() {
         let parent = tempfile::tempdir().unwrap();
         let directory = Directory::claim(&parent.path().join("table")).unwrap();
-        let damaged = |error: io::Error| matches!(judge_io(&directory, &error), OpenFailure::Damaged(_));
+        let damaged =
+            |error: io::Error| matches!(classify_io_error(&directory, &error), OpenFailure::Damaged(_));
         for kind in [
             io::ErrorKind::UnexpectedEof,
             io::ErrorKind::InvalidData,

@@ -11,12 +11,11 @@ use crate::TableError;
 use crate::write_back::state::{WriteBack, WriterAccess};
 
 /// Maximum interval between write-backs. Most short-lived values are overwritten within it, and need not be written.
-const PAUSE: Duration = Duration::from_millis(500);
+const WRITE_BACK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The longest time between a write-back and its checkpoint. A long interval, because the syncs of checkpoints compete with those of the
-/// log. After a crash the owner replays the changes since the last checkpoint, which takes a fraction of the time in which they were
-/// made.
-const CHECKPOINT_PAUSE: Duration = Duration::from_secs(5);
+/// log. After a crash the owner replays the changes since the last checkpoint, which is much faster than making them was.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Writes the changes of a [`WriteBackTable`](crate::WriteBackTable) to its base table, on a separate thread ([`spawn`](Self::spawn)) or
 /// step by step in a simulation. Ends when the table is dropped or has failed.
@@ -61,13 +60,13 @@ impl BackgroundWriter {
     /// Runs the writer on this thread, as [`spawn`](Self::spawn) does on another.
     pub fn run(mut self) {
         let mut uncovered_since = None;
-        while self.woken.recv_timeout(PAUSE) != Err(RecvTimeoutError::Disconnected) {
+        while self.woken.recv_timeout(WRITE_BACK_INTERVAL) != Err(RecvTimeoutError::Disconnected) {
             match self.step() {
                 WriteBackStep::Idle => {}
                 WriteBackStep::Written { .. } => _ = uncovered_since.get_or_insert_with(Instant::now),
                 WriteBackStep::Failed | WriteBackStep::Closed => return,
             }
-            if uncovered_since.is_some_and(|since| since.elapsed() >= CHECKPOINT_PAUSE) {
+            if uncovered_since.is_some_and(|since| since.elapsed() >= CHECKPOINT_INTERVAL) {
                 uncovered_since = None;
                 // The next step returns the error.
                 let _ = self.with_table(WriteBack::checkpoint);

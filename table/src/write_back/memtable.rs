@@ -58,7 +58,7 @@ impl Memtable {
         changes.map(|(key, value)| (key.as_slice(), value.as_deref()))
     }
 
-    /// The changes in this range, in key order, up to the one that gives the `limit`-th value.
+    /// The changes in this range, in key order, up to the `limit`-th value. Removals do not count towards the limit.
     pub(crate) fn range(&self, from: &[u8], until: Option<&[u8]>, limit: usize) -> Vec<Change> {
         let mut values = 0;
         let mut found = Vec::new();

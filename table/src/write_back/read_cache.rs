@@ -111,7 +111,7 @@ impl ReadCache {
             };
             self.bytes -= entry_bytes(&key, &value);
             if let Some(changed) = changed {
-                // A new allocation, because that of the old value may be larger than the counted size.
+                // A new allocation, because the old value's allocation may be larger than the counted size.
                 drop(self.insert_value(key, changed.to_vec()));
             }
         }

@@ -133,7 +133,7 @@ impl WriteBack {
         self.read().active.len()
     }
 
-    /// Reads a key from the base table. `written_back` is the number of write-backs at the time when the key was not in memory.
+    /// Reads a key from the base table. `written_back` is the number of write-backs at the time of the cache miss.
     fn get_from_base(&self, key: &[u8], written_back: u64) -> Result<Option<Vec<u8>>, TableError> {
         // A scan costs as little as a read, and for a missing key it also finds the gap around it.
         let next = self.keep_failure(self.base.scan(key, None, 1))?.pop();

@@ -10,7 +10,7 @@ const ENTRIES: u32 = 40_000;
 const VALUE_BYTES: usize = 4096;
 
 /// Peak memory allowed to a process that reads a whole table of 160 MB with a cache of 1 MiB.
-const MOST_MIB: u64 = 130;
+const MAX_PEAK_MIB: u64 = 130;
 
 #[test]
 fn reading_a_whole_table_keeps_the_cache_within_its_bound() {
@@ -41,7 +41,7 @@ fn reading_a_whole_table_keeps_the_cache_within_its_bound() {
     let said = String::from_utf8(child.wait_with_output().unwrap().stdout).unwrap();
     let peak = said.lines().find_map(|line| line.strip_prefix("peak "));
     let peak: u64 = peak.unwrap_or_else(|| panic!("{said}")).parse().unwrap();
-    assert!(peak <= MOST_MIB, "{peak} MiB");
+    assert!(peak <= MAX_PEAK_MIB, "{peak} MiB");
 }
 
 fn peak_mib() -> u64 {

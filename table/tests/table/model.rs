@@ -1,4 +1,4 @@
-//! Random changes, restarts and crashes against a plain map.
+//! Model-based test: compares a table with a plain map during random changes, restarts and crashes.
 
 use std::sync::Arc;
 
@@ -93,7 +93,7 @@ fn compare(table: &dyn Table, model: &mut Model, step: &Step) -> Result<(), Test
 }
 
 /// Executes a step, other than a restart, on the table and the model, and compares the results. Keeps every state since the last
-/// checkpoint, the checkpoint's own first.
+/// checkpoint, beginning with the checkpointed state.
 fn compare_and_keep(
     table: &dyn Table,
     model: &mut Model,
@@ -144,7 +144,7 @@ proptest! {
     ) {
         let table = MemoryTable::new();
         let mut model = Model::new();
-        // Every state since the last checkpoint, the checkpoint's own first.
+        // Every state since the last checkpoint, beginning with the checkpointed state.
         let mut states = vec![Model::new()];
         for step in &steps {
             match step {
@@ -182,7 +182,7 @@ proptest! {
         let base = MemoryTable::new();
         let (mut table, mut writer) = WriteBackTable::new(Arc::new(base.clone()));
         let mut model = Model::new();
-        // Every state since the last checkpoint, the checkpoint's own first.
+        // Every state since the last checkpoint, beginning with the checkpointed state.
         let mut states = vec![Model::new()];
         for (step, write_back) in &steps {
             match step {
@@ -291,7 +291,7 @@ proptest! {
         let base = MemoryTable::new();
         let table = PackedTable::new(Arc::new(base.clone()));
         let mut model = Model::new();
-        // Every state since the last checkpoint, the checkpoint's own first.
+        // Every state since the last checkpoint, beginning with the checkpointed state.
         let mut states = vec![Model::new()];
         for step in &steps {
             match step {

@@ -177,7 +177,7 @@ fn open_database(directory: &Path) -> sled::Db {
 
 #[test]
 fn a_change_that_bypasses_the_digest_is_damage() {
-    // Simulates a lost page in whose place sled finds an older version: all of sled's checksums are valid.
+    // Simulates a lost page write: sled finds an older version of the page, and all of its checksums are valid.
     type InjectedDamage = fn(&sled::Db);
     let wounds: [InjectedDamage; 4] = [
         |database| drop(database.remove("b").unwrap()),
