@@ -16,13 +16,13 @@ use crate::resource_manager::ResourceCalls;
 use crate::statistics::Counters;
 use crate::storage::Store;
 
-/// Callers may wait this much longer than their timeout.
+/// Interval of the scan for timed-out callers, who may wait this much longer than their timeout.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Throttle: the pause after each check of the journal, in multiples of the check's duration. No caller waits for the result.
 const PAUSE_PER_CHECK: u32 = 20;
 
-/// Minimum of that pause.
+/// Minimum pause after a check of the journal.
 const MIN_CHECK_PAUSE: Duration = Duration::from_millis(10);
 
 /// Spawns the tasks that serve the branches until the participant stops.
@@ -55,8 +55,8 @@ pub(crate) fn spawn_tasks(branches: &Arc<Branches>, dependencies: &Dependencies,
     spawn_watched(lifecycle, checking);
 }
 
-/// Steps branches whose record is durable: those of one fsync together, so that their answers share a message. A
-/// task of its own, so that the journal's writer never waits for a branch.
+/// Steps branches whose record is durable, in one batch per fsync, so that their answers share a message. This is a separate task, so that
+/// the journal's writer never waits for a branch.
 async fn confirm_recorded(branches: Arc<Branches>, store: Arc<Store>, lifecycle: Arc<Lifecycle>) {
     let mut stopped = pin!(lifecycle.stopped());
     loop {
@@ -96,7 +96,7 @@ async fn expire_waiters(branches: Arc<Branches>, lifecycle: Arc<Lifecycle>) {
 }
 
 /// Flushes Prepared records without the journal's linger. It first yields to ready tasks, so that the records of branches that are
-/// preparing share an fsync: one costs more than the rest of a transaction.
+/// preparing share an fsync: an fsync costs more than the rest of a transaction.
 async fn flush_prepared(store: Arc<Store>, lifecycle: Arc<Lifecycle>) {
     let mut stopped = pin!(lifecycle.stopped());
     loop {
@@ -111,7 +111,7 @@ async fn flush_prepared(store: Arc<Store>, lifecycle: Arc<Lifecycle>) {
     }
 }
 
-/// Has the resource manager forget committed transactions. A task of its own, because the branch table must not wait for
+/// Calls the resource manager's `forget` for committed transactions. This is a separate task, because the branch table must not wait for
 /// the resource manager.
 async fn forget_ended(calls: Arc<ResourceCalls>, lifecycle: Arc<Lifecycle>) {
     let forgetting = async {
@@ -122,7 +122,7 @@ async fn forget_ended(calls: Arc<ResourceCalls>, lifecycle: Arc<Lifecycle>) {
             }
         }
     };
-    // A dropped call ends as in a crash, like every call of the resource manager.
+    // Dropping a call of the resource manager has the effect of a crash.
     tokio::select! {
         () = lifecycle.stopping() => {}
         () = forgetting => {}

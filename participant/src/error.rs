@@ -18,7 +18,7 @@ use unanimo_proto::storage::UnreadableRecord;
 use unanimo_proto::{BadContext, ErrorReason, refusal, with_retry_after};
 use unanimo_table::TableError;
 
-/// Retry hint for callers that are too early or exceed a limit: some group commits later there is capacity again.
+/// Retry hint for callers that are too early or exceed a limit: a few group commits free capacity.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// A participant failed to start. No traffic was accepted, and at most a new start was recorded.
@@ -65,7 +65,7 @@ pub enum StartError {
     /// The data folder belongs to a participant of another cluster.
     #[error("the data folder belongs to cluster {found}, this is cluster {expected}: check the paths")]
     OtherCluster {
-        /// Which cluster this is.
+        /// The cluster in the options.
         expected: ClusterId,
         /// The cluster of the data.
         found: ClusterId,
@@ -78,24 +78,24 @@ pub enum StartError {
         /// The error in it.
         source: UnreadableRecord,
     },
-    /// The records contradict each other, which no correct participant writes.
+    /// The records contradict each other. No correct participant writes such a journal.
     #[error(
         "the data folder was mixed up or edited, and the cluster refuses older copies of it; docs/operations/runbook.md, \"Lost or \
          old participant data\", says what can be done: {0}"
     )]
     Contradiction(#[from] Contradiction),
-    /// The generations of the starts do not rise.
+    /// The generations in the journal do not increase.
     #[error(
         "the data folder was mixed up or edited, and the cluster refuses older copies of it; docs/operations/runbook.md, \"Lost or \
          old participant data\", says what can be done: start {found} is recorded after start {known}"
     )]
     StartsOutOfOrder {
-        /// The generation before.
+        /// The previous generation.
         known: Generation,
         /// The generation found after it.
         found: Generation,
     },
-    /// The branch table covers records that the journal does not have: one of them is an old copy.
+    /// The branch table covers records that the journal does not have: the table or the journal is an old copy.
     #[error(
         "the branch table is complete up to record {table}, but the journal ends with record {journal}: \
          one of them was restored from an old copy; restore both from the same one"
@@ -106,8 +106,7 @@ pub enum StartError {
         /// The last record of the journal.
         journal: Sequence,
     },
-    /// The resource manager still holds a transaction prepared that it has committed: its data is an old
-    /// copy.
+    /// The resource manager lists a transaction as prepared that it has already committed: its data is an old copy.
     #[error(
         "the resource manager holds transaction {transaction} prepared, but it was committed: \
          its data is older than the journal; restore both from the same copy"
@@ -254,7 +253,7 @@ pub enum JoinError {
         /// The limit.
         limit: usize,
     },
-    /// The call has its reply already, which cannot report the operation; nothing was done.
+    /// The call has already been answered, so its reply cannot report the operation; nothing was done.
     #[error("the call already has its reply and takes no more operations; nothing was done")]
     TooLate,
     /// The participant does not admit the operation, for example while it starts or is overloaded; nothing was done.
@@ -297,11 +296,11 @@ impl From<JoinError> for Status {
 pub(crate) enum Refusal {
     /// The holds of prepared branches are being restored.
     Recovering,
-    /// An operation of a new transaction, while holds of earlier branches are missing.
+    /// Holds of earlier branches are missing, so operations of new transactions are refused.
     Unrestored,
-    /// A new transaction, before the cluster has confirmed this start (R11).
+    /// The cluster has not confirmed this start yet, so new transactions are refused (R11).
     Unregistered,
-    /// A commit that was applied, before the confirmation of this start is durable (R11).
+    /// The commit was applied, but cannot be acknowledged until the confirmation of this start is durable (R11).
     Unconfirmed,
     /// A shutdown has begun.
     ShuttingDown,
@@ -313,7 +312,7 @@ pub(crate) enum Refusal {
     Violation(Violation),
     /// The transaction is closed (R7).
     Expired,
-    /// The id is so far ahead that its record could not be forgotten (R7).
+    /// The id is so far in the future that its record could not be forgotten (R7).
     Premature { max: Duration },
     /// The vote or acknowledgement is pending.
     NotYet,

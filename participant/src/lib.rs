@@ -79,8 +79,8 @@
 //!   before [`Participant::start`] returns, and only the decision releases them.
 //! - **Effects happen once.** `commit` is retried until it succeeds, and repeated after a crash between its return and
 //!   its record, so it has to be idempotent. It is acknowledged only after that record is on disk.
-//! - **Every message may be repeated, late or reordered** (R9), and gets the answer of the first. A message that
-//!   contradicts the state of its branch is refused, changes nothing, and counts as a violation.
+//! - **Every message may be repeated, late or reordered** (R9), and a duplicate gets the original answer. A message that contradicts the
+//!   state of its branch is refused, changes nothing, and counts as a violation.
 //! - **No heuristic decisions.** A branch in doubt inquires at the coordinators, from 300 ms on, until it has the
 //!   decision (R5).
 //! - **Fail stop** after a failed write (R10), and after a failed assertion in any task: the participant refuses all further
@@ -109,8 +109,8 @@
 //!
 //! # Limits
 //!
-//! A promise in doubt is never copied forward, so the journal keeps every record from the oldest one on. A resource manager whose data is
-//! older than the journal is detected only by what it lists as prepared.
+//! A promise in doubt is never copied forward, so the journal keeps every record since the oldest such promise. A resource manager whose
+//! data is older than the journal is detected only by what it lists as prepared.
 
 mod background;
 mod backoff;
@@ -149,6 +149,6 @@ pub use unanimo_journal::DiskExecutor;
 pub use unanimo_proto::transport::{Credentials, CredentialsError, Peer};
 pub use unanimo_proto::{BadContext, Context};
 
-// The name of 0.1.0. Not an alias, through which a program could not import the variants.
+// The name in 0.1.0. It is a re-export, because a program cannot import variants through a type alias.
 #[doc(hidden)]
 pub use unanimo_journal::DiskExecutor as Writing;

@@ -53,8 +53,8 @@ pub(crate) struct Lifecycle {
     state: watch::Sender<ParticipantState>,
     /// Whether the cluster has confirmed this start.
     registered: watch::Sender<bool>,
-    /// Whether operations of new transactions are refused: the holds of earlier promises are missing, and an
-    /// operation could take what they need.
+    /// Whether operations of new transactions are refused: the holds of earlier promises are missing, and an operation could take the
+    /// resources of those promises.
     refuses_operations: AtomicBool,
     /// A coordinator of another cluster has called.
     other_cluster: Notify,
@@ -148,7 +148,7 @@ impl Lifecycle {
             .await;
     }
 
-    /// Notes a call by another cluster, which may be the one that replaces ours.
+    /// Notes a call by another cluster, which may have replaced the participant's cluster.
     pub(crate) fn note_other_cluster(&self) {
         self.other_cluster.notify_one();
     }

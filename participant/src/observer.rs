@@ -1,4 +1,4 @@
-//! Polls the levels behind the gauges, such as the number of branches in doubt.
+//! Polls the values of the gauges, such as the number of branches in doubt.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::lifecycle::Lifecycle;
 use crate::metrics::{Gauges, Levels};
 
 /// Refresh interval of the gauges. Collectors scrape every few seconds at most.
-const EVERY: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Updates the gauges until the participant stops.
 pub(crate) async fn observe(
@@ -39,7 +39,7 @@ pub(crate) async fn observe(
         tokio::select! {
             _ = lifecycle.stopped() => return gauges.show(Levels { registered: false, ..levels }),
             () = lifecycle.registered(), if !registered => {}
-            () = tokio::time::sleep(EVERY) => {}
+            () = tokio::time::sleep(REFRESH_INTERVAL) => {}
         }
     }
 }

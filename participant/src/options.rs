@@ -25,9 +25,8 @@ pub struct ParticipantOptions {
     /// The data folder, exclusive to this participant. Has `journal/` and `branches/`; created if missing. Empty for a participant
     /// [without one](Self::without_folder).
     pub data: PathBuf,
-    /// Maximum branches in flight. Each has its redo in memory, and locks in the resource manager. Above it new transactions
-    /// are refused with a retry hint; known ones continue. Default 4096: the capacity of one connection, and with redos of 64
-    /// KiB a quarter of a gigabyte.
+    /// Maximum branches in flight. Each has its redo in memory, and locks in the resource manager. Above it new transactions are refused
+    /// with a retry hint; known ones continue. Default 4096, the capacity of one connection; with redos of 64 KiB that is 256 MiB.
     pub in_flight: usize,
     /// Limits of a request, the same as the cluster's.
     pub request: Limits,
@@ -50,10 +49,11 @@ pub struct ParticipantOptions {
     /// Time in doubt after which a branch inquires about its decision. Default 300 ms: many times the duration of a healthy transaction,
     /// and less than an election.
     pub inquiry_after: Duration,
-    /// Maximum branches in one inquiry, 1024 at most. Default 256: with 64 members each, half of the largest message.
+    /// Maximum branches in one inquiry, 1024 at most. Default 256, which fills half of the largest message if each transaction has 64
+    /// members.
     pub inquiry_batch: usize,
-    /// Maximum backoff between two rounds of inquiry. Default 500 ms: a new leader is found that much later
-    /// at worst, and a round costs few calls.
+    /// Maximum backoff between two rounds of inquiry. Default 500 ms: it bounds the delay in finding a new leader, and a round costs few
+    /// calls.
     pub inquiry_pause_max: Duration,
     /// Maximum backoff after `Unavailable` from the resource manager, and between two attempts to register.
     /// Default 1 s.
@@ -67,12 +67,11 @@ pub struct ParticipantOptions {
     /// Minimum pause between two rounds that forget closed transactions, each of which forces one record to
     /// disk. Default 1 s.
     pub forget_pause: Duration,
-    /// How long a shutdown waits for the decisions of branches in doubt, and then the same time for running calls of the
-    /// resource manager. Default 5 s; recovery finishes the rest.
+    /// Shutdown timeout: how long a shutdown waits for the decisions of branches in doubt, and then again for running calls of the resource
+    /// manager. Default 5 s; recovery finishes the rest.
     pub shutdown_patience: Duration,
-    /// Linger of commits that answer [`Durable::AfterSync`](crate::Durable::AfterSync): how long one may wait
-    /// for others to share its `sync`. Holds may last as long. Default 300 ms: only the coordinator waits, to
-    /// forget the transaction.
+    /// Linger of commits that answer [`Durable::AfterSync`](crate::Durable::AfterSync): how long a commit may wait for others to share its
+    /// `sync`. Holds may last as long. Default 300 ms: the linger delays only the acknowledgement, not the initiator.
     pub sync_after: Duration,
     /// Whether calls of the resource manager may start inline, on the task that reads the message. `false`
     /// gives each call its own task, which costs more, and suits a resource manager that often blocks its

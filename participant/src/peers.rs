@@ -9,7 +9,7 @@ use unanimo_proto::transport::{Clock, Connector, MAX_MESSAGE_BYTES};
 use unanimo_proto::v1::participant_client::ParticipantClient;
 use unanimo_proto::{AbortMessage, ParticipantAnswer, ParticipantReply, PrepareMessage, PrepareVote};
 
-/// Maximum number of cached channels. Beyond it all are dropped, because some lead to processes that have died.
+/// Maximum number of cached channels. A full cache is cleared, because some channels lead to processes that have died.
 const MAX_CHANNELS: usize = 64;
 
 /// The answer of another process.

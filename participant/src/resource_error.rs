@@ -14,8 +14,8 @@ pub enum ResourceError {
         /// The cause.
         source: Box<dyn Error + Send + Sync>,
     },
-    /// The storage is broken, and its state is unknown. The participant stops (R10). Or, made with
-    /// [`promise_lost`](Self::promise_lost): one promise cannot be kept.
+    /// The storage is broken, and its state is unknown. The participant stops (R10). An error made with
+    /// [`promise_lost`](Self::promise_lost) only means that one promise cannot be kept.
     #[error("{}: {}", if source.is::<LostPromise>() { "a promise is lost" } else { "the resource manager's storage failed" }, error_chain(&**source))]
     Failed {
         /// The cause.
@@ -45,7 +45,7 @@ impl ResourceError {
     }
 
     /// Another process works on the transaction, or has promised it. Only for a resource manager with a
-    /// [`SharedJournal`](crate::shared_journal::SharedJournal), in `prepare`. It holds nothing then.
+    /// [`SharedJournal`](crate::shared_journal::SharedJournal), in `prepare`. The failed call must hold nothing.
     #[doc(hidden)]
     pub fn elsewhere() -> Self {
         Self::failed(OtherHolder)

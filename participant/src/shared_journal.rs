@@ -46,13 +46,13 @@ pub trait SharedJournal: Send + Sync + 'static {
         record: Bytes,
     ) -> JournalFuture<'_, Promise>;
 
-    /// What any process has done for the transaction. First ends a call of [`promise`](Self::promise) that this process has
+    /// Looks up the state of the transaction across all processes. First ends any call of [`promise`](Self::promise) that this process has
     /// abandoned.
     fn find(&self, transaction: TransactionId) -> JournalFuture<'_, Lookup>;
 
-    /// Locks a transaction for this process, which has joined it and only read. Then [`find`](Self::find) refers the other
-    /// processes to this one: coordinators may ask any of them for the vote. [`unlock`](Self::unlock) ends that, and so does
-    /// `abort` with a redo.
+    /// Locks a transaction that this process has joined with read-only operations. Then [`find`](Self::find) refers the other processes to
+    /// this one: coordinators may ask any of them for the vote. [`unlock`](Self::unlock) releases the lock, and so does `abort` with a
+    /// redo.
     ///
     /// The default locks nothing, so that such a transaction aborts if a coordinator asks another process.
     fn lock(&self, transaction: TransactionId) -> JournalFuture<'_, ()> {
@@ -78,10 +78,10 @@ pub trait SharedJournal: Send + Sync + 'static {
         Box::pin(ready(Ok(())))
     }
 
-    /// Makes all earlier commits durable, and returns a position that only data with these commits has.
+    /// Makes all earlier commits durable, and returns a position that covers them: no copy of the data reaches it without them.
     fn sync(&self) -> JournalFuture<'_, Witness>;
 
-    /// Transactions below this one are closed: nothing more is promised under their ids, and their ends may be forgotten (R7).
+    /// Transactions below this one are closed: nothing more is promised under their ids, and their outcomes may be forgotten (R7).
     fn close_below(&self, below: TransactionId) -> JournalFuture<'_, ()>;
 }
 
@@ -133,7 +133,7 @@ pub enum Lookup {
         /// The record.
         record: Bytes,
     },
-    /// There is a record, and the database does not keep the work: it was refused before its Yes was given, or is lost.
+    /// The record exists, but the database has no prepared work for it: the promise was refused before its Yes was sent, or is lost.
     Unprepared {
         /// The current generation, and the position of the record.
         witness: Witness,

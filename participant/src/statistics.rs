@@ -69,7 +69,7 @@ pub struct Statistics {
     pub in_doubt_times: InDoubtTimes,
 }
 
-/// A histogram of times in doubt, precise to a millisecond or two digits.
+/// A histogram of times in doubt, with a resolution of one millisecond and two significant digits.
 ///
 /// Measured by the wall clock, because a restart may lie in between. A clock that jumps distorts the times, and nothing else
 /// (R8).

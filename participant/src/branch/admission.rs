@@ -27,7 +27,7 @@ impl AdmissionControl {
         }
     }
 
-    /// Admits an input. True if it has reserved a place among the branches in flight.
+    /// Admits an input. True if it has reserved a slot among the branches in flight.
     pub(super) fn admit(
         &self,
         in_flight: &InFlightLimit,

@@ -1,4 +1,4 @@
-//! The handles from which the parts around the branches are built. Each part keeps those that it needs.
+//! Shared handles from which the components around the branches are built. Each component keeps the handles that it needs.
 
 use std::sync::Arc;
 

@@ -38,7 +38,8 @@ impl Dispatcher {
         self.tasks.token()
     }
 
-    /// Starts a call. Breaks with its result if it has ended, or if the participant has stopped; else it has to be [spawned](Self::spawn).
+    /// Starts a call. Returns `Break` if the call has completed or the participant has stopped. After `Continue` the caller has to
+    /// [spawn](Self::spawn) the call.
     pub(super) fn start(&self, call: ResourceCall) -> ControlFlow<Option<BranchInput>, ResourceCall> {
         if self.lifecycle.check_running().is_err() {
             return ControlFlow::Break(None);
@@ -46,7 +47,7 @@ impl Dispatcher {
         // The service's own spans, calls and messages continue the trace.
         let mut call = Span::current().scope_boxed(call);
         if self.polls_inline {
-            // Without a waker: the task polls the call again.
+            // A no-op waker suffices, because the spawned task polls a pending call again.
             let mut context = Context::from_waker(Waker::noop());
             if let Poll::Ready(input) = call.as_mut().poll(&mut context) {
                 return ControlFlow::Break(input);
@@ -62,7 +63,7 @@ impl Dispatcher {
         transaction: TransactionId,
         call: impl Future<Output = ()> + Send + 'static,
     ) {
-        // Locked until the entry has the task, which the branch's next input may replace.
+        // The shard stays locked until the entry has the task, because the branch's next input may replace that task.
         let mut shard = shards.lock(transaction);
         // A participant that has stopped meanwhile would not cancel the task.
         if let (Ok(()), Some(entry)) = (self.lifecycle.check_running(), shard.get_mut(&transaction)) {

@@ -212,7 +212,7 @@ impl EffectRunner {
             ..start
         };
         let witness = vote_witness(&vote, Some(promised_at.position), start);
-        // With a No, the promise is for another request (R12).
+        // After a No, any promise of the branch belongs to another request (R12).
         let promise = entry.branch.promise_state().filter(|_| vote == Vote::Yes);
         PrepareVote {
             vote,

@@ -23,7 +23,7 @@ pub(crate) struct Entry {
     pub(crate) branch: Branch,
     /// Generation and position of its Prepared record, if this process knows them.
     pub(crate) promised_at: Option<Witness>,
-    /// Whether the branch table has it, so that it can leave memory.
+    /// Whether the branch table has the branch, so that the entry can be evicted.
     pub(crate) is_stored: bool,
     pub(crate) votes: Waiters<PrepareVote>,
     pub(crate) acknowledgements: Waiters<()>,
@@ -33,7 +33,7 @@ pub(crate) struct Entry {
     pub(crate) next_call: Option<ResourceCall>,
     /// The last call of the resource manager with its own task. It may have ended.
     pub(crate) call: Option<CallTask>,
-    /// Aborts joined work at its deadline. Dropped as soon as there is none.
+    /// Aborts joined work at its deadline. Dropped as soon as the branch has no joined work.
     pub(crate) timer: Option<AbortOnDropHandle<()>>,
 }
 
@@ -142,7 +142,7 @@ impl Entry {
         }
     }
 
-    /// Number of callers that wait for the same answer. Drops those that have disconnected.
+    /// Number of callers that wait for the same answer. Drops callers that have disconnected.
     pub(crate) fn count_waiters(&mut self, requester: &Requester) -> usize {
         match requester {
             Requester::Vote(_) => drop_abandoned(&mut self.votes),

@@ -37,7 +37,7 @@ impl FinishedBranches {
         }
     }
 
-    /// Moves finished branches from memory to the branch table: those of one forced write together.
+    /// Moves finished branches from memory to the branch table, in one batch per forced write.
     pub(crate) async fn flush_finished(self: Arc<Self>) {
         let (store, lifecycle) = (&self.store, &self.lifecycle);
         loop {
@@ -52,7 +52,7 @@ impl FinishedBranches {
         }
     }
 
-    /// Moves all branches whose end is durable.
+    /// Moves all branches whose outcome is durable.
     async fn flush_all(&self) -> Result<(), StopReason> {
         loop {
             let flushing = Arc::clone(&self.store);
@@ -63,8 +63,8 @@ impl FinishedBranches {
             let committed = self.branches.mark_stored(&transactions);
             self.calls.ended.add(&committed);
             if self.calls.shared.is_some() {
-                // Confirmed immediately: a copy of the database with the promise also has the mark of the commit, or else the cluster
-                // refuses the copy.
+                // No confirmation is needed: the cluster accepts a copy of the database that has the promise only if it also has the mark
+                // of the commit.
                 self.calls.ended.confirm(self.calls.ended.end());
             }
         }

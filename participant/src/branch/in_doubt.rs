@@ -51,7 +51,7 @@ impl BranchesInDoubt {
 
     fn add(&self, add: impl FnOnce(&mut InquirySchedule)) {
         let mut state = self.lock();
-        // While others are in doubt, `some_due` wakes by itself at least every `inquiry_after`.
+        // While other branches are in doubt, `some_due` needs no notification: it wakes at least every `inquiry_after`.
         let is_first = state.schedule.in_doubt().len() == 0;
         add(&mut state.schedule);
         drop(state);
@@ -99,7 +99,7 @@ impl BranchesInDoubt {
             match next {
                 None => self.arrived.notified().await,
                 Some(due) if due <= now => return,
-                // A new branch may be due before a postponed one.
+                // A new branch may become due before a postponed branch does.
                 Some(due) => tokio::time::sleep((due - now).min(self.inquiry_after)).await,
             }
         }

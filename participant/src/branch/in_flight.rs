@@ -23,7 +23,7 @@ impl InFlightLimit {
         }
     }
 
-    /// Reserves a place for a new branch.
+    /// Reserves a slot for a new branch.
     pub(super) fn reserve(&self) -> Result<(), Refusal> {
         let limit = self.limit;
         let reserve = |count: usize| (count < limit).then_some(count + 1);
@@ -39,7 +39,7 @@ impl InFlightLimit {
         self.count.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Updates the count after an input. `was_in_flight` if the branch was counted, or a place was just reserved for it.
+    /// Updates the count after an input. `was_in_flight` if the branch was counted, or a slot was just reserved for it.
     pub(super) fn update(&self, was_in_flight: bool, branch: &Branch) {
         match (was_in_flight, branch.is_in_flight()) {
             (true, false) => {
@@ -55,11 +55,11 @@ impl InFlightLimit {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Resolves when at most `remaining` branches are left. It is evaluated again after each finished branch.
+    /// Resolves when at most `remaining` branches are left. The bound is evaluated again after each finished branch.
     pub(super) async fn drained_to(&self, remaining: impl Fn() -> usize) {
         loop {
             let mut finished = std::pin::pin!(self.finished.notified());
-            // Before the check, so that no notification is missed.
+            // Enabled before the check, so that no notification is missed.
             finished.as_mut().enable();
             if self.count() <= remaining() {
                 return;

@@ -1,5 +1,5 @@
-//! The branches of this participant. [`Branches`] owns their state machines and gives them inputs; recovery, lookups in a shared journal,
-//! group commit and operators' actions are parts of their own, which use it through its methods.
+//! The branches of this participant. [`Branches`] owns their state machines and gives them inputs. Recovery, lookups in a shared journal,
+//! group commit and operators' actions are separate components on top of it.
 
 mod admission;
 mod dependencies;

@@ -1,4 +1,4 @@
-//! How far the participant's journal reaches, and what it has closed, whether it is in a folder or shared in a database.
+//! The position and the watermark of the participant's journal, for both a data folder and a shared journal.
 
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ impl JournalPositions {
         commit_witness(is_registered, self.start.generation, durable)
     }
 
-    /// Transactions below it are closed, and perhaps forgotten.
+    /// The watermark: transactions below it are closed, and may be forgotten.
     pub(super) fn closed_below(&self) -> Option<TransactionId> {
         let shared = self.shared.as_ref().and_then(|shared| shared.closed());
         self.store.closed_below().max(shared)

@@ -75,7 +75,7 @@ impl BranchRecovery {
                 Ok(Some(Finish::Committed { .. })) => {
                     return Some(Err(StartError::ResourceManagerBehind { transaction }));
                 }
-                // It may have been committed and forgotten.
+                // The transaction may have been committed and forgotten.
                 Ok(None) if closed => {
                     return Some(Err(StartError::ResourceManagerHoldsClosed { transaction }));
                 }
@@ -87,9 +87,9 @@ impl BranchRecovery {
         }
         self.calls.set_missing_aside().await;
         let calls = Arc::clone(&self.calls);
-        // On the tracker, so that a shutdown waits for it.
+        // Spawned on the tracker, so that a shutdown waits for the task.
         self.tasks.spawn(watched(&self.lifecycle, async move {
-            // Both are cancel-safe; a dropped call ends as in a crash.
+            // Both are cancel-safe; dropping a call has the effect of a crash.
             tokio::select! {
                 biased;
                 _ = calls.lifecycle.stopped() => {}

@@ -138,8 +138,7 @@ impl Branches {
         }
     }
 
-    /// [`step`](Self::step) for an entry that was looked up. A new branch is refused if its id is closed or
-    /// too far ahead.
+    /// Runs [`step`](Self::step) on an entry that was looked up. A new branch is refused if its id is closed or too far in the future.
     fn step_entry(self: &Arc<Self>, entry: &mut Entry, input: BranchInput, requester: Requester) {
         let transaction = entry.branch.transaction();
         if matches!(entry.branch.phase(), BranchPhase::Unknown) {
@@ -187,7 +186,7 @@ impl Branches {
         }
     }
 
-    /// Steps the branches whose records are durable. On return, branches that a concurrent call has taken are
+    /// Steps the branches whose records are durable. Calls are serialized, so on return the branches that a concurrent call took have been
     /// stepped, too.
     pub(crate) fn confirm_recorded(self: &Arc<Self>) {
         let _turn = self.confirming.lock().unwrap_or_else(PoisonError::into_inner);
@@ -206,7 +205,7 @@ impl Branches {
         self.watermark.subscribe()
     }
 
-    /// Refuses an application's id that is too far ahead.
+    /// Refuses an application's id whose timestamp is too far in the future.
     pub(crate) fn check_id(&self, transaction: TransactionId) -> Result<(), BadContext> {
         self.watermark.check_id(transaction)
     }
@@ -249,8 +248,7 @@ impl Branches {
         }
     }
 
-    /// Aborts joined work at its deadline. The timer is that of the first operation, because a transaction's
-    /// deadline never moves.
+    /// Aborts joined work at its deadline. Only the first operation arms the timer, because a transaction's deadline never moves.
     fn arm_deadline_timer(self: &Arc<Self>, entry: &mut Entry, now: Timestamp) {
         let Some(deadline) = entry.branch.join_deadline() else {
             entry.timer = None;
@@ -301,7 +299,7 @@ impl Branches {
         drop(read_only);
         for transaction in forgotten {
             let mut shard = self.shards.lock(transaction);
-            // A promise of another process may have replaced it.
+            // A promise adopted from another process may have replaced the read-only entry.
             if shard
                 .get(&transaction)
                 .is_some_and(|known| known.branch.is_read_only())
@@ -318,7 +316,7 @@ impl Branches {
             let mut shard = self.shards.lock(*transaction);
             if let Some(entry) = shard.get_mut(transaction) {
                 entry.is_stored = true;
-                // A branch may learn later than the table that its record is durable.
+                // A branch may still be `Recording` when the table has already stored it.
                 if let BranchPhase::Recording { .. } | BranchPhase::Finished(Finish::Committed { .. }) =
                     entry.branch.phase()
                 {
@@ -375,7 +373,8 @@ impl Branches {
         self.in_doubt.recovered(transaction, since);
     }
 
-    /// Replaces or removes the entry of a branch without an input, unless `veto` returns a value for it, which is then returned.
+    /// Replaces or removes the entry of a branch, bypassing its state machine. If `veto` returns a value, the entry stays unchanged and
+    /// that value is returned.
     pub(super) fn replace<V>(
         &self,
         transaction: TransactionId,
@@ -405,8 +404,9 @@ impl Branches {
         None
     }
 
-    /// Marks every promise as outdated, so that it is read from the shared journal again before its vote is repeated. For a cluster that
-    /// replaces a lost one: another process may know a decision that the new cluster lacks, and this process must not vote without it.
+    /// Marks every promise as outdated, so that it is read from the shared journal again before its vote is repeated. Called when a new
+    /// cluster replaces a lost one: another process may know a decision that the new cluster lacks, and this process must not vote without
+    /// it.
     pub(crate) fn doubt_promises(&self) {
         for mut shard in self.shards.each() {
             let promises = shard
@@ -416,7 +416,7 @@ impl Branches {
         }
     }
 
-    /// Fails all pending calls. For a participant that has stopped.
+    /// Fails all pending calls after the participant has stopped.
     pub(crate) fn cancel_all(&self, reason: &StopReason) {
         for mut shard in self.shards.each() {
             shard.values_mut().for_each(|entry| entry.cancel(reason));

@@ -77,8 +77,8 @@ impl MessageRouter {
         describe(&self.branches, &self.calls, transaction).await
     }
 
-    /// The end of the journal in the acknowledgement of a commit. The decision may be forgotten after that, so the cluster has
-    /// to recognise an older copy of the journal (R7, R11).
+    /// The journal position for the acknowledgement of a commit. The cluster may forget the decision after the acknowledgement, so it needs
+    /// the position to detect an older copy of the journal (R7, R11).
     pub(crate) fn reached(&self) -> Result<Witness, Refusal> {
         self.positions.reached().ok_or(Refusal::Unconfirmed)
     }

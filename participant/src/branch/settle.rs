@@ -55,7 +55,7 @@ impl SetAsideBranches {
         self.log_release(transaction, Release::Settled);
         let (sender, settled) = oneshot::channel();
         let this = self.clone();
-        // A task of its own, so that a cancelled caller does not interrupt it. A shutdown waits for it.
+        // A separate task, so that a cancelled caller does not interrupt the settlement. A shutdown waits for the task.
         self.tasks.spawn(watched(&self.lifecycle, async move {
             if let Some(settled) = this.record_settled(transaction).await {
                 // The caller may have been cancelled.
@@ -87,8 +87,8 @@ impl SetAsideBranches {
         }
     }
 
-    /// Retries, once each, the branches that failed in an earlier generation and wait for an operator. Only at shutdown: after a failure
-    /// the resource manager is not called again (R10), and no traffic is affected.
+    /// Retries, once each, the branches that failed in an earlier generation and wait for an operator. This runs only at shutdown, where it
+    /// affects no traffic: after another failure the resource manager must not be called again (R10).
     pub(crate) async fn retry_at_shutdown(&self) {
         // The participant has stopped, perhaps because the resource manager failed.
         if self.lifecycle.check_running().is_err() {

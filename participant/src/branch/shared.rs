@@ -1,4 +1,4 @@
-//! Branches of which another process of the participant may know more: it may have promised or committed them, or work on them.
+//! Branches of a participant with a shared journal. Another process may have promised or committed such a branch, or may be working on it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,11 +16,13 @@ use super::registry::Branches;
 use crate::error::Refusal;
 use crate::lifecycle::{Lifecycle, watched};
 use crate::peers::Answer;
-use crate::resource_manager::{JournaledBranch, POLL_EVERY, Release, ResourceCalls, SharedCalls, StuckCall};
+use crate::resource_manager::{
+    JournaledBranch, POLL_INTERVAL, Release, ResourceCalls, SharedCalls, StuckCall,
+};
 use crate::storage::Store;
 
 /// Maximum backoff while polling the shared journal for a promise.
-const MAX_POLL_PAUSE: Duration = Duration::from_millis(500);
+const MAX_POLL_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The branches of a participant whose processes share a journal.
 pub(crate) struct SharedBranches {
@@ -96,7 +98,7 @@ impl SharedBranches {
         })
     }
 
-    /// Reads the shared journal, and then gives the input to the branch, or passes it on to the process that works on it.
+    /// Reads the shared journal, and then gives the input to the branch, or forwards the input to the process that works on the branch.
     fn look_up(self: &Arc<Self>, transaction: TransactionId, input: BranchInput, requester: Requester) {
         let (this, span) = (Arc::clone(self), Span::current());
         self.tasks.spawn(watched(&self.lifecycle, async move {
@@ -111,7 +113,7 @@ impl SharedBranches {
             };
             match asked {
                 Ok(Some(Some(Answer::Voted(vote)))) => {
-                    // The process that voted has released the transaction. This one remembers the vote, because a new leader may request it
+                    // The voting process has released the transaction. This process caches the vote, because a new leader may request it
                     // here again (R6).
                     if let (Vote::ReadOnly, BranchInput::Prepare(request)) = (&vote.vote, &input) {
                         let request_hash = request.request_hash;
@@ -129,11 +131,11 @@ impl SharedBranches {
         }));
     }
 
-    /// The answer of the process that works on the branch, or of the shared journal. The inner option is none if the branch of this
-    /// process has to answer, the outer one if the participant stops.
+    /// The answer of the process that works on the branch, or of the shared journal. `Some(None)` if the local branch has to answer, `None`
+    /// if the participant stops.
     async fn ask_others(&self, transaction: TransactionId, input: &BranchInput) -> Option<Option<Answer>> {
         let shared = &*self.shared;
-        let mut backoff = Backoff::new(POLL_EVERY, MAX_POLL_PAUSE);
+        let mut backoff = Backoff::new(POLL_INTERVAL, MAX_POLL_BACKOFF);
         loop {
             match self.calls.find(shared, transaction).await? {
                 JournaledBranch::Held { by } => {
@@ -151,11 +153,11 @@ impl SharedBranches {
                         return Some(passed_on);
                     }
                     // The process has died. Until the server has ended its session, the transaction stays locked.
-                    self.calls.wait(POLL_EVERY).await?;
+                    self.calls.wait(POLL_INTERVAL).await?;
                 }
                 JournaledBranch::Committed { request_hash } => {
                     if let BranchInput::Commit { request_hash: asked } = input {
-                        // The process that committed may have died before a position covered it.
+                        // The committing process may have died before it synced the commit.
                         self.calls.sync().await?;
                         // Answered here and not by the branch, because this process may be running the operation again.
                         if *asked == request_hash {
@@ -176,7 +178,8 @@ impl SharedBranches {
                     self.forget_outdated(transaction);
                     return Some(None);
                 }
-                // A Commit needs a Yes, so an unprepared promise is lost. The resource manager reports that, and an operator has to help.
+                // The coordinator commits only after a Yes, so `Unprepared` here means a lost promise. The resource manager reports the
+                // loss, and an operator has to intervene.
                 JournaledBranch::Promised { promise, witness }
                 | JournaledBranch::Unprepared { promise, witness } => {
                     if !self.adopt(transaction, promise, witness) {
@@ -189,7 +192,7 @@ impl SharedBranches {
         }
     }
 
-    /// Forgets an outdated promise, which is lost, or which another process has aborted.
+    /// Drops an outdated promise: the database has lost it, or another process has aborted it.
     fn forget_outdated(&self, transaction: TransactionId) {
         self.replace(transaction, |known| {
             known.filter(|known| known.branch.is_finished())
@@ -211,8 +214,8 @@ impl SharedBranches {
         })
     }
 
-    /// Replaces what this process knows of a branch, unless that is newer than what the journal had. True if this process still works on
-    /// the branch, and may vote No although the journal has a promise.
+    /// Replaces the local entry of a branch, unless the entry is newer than the state read from the journal. True if this process still
+    /// works on the branch, and so may vote No although the journal has a promise.
     fn replace(&self, transaction: TransactionId, with: impl FnOnce(Option<Entry>) -> Option<Entry>) -> bool {
         let veto = |known: &Entry| (!self.is_hint(known)).then(|| is_unresolved(known.branch.phase()));
         self.branches.replace(transaction, veto, with).unwrap_or(false)
@@ -228,8 +231,8 @@ impl SharedBranches {
         }
     }
 
-    /// Whether a promise has to be read again before a vote: one of an earlier generation may be missing in the data, and one from before
-    /// a [restore](Branches::doubt_promises) may be decided.
+    /// Whether a promise has to be read again before a vote. A promise of an earlier generation may be missing from the database, and a
+    /// promise from before a [restore](Branches::doubt_promises) may be decided.
     fn is_outdated(&self, entry: &Entry) -> bool {
         let generation = entry.promised_at.map(|witness| witness.generation);
         generation != Some(self.shared.generation())

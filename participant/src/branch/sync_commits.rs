@@ -46,7 +46,7 @@ impl CommitSyncer {
                 () = self.pending.fill_batch() => {}
                 () = sleep(self.linger) => {}
             }
-            // A dropped call ends as in a crash, like every call of the resource manager.
+            // Dropping a call of the resource manager has the effect of a crash.
             tokio::select! {
                 biased;
                 _ = self.lifecycle.stopped() => return,
@@ -59,7 +59,7 @@ impl CommitSyncer {
     /// unless the participant stops.
     pub(crate) async fn sync(&self) {
         let _turn = self.pending.begin_sync().await;
-        // Taken before the call, which does not cover later commits.
+        // The batch is taken first, because `sync` does not cover later commits.
         let transactions = self.pending.take();
         if transactions.is_empty() || self.calls.sync().await.is_none() {
             return;

@@ -38,7 +38,7 @@ impl SharedWatermark {
         }
     }
 
-    /// Applies the watermark of a coordinator's message. A lower one than before is late and ignored.
+    /// Applies the watermark of a coordinator's message. A lower watermark comes from a late message, and is ignored.
     pub(super) fn raise(&self, received: Option<TransactionId>) {
         let (now, mut raise) = (self.clock.now(), Raise::Late);
         self.highest.send_if_modified(|highest| {
@@ -59,7 +59,7 @@ impl SharedWatermark {
         }
     }
 
-    /// Refuses an application's id that is too far ahead.
+    /// Refuses an application's id whose timestamp is too far in the future.
     pub(super) fn check_id(&self, transaction: TransactionId) -> Result<(), BadContext> {
         let highest = *self.highest.borrow();
         if highest.is_far_ahead(transaction, self.clock.now()) {

@@ -20,7 +20,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum backoff of a branch whose inquiries are refused. An operator has to act first, and should not wait
 /// long for the effect.
-const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(30);
+const MAX_REFUSED_BACKOFF: Duration = Duration::from_secs(30);
 
 pub(crate) struct Inquirer {
     pub(crate) client: Client,
@@ -98,7 +98,7 @@ impl Inquirer {
             .await?;
         let mut decided = false;
         for (transaction, answer) in answers {
-            // An answer without an inquiry does not say which request it is for.
+            // An unsolicited answer is ignored, because the request that it concerns is unknown.
             let Some(inquiry) = batch.iter().find(|asked| asked.transaction == transaction) else {
                 continue;
             };
@@ -129,7 +129,7 @@ impl Inquirer {
         // Only the first of consecutive refusals is logged as an error.
         if self
             .in_doubt
-            .refused(transaction, self.jitter.of(REFUSED_PAUSE_MAX))
+            .refused(transaction, self.jitter.of(MAX_REFUSED_BACKOFF))
         {
             tracing::error!(transaction = %tx, %participant, ?reason, message, "coordinators refused an inquiry; the branch stays in doubt until the cause is removed");
         } else {

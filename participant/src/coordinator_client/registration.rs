@@ -18,20 +18,20 @@ use crate::storage::Store;
 use crate::{ParticipantOptions, StopReason};
 use unanimo_core::participant::Backoff;
 
-/// First backoff after a failed attempt.
-pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(50);
+/// Initial backoff after a failed attempt.
+pub(super) const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Timeout of one attempt, in which the client tries all nodes.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Interval of the checks that this process is still the registered one, in multiples of the maximum backoff.
-pub(super) const CHECK_PAUSES: u32 = 30;
+pub(super) const CHECK_INTERVAL_FACTOR: u32 = 30;
 
 /// Number of refusals since the last successful registration that stops the participant. Fewer may come from a race, or from one
 /// misconfigured node. With the backoff they take some seconds.
 const MAX_REFUSALS: u32 = 10;
 
-/// The reason for a stop if the participant belongs to a cluster with an identity, and the cluster has none.
+/// The stop reason if the participant has recorded a cluster identity, but the answering cluster has none.
 pub(super) const WITHOUT_IDENTITY: &str = "this cluster has no identity, and the participant belongs to one that has: it formed anew with an \
                                 earlier version of its nodes";
 
@@ -40,7 +40,7 @@ pub(super) const WITHOUT_IDENTITY: &str = "this cluster has no identity, and the
 pub(super) struct Refusals(u32);
 
 impl Refusals {
-    /// Counts the error of a registration, unless it says nothing about this process.
+    /// Counts a failed registration, unless the error does not concern this process.
     pub(super) fn count(&mut self, error: &CallError) {
         if let CallError::Refused {
             reason: ErrorReason::Outdated | ErrorReason::Malformed,
@@ -65,7 +65,7 @@ impl Refusals {
     }
 }
 
-/// Makes one registration call, and replaces the list of revoked certificates by that of the cluster.
+/// Makes one registration call, and adopts the cluster's list of revoked certificates.
 pub(super) async fn register_once(
     client: &Client,
     credentials: Option<&Credentials>,
@@ -78,14 +78,14 @@ pub(super) async fn register_once(
     Ok(identity)
 }
 
-/// Waits for a call from a cluster with another identity. After a restore that is the participant's own cluster, which gets no
-/// votes before the participant has registered there. A foreign cluster may call forever, hence the backoff.
+/// Waits for a call from a cluster with another identity. After a restore the caller is the participant's own cluster, which gets no votes
+/// until the participant has registered with it. A foreign cluster may call forever, hence the backoff.
 pub(super) async fn called_by_other_cluster(lifecycle: &Lifecycle, backoff: &mut Backoff, jitter: &Jitter) {
     lifecycle.called_by_other_cluster().await;
     tokio::time::sleep(jitter.of(backoff.next_pause())).await;
 }
 
-/// Logs that the participant belongs to another cluster than before.
+/// Logs that the identity of the participant's cluster has changed.
 pub(super) fn note_replaced(
     options: &ParticipantOptions,
     known: &IdentityHeader,
@@ -104,9 +104,9 @@ pub(super) fn note_replaced(
 /// Registers the participant's address and journal position until the cluster has confirmed them (R11). Then checks
 /// periodically whether another process has registered under the same name.
 ///
-/// No branch is prepared before the confirmation. Otherwise its position could reach the cluster before the registration, which
-/// would then look like that of an old copy; and a real old copy could prepare branches until it is detected. For the same
-/// reason, transactions that only the resource manager has are aborted after the confirmation.
+/// No branch is prepared before the confirmation. Otherwise the branch's position could overtake the registration, which would then seem to
+/// come from an old copy of the data; and a real old copy could prepare branches until it is detected. For the same reason, transactions
+/// that only the resource manager has are aborted after the confirmation.
 pub(crate) struct Registrar {
     pub(crate) client: Client,
     pub(crate) credentials: Option<Credentials>,
@@ -127,7 +127,7 @@ pub(crate) struct Registrar {
 impl Registrar {
     /// Registers, then watches for a replacement. Ends when the participant stops.
     pub(crate) async fn run(self) {
-        let mut backoff = Backoff::new(FIRST_PAUSE, self.options.retry_pause_max);
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, self.options.retry_pause_max);
         let mut refusals = Refusals::default();
         loop {
             // A cancelled call may still register the participant, which is harmless.
@@ -170,7 +170,7 @@ impl Registrar {
         }
     }
 
-    /// Has to complete before the first prepare and the first acknowledgement of this generation.
+    /// Handles the cluster's confirmation. It has to complete before the first prepare and the first acknowledgement of this generation.
     async fn confirmed(&self, identity: Option<ClusterIdentity>) {
         let recorded = self.store.record_registration(self.generation, identity).await;
         if let Err(reason) = recorded {
@@ -188,10 +188,10 @@ impl Registrar {
     /// Stops the participant when the cluster has registered another process in its place, which runs from a copy of the data
     /// folder. Coordinators do not call the replaced process, and its prepared branches do not count.
     async fn watch_for_replacement(&self) {
-        let pause = self.options.retry_pause_max.saturating_mul(CHECK_PAUSES);
+        let pause = self.options.retry_pause_max.saturating_mul(CHECK_INTERVAL_FACTOR);
         let address = self.options.address.parse::<Address>();
         let is_unspecified = address.is_ok_and(|address| address.is_unspecified());
-        let mut early = Backoff::new(FIRST_PAUSE, pause);
+        let mut early = Backoff::new(INITIAL_BACKOFF, pause);
         loop {
             tokio::select! {
                 () = self.lifecycle.stopping() => return,
@@ -203,7 +203,7 @@ impl Registrar {
             if is_unspecified && self.identity.known().is_none() {
                 continue;
             }
-            // In this order, so that the position covers every branch that has ended.
+            // The position is read second, so that it covers every branch in `ended`.
             let ended = self.calls.ended.end();
             let reached = self.store.durable();
             let registered = tokio::select! {
@@ -230,7 +230,7 @@ impl Registrar {
                 }) if self.client.reaches_only_other_clusters() => {
                     return self.lifecycle.stop(StopReason::Refused { message });
                 }
-                // Nodes that refuse the participant's calls because of a certificate do not call it, either.
+                // A certificate problem that blocks the participant's calls also blocks the nodes' calls to the participant.
                 Err(CallError::Refused {
                     reason: ErrorReason::Malformed,
                     message,

@@ -15,8 +15,8 @@ use unanimo_proto::transport::Credentials;
 use unanimo_proto::{ErrorReason, Registering};
 
 use super::registration::{
-    CHECK_PAUSES, FIRST_PAUSE, Refusals, WITHOUT_IDENTITY, called_by_other_cluster, note_replaced,
-    register_once,
+    CHECK_INTERVAL_FACTOR, INITIAL_BACKOFF, Refusals, WITHOUT_IDENTITY, called_by_other_cluster,
+    note_replaced, register_once,
 };
 use crate::backoff::Jitter;
 use crate::branch::{Branches, SharedBranches};
@@ -26,10 +26,10 @@ use crate::shared_journal::SharedState;
 use crate::{ParticipantOptions, StopReason};
 
 /// Interval of a process's heartbeats in the shared journal, and of its search for promises to adopt.
-const EVERY: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Keeps a participant registered whose processes share a journal: registers the addresses of all of them whenever the list changes,
-/// and each generation of the journal before anything is promised in it (R11).
+/// Maintains the registration of a participant whose processes share a journal. It registers the addresses of all processes whenever they
+/// change, and each generation of the journal before that generation's first promise (R11).
 pub(crate) struct SharedRegistrar {
     pub(crate) client: Client,
     pub(crate) credentials: Option<Credentials>,
@@ -55,7 +55,7 @@ struct LastRegistration {
 /// The result of one heartbeat, with a registration if one is due.
 enum HeartbeatOutcome {
     Registered,
-    /// To be retried with backoff.
+    /// The attempt failed, and is retried with backoff.
     Failed,
     /// The participant stops.
     Stopped,
@@ -74,14 +74,14 @@ impl SharedRegistrar {
 
     async fn keep_registered(&self) {
         let (mut registered, mut refusals) = (None, Refusals::default());
-        let mut backoff = Backoff::new(FIRST_PAUSE, self.options.retry_pause_max);
-        let mut early = Backoff::new(FIRST_PAUSE, self.check_after());
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, self.options.retry_pause_max);
+        let mut early = Backoff::new(INITIAL_BACKOFF, self.check_after());
         let mut cluster = self.identity.known();
         loop {
             let pause = match self.attend(&mut registered, &mut refusals).await {
                 HeartbeatOutcome::Registered => {
                     backoff.reset();
-                    EVERY
+                    HEARTBEAT_INTERVAL
                 }
                 HeartbeatOutcome::Failed => self.jitter.of(backoff.next_pause()),
                 HeartbeatOutcome::Stopped => return,
@@ -100,7 +100,7 @@ impl SharedRegistrar {
 
     /// Interval after which the process checks its registration again.
     fn check_after(&self) -> Duration {
-        self.options.retry_pause_max.saturating_mul(CHECK_PAUSES)
+        self.options.retry_pause_max.saturating_mul(CHECK_INTERVAL_FACTOR)
     }
 
     /// Sends a heartbeat, and registers the participant if that is due.
@@ -119,13 +119,13 @@ impl SharedRegistrar {
         });
         if !is_known {
             let witness = match state.is_confirmed {
-                // A new position, so that a late registration cannot restore an earlier list.
+                // The sync yields a new position, so that a late registration cannot restore an earlier list of addresses.
                 true => match self.with_heartbeats(self.shared.journal.sync()).await {
                     Ok(witness) => witness,
                     // The server is restarting.
                     Err(_) => return HeartbeatOutcome::Failed,
                 },
-                // The end of the data when the server started: a newer position would hide missing records.
+                // Registers the position at the server's start, because a newer position would hide missing records.
                 false => state.witness,
             };
             match self.with_heartbeats(self.register(&state, witness)).await {
@@ -151,22 +151,22 @@ impl SharedRegistrar {
     async fn with_heartbeats<T>(&self, call: impl Future<Output = T>) -> T {
         let mut call = pin!(call);
         loop {
-            if let Ok(done) = timeout(EVERY, call.as_mut()).await {
+            if let Ok(done) = timeout(HEARTBEAT_INTERVAL, call.as_mut()).await {
                 return done;
             }
             self.take_state().await;
         }
     }
 
-    /// Adopts promises whose process may be dead, until the participant stops. A loop of its own, because it waits while the data is
-    /// not registered.
+    /// Adopts promises whose process may be dead, until the participant stops. This is a separate loop, because adoption blocks until the
+    /// generation is registered.
     async fn keep_adopting(&self) {
         while self.shared_branches.adopt_open_promises().await.is_some()
-            && self.calls.wait(EVERY).await.is_some()
+            && self.calls.wait(HEARTBEAT_INTERVAL).await.is_some()
         {}
     }
 
-    /// Sends a heartbeat, and returns what the processes share. None while the database is unavailable, which is logged once.
+    /// Sends a heartbeat, and returns the shared state. None while the database is unavailable, which is logged once.
     async fn take_state(&self) -> Option<SharedState> {
         let participant = &self.options.name;
         let state = match self.shared.journal.attend(&self.options.address).await {

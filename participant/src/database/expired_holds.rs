@@ -11,14 +11,15 @@ use unanimo_core::{BUSY, HoldId, ParticipantId};
 
 use crate::ResourceError;
 
-/// The attempts of a process to release expired holds. Each is a task of its own, so that a service that hangs with one hold delays
-/// the others only briefly.
+/// The attempts of a process to release expired holds. Each attempt is a separate task, so that a release that hangs delays the others only
+/// briefly.
 pub struct ExpiredHolds {
     /// The last attempt at each hold, unless it is known to have succeeded. Locked during a search.
     attempts: Mutex<BTreeMap<HoldId, ExpiryTask>>,
     /// Maximum attempts that run at a time.
     parallel: usize,
-    /// How long a search waits for the first attempt that hangs. All of them together delay it for less than twice this time.
+    /// How long a search waits for the first attempt that hangs. The wait halves with each further one, so the total is below twice this
+    /// time.
     wait: Duration,
 }
 
@@ -53,8 +54,7 @@ impl ExpiryTask {
 }
 
 impl ExpiredHolds {
-    /// `connections` is the size of the pool for holds, of which attempts use half. Callers of the service wait for at most
-    /// `operation_timeout`.
+    /// Attempts use half of `connections`, the size of the pool for holds. Callers of the service wait for at most `operation_timeout`.
     pub fn new(connections: usize, operation_timeout: Duration) -> Self {
         // At least one attempt for holds that have failed before, and one for others.
         let half = (connections / 2).max(2);
@@ -66,7 +66,7 @@ impl ExpiredHolds {
         }
     }
 
-    /// Whether only running attempts use the database, besides this reference. Then the caller must not start further attempts,
+    /// Whether this reference and running attempts are the only users of the database. If so, the caller must not start further attempts,
     /// which would keep the database open forever.
     pub async fn is_abandoned<T>(&self, database: &Arc<T>) -> bool {
         let running = running(&*self.attempts.lock().await);
@@ -77,7 +77,7 @@ impl ExpiredHolds {
     ///
     /// # Errors
     ///
-    /// The error of `find`. Those of `release` are logged, and a later search tries these holds again.
+    /// The error of `find`. Errors of `release` are logged, and a later search tries these holds again.
     pub async fn release<R>(
         &self,
         participant: &ParticipantId,
@@ -93,7 +93,7 @@ impl ExpiredHolds {
             let found: BTreeSet<&HoldId> = expired.iter().collect();
             attempts.retain(|hold, attempt| attempt.is_running() || found.contains(hold));
         }
-        // Holds that have failed come last, the one with the oldest attempt first: some may hang each time.
+        // Holds whose release has failed come last, least recently tried first, because some may hang every time.
         expired.sort_by_key(|hold| attempts.get(hold).map(|attempt| attempt.begun));
         let mut wait = self.wait;
         for hold in expired {
@@ -101,7 +101,7 @@ impl ExpiredHolds {
             if earlier.is_some_and(ExpiryTask::is_running) {
                 continue;
             }
-            // Retries leave a place for first attempts, unless there is only one place.
+            // Retries leave one slot free for first attempts, unless there is only one slot.
             let kept_free = usize::from(earlier.is_some() && self.parallel > 1);
             if running(&attempts) + kept_free >= self.parallel {
                 break;
@@ -110,7 +110,7 @@ impl ExpiredHolds {
             let begun = Instant::now();
             let releasing = tokio::spawn(releasing);
             let task = releasing.abort_handle();
-            // Before the wait, because this future may be dropped meanwhile.
+            // Inserted before the wait, because this future may be dropped meanwhile.
             attempts.insert(hold.clone(), ExpiryTask { begun, task });
             match timeout(wait, releasing).await {
                 Ok(Ok(true)) => {
@@ -118,7 +118,7 @@ impl ExpiredHolds {
                 }
                 // The attempt has failed or panicked.
                 Ok(_) => {}
-                // The attempt continues without this search.
+                // The attempt continues in the background.
                 Err(_) => wait /= 2,
             }
         }
@@ -156,10 +156,10 @@ mod tests {
     use super::*;
 
     const OPERATION_TIMEOUT: Duration = Duration::from_secs(10);
-    /// How long the service takes for a hold with which it hangs.
+    /// How long a hanging release takes.
     const HANGS: Duration = Duration::from_secs(30);
 
-    /// The expired holds in a database. The service hangs with those whose names say so, and fails once with another one.
+    /// The expired holds in a database. The name of a hold determines whether its release hangs, fails once or succeeds.
     #[derive(Clone, Default)]
     struct Database {
         holds: Arc<std::sync::Mutex<Vec<HoldId>>>,

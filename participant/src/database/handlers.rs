@@ -35,7 +35,7 @@ impl<Q> Default for Handlers<Q> {
 impl<Q> Handlers<Q> {
     /// Adds the queries of one call.
     pub fn insert(&self, queries: Q) -> Ticket<'_, Q> {
-        // Random, so that no initiator can run the queries of another one's call.
+        // Random, so that an initiator cannot guess the ticket of another initiator's call.
         let number: [u8; 16] = rand::random();
         let operation = Bytes::from([TICKET, &number].concat());
         self.lock().insert(operation.clone(), queries);

@@ -55,7 +55,7 @@ impl Participant {
     async fn run_recovery(self, promises: Vec<RecoveredBranch>) {
         let inner = &self.inner;
         let in_doubt = promises.len();
-        // Both are cancel-safe; a dropped call ends as in a crash.
+        // Both are cancel-safe; dropping a call has the effect of a crash.
         let recovered = tokio::select! {
             biased;
             recovered = inner.recovery.recover(promises) => recovered,
@@ -64,7 +64,7 @@ impl Participant {
         let unpromised = match recovered {
             Some(Ok(unpromised)) => unpromised,
             Some(Err(error)) => {
-                // Before the shutdown, which wakes the callers that read it.
+                // Stored before the shutdown, which wakes the callers that read the error.
                 *inner
                     .recovery_error
                     .lock()
@@ -81,7 +81,7 @@ impl Participant {
             tracing::info!(%participant, %generation, "recovered");
         }
         inner.lifecycle.serve();
-        // Before any task starts that may stop the participant.
+        // Sent before any task starts that may stop the participant.
         inner.recovered.send_replace(true);
         if let Some(shared_branches) = &inner.shared_branches {
             let registrar = SharedRegistrar {

@@ -207,7 +207,7 @@ impl Participant {
                 ),
                 None => {}
             }
-            // Decided by the folder and not by the parts, which a simulation injects.
+            // The options decide this and not the parts, because a simulation injects its own parts.
             let journal = match options.has_folder() {
                 true => None,
                 false => manager.shared_journal(),

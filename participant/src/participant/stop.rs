@@ -20,8 +20,8 @@ impl Participant {
     }
 
     /// Refuses new transactions, and waits until the branches in flight have their decisions, for
-    /// [`shutdown_patience`](crate::ParticipantOptions::shutdown_patience) at most. Otherwise other members would wait for
-    /// branches in doubt here. The server has to continue serving meanwhile. [`shutdown`](Self::shutdown) starts with it.
+    /// [`shutdown_patience`](crate::ParticipantOptions::shutdown_patience) at most. Otherwise other members would wait for branches in
+    /// doubt here. The server has to continue serving meanwhile. [`shutdown`](Self::shutdown) drains first.
     pub async fn drain(&self) {
         self.inner
             .drain(Instant::now() + self.inner.options.shutdown_patience)
@@ -82,8 +82,7 @@ impl Participant {
             let inner = Arc::clone(inner);
             tokio::spawn(async move {
                 let ending = Arc::clone(&inner);
-                // Callers of `shutdown` are released even after a panic, which the lifecycle has as its stop
-                // reason.
+                // Callers of `shutdown` are released even after a panic, which the lifecycle records as its stop reason.
                 let _ = spawn_watched(&inner.lifecycle, async move { ending.end(writers).await }).await;
                 inner.ended.send_replace(true);
             });
@@ -125,7 +124,7 @@ impl Inner {
             self.set_aside.retry_at_shutdown().await;
             self.calls.leave().await;
         };
-        // A separate deadline, because one branch in doubt uses up that of the drain.
+        // A separate timeout, because a single branch in doubt uses up the timeout of the drain.
         if timeout(patience, ending).await.is_err() {
             let (participant, calls) = (&self.options.name, self.tasks.len());
             tracing::warn!(%participant, calls, "shutdown timeout: calls of the resource manager are still running");

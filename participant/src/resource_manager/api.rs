@@ -18,8 +18,8 @@ pub enum Preparation {
     /// All resources that the transaction needs are held. As the answer to `vote`: it can be committed with this redo even after a
     /// restart.
     Yes {
-        /// The data that later calls for the transaction need, in a format that only the resource manager reads. Each Yes replaces
-        /// it. That of `vote` is written to the journal before the Yes is sent.
+        /// The data that later calls for the transaction need, in a format that only the resource manager reads. Each Yes replaces it. The
+        /// redo of `vote` is written to the journal before the Yes is sent.
         redo: Bytes,
     },
     /// The operation only read, and holds nothing. The branch takes no part in phase two, and does not receive the decision.
@@ -39,8 +39,8 @@ pub enum Preparation {
 pub enum Durable {
     /// They are on disk.
     Already,
-    /// They are on disk once the next [`ResourceManager::sync`] has returned: group commit, with one forced
-    /// write for many commits. Their initiators have been answered before.
+    /// They are on disk once the next [`ResourceManager::sync`] has returned: group commit, with one forced write for many commits. The
+    /// initiators do not wait for it.
     AfterSync,
 }
 
@@ -65,7 +65,7 @@ pub enum LockHolder {
 ///
 /// `prepare` is called once for a transaction, `vote` if the transaction then holds something, and finally either `commit` or `abort`.
 /// Calls for one transaction never overlap; calls for different transactions do. An interactive transaction may bring several operations:
-/// the first goes to `prepare`, and each later one to `extend`, or to `prepare` again while everything before only read. Its `vote` comes
+/// the first goes to `prepare`, and each later one to `extend`, or to `prepare` again if all earlier operations only read. Its `vote` comes
 /// when the application commits, and `abort` may come before. After a restart `restore` comes first, for every prepared and unfinished
 /// transaction, before [`Participant::start`](crate::Participant::start) returns and before any other call.
 ///
@@ -74,8 +74,8 @@ pub enum LockHolder {
 ///
 /// `commit`, `sync`, `abort` and `restore` are retried after [`ResourceError::Unavailable`] and after a panic, with backoff and without a
 /// limit, except for panics of `restore`: a promise cannot be given up. They are also called again after a crash between their return and
-/// the record of it, so they have to be idempotent. When the participant stops, it drops a running call at its next await, which has the
-/// effect of a crash.
+/// the journal record of the result, so they have to be idempotent. When the participant stops, it drops a running call at its next await,
+/// which has the effect of a crash.
 ///
 /// # Waiting for locks
 ///
@@ -83,10 +83,9 @@ pub enum LockHolder {
 /// timeout, for example half a second, and then answers `No`. Two transactions may deadlock across two services, where no database detects
 /// it.
 ///
-/// The participant does not cancel such a call, even when its transaction is aborted or its deadline has
-/// passed: what it has begun on another thread or in a database would continue, and take its holds after
-/// `abort` had released them. So `abort` is called when the call has returned. Until then the transaction
-/// keeps everything that it holds here, and the coordinator's Abort is not acknowledged.
+/// The participant does not cancel such a call, even when its transaction is aborted or its deadline has passed: work that the call has
+/// begun on another thread or in a database would continue, and take its holds after `abort` had released them. So `abort` is called when
+/// the call has returned. Until then the transaction keeps everything that it holds here, and the coordinator's Abort is not acknowledged.
 ///
 /// # Threads
 ///
@@ -218,7 +217,7 @@ pub trait ResourceManager: Send + Sync + 'static {
     /// nothing, and holds nothing. After No [`abort`](Self::abort) is called with the previous redo.
     ///
     /// The default implementation returns Yes with the same redo, which is right if `prepare` and `extend` leave nothing to do. An adapter
-    /// for a database prepares the database's transaction here. A resource manager that wraps another one has to pass this call on.
+    /// for a database prepares the database's transaction here. A resource manager that wraps another one has to forward this call.
     ///
     /// # Errors
     ///
@@ -244,14 +243,14 @@ pub trait ResourceManager: Send + Sync + 'static {
         redo: Bytes,
     ) -> impl Future<Output = Result<Durable, ResourceError>> + Send;
 
-    /// Makes the effects of all earlier [`commit`](Self::commit) calls durable that returned [`Durable::AfterSync`], including
-    /// repeated calls that found nothing left to do. Called some tenths of a second after a commit
+    /// Makes durable the effects of all earlier [`commit`](Self::commit) calls that returned [`Durable::AfterSync`], including repeated
+    /// calls that found nothing left to do. Called some tenths of a second after a commit
     /// ([`sync_after`](crate::ParticipantOptions::sync_after)), or sooner if there are many.
     ///
     /// After a crash before `sync` has returned, the transactions are in doubt again: [`restore`](Self::restore) is called for them, and
     /// `commit` once more, in any order. So until `sync` returns, no other transaction may be promised anything that depends on that order.
-    /// A service that replaces a value, or takes a lock, releases it here and not in `commit`. A service that adds to a balance must not
-    /// let the added amount be spent before that.
+    /// A service that replaces a value, or takes a lock, releases its hold here and not in `commit`. A service that adds to a balance must
+    /// not let the added amount be spent before that.
     ///
     /// # Errors
     ///
@@ -289,13 +288,14 @@ pub trait ResourceManager: Send + Sync + 'static {
         redo: Bytes,
     ) -> impl Future<Output = Result<(), ResourceError>> + Send;
 
-    /// Transactions that the resource manager itself keeps prepared over a restart. One that is listed here and has no promise in the
+    /// Transactions that the resource manager itself keeps prepared over a restart. A listed transaction that has no promise in the
     /// participant's journal is aborted, once the cluster has confirmed that the journal is complete. Before that the journal may be
     /// missing or old, and other members may have committed. The participant also asks when a `commit` or `abort` has
     /// [failed](ResourceError::Failed): a transaction that is missing from the list was ended outside the participant.
     ///
     /// **An adapter for a database needs this.** Only a resource manager whose holds are in memory has nothing to list, and can leave this
-    /// out. The participant warns if it is left out and a Yes has an empty redo, so that the resource manager must keep the promise itself.
+    /// out. The participant warns if the method is missing and a Yes has an empty redo, which means that the resource manager keeps the
+    /// promise itself.
     ///
     /// # Errors
     ///
@@ -307,12 +307,12 @@ pub trait ResourceManager: Send + Sync + 'static {
         })
     }
 
-    /// Receives committed transactions for which no call will follow, not even after a restart, nor from an older copy of the participant's
-    /// data, which the cluster refuses. A resource manager that notes each commit, to recognise a repeated one, can delete these notes.
-    /// Called about every [30 times `retry_pause_max`](crate::ParticipantOptions::retry_pause_max). No other call waits for it.
+    /// Receives committed transactions for which no call will follow, even after a restart: the cluster refuses any older copy of the
+    /// participant's data. A resource manager that stores a mark for each commit, to detect duplicates, can delete these marks. Called
+    /// about every [30 times `retry_pause_max`](crate::ParticipantOptions::retry_pause_max). No other call waits for it.
     ///
-    /// Transactions that end just before a crash or a shutdown are left out. So delete the notes of earlier starts at the first
-    /// call after a start, except those of transactions that [`restore`](Self::restore) has named.
+    /// Transactions that end just before a crash or a shutdown are left out. So delete the marks of earlier starts at the first call after
+    /// a start, except the marks of transactions that [`restore`](Self::restore) has named.
     ///
     /// # Errors
     ///
@@ -326,7 +326,7 @@ pub trait ResourceManager: Send + Sync + 'static {
     }
 
     /// The holders of the locks that block the running `prepare`, `extend` or `vote` of a transaction. Called only for `unanimo why`,
-    /// concurrently with the running call. A resource manager that wraps another one has to pass it on.
+    /// concurrently with the running call. A resource manager that wraps another one has to forward this call.
     ///
     /// The default implementation reports no holder.
     ///
@@ -341,9 +341,9 @@ pub trait ResourceManager: Send + Sync + 'static {
         ready(Ok(Vec::new()))
     }
 
-    /// The journal that the participant's processes share in the database of this resource manager, for a participant without a data
-    /// folder ([`ParticipantOptions::without_folder`](crate::ParticipantOptions::without_folder)). Adapters for databases have one;
-    /// a resource manager that wraps another one has to pass this call on.
+    /// The journal that the participant's processes share in the database of this resource manager, for a participant without a data folder
+    /// ([`ParticipantOptions::without_folder`](crate::ParticipantOptions::without_folder)). Adapters for databases have one; a resource
+    /// manager that wraps another one has to forward this call.
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {
         None
     }
@@ -354,8 +354,7 @@ thread_local! {
     static LEFT_OUT: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The transactions that the resource manager keeps prepared; none if it does not implement
-/// [`ResourceManager::prepared`].
+/// The transactions that the resource manager keeps prepared; `None` if it does not implement [`ResourceManager::prepared`].
 pub(super) async fn listed(
     manager: &impl ResourceManager,
 ) -> Result<Option<Vec<TransactionId>>, ResourceError> {

@@ -1,7 +1,7 @@
 //! Committed transactions that the resource manager may forget.
 //!
-//! First the cluster has to know how far the journal reaches. Until then it would accept an older copy of the journal, which has the
-//! promise and not its end, and the commit would be repeated.
+//! A transaction may be forgotten only once the cluster knows a journal position past its Committed record. Until then the cluster would
+//! accept an older copy of the journal that has only the Prepared record, and the commit would be repeated.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -18,16 +18,16 @@ const MAX_QUEUED: usize = 1024 * MAX_BATCH;
 #[derive(Default)]
 pub(crate) struct EndedTransactions {
     queue: Mutex<Queue>,
-    /// Notified when the cluster has confirmed some.
+    /// Notified when the cluster has confirmed more transactions.
     confirmed: Notify,
 }
 
 #[derive(Default)]
 struct Queue {
     transactions: VecDeque<TransactionId>,
-    /// Length of the prefix whose ends the cluster has confirmed.
+    /// Length of the prefix whose Committed records the cluster has confirmed.
     confirmed: usize,
-    /// The number of transactions that were ever taken out.
+    /// The total number of dequeued transactions.
     taken: usize,
 }
 
@@ -36,7 +36,7 @@ struct Queue {
 pub(crate) struct QueuePosition(usize);
 
 impl EndedTransactions {
-    /// Adds transactions whose end is durable in the journal.
+    /// Adds transactions whose Committed record is durable.
     pub(crate) fn add(&self, transactions: &[TransactionId]) {
         let mut queue = self.lock();
         let free = MAX_QUEUED - queue.transactions.len();
@@ -49,7 +49,8 @@ impl EndedTransactions {
         QueuePosition(queue.taken + queue.transactions.len())
     }
 
-    /// Confirms transactions: the cluster refuses every copy of the journal that lacks one of their ends.
+    /// Confirms the transactions up to this position: the cluster refuses any copy of the journal that lacks one of their Committed
+    /// records.
     pub(crate) fn confirm(&self, up_to: QueuePosition) {
         let mut queue = self.lock();
         queue.confirmed = queue.confirmed.max(up_to.0.saturating_sub(queue.taken));

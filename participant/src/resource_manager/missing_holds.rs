@@ -1,4 +1,4 @@
-//! Holds that a start has yet to restore, and whether the storage or single branches prevent it.
+//! Holds that a start has yet to restore, and whether the fault lies with the storage or with individual branches.
 
 use bytes::Bytes;
 use unanimo_core::TransactionId;
@@ -29,7 +29,7 @@ pub(super) struct MissingHold {
 }
 
 impl MissingHolds {
-    /// Whether single branches are damaged, and not the storage.
+    /// Whether the fault lies with individual branches, and not with the storage.
     pub(super) fn are_at_fault(&self) -> bool {
         self.are_lost() || self.is_one_restored && self.failed_rounds >= MAX_FAILED_ROUNDS
     }

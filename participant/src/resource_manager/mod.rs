@@ -19,7 +19,7 @@ pub(crate) use ended::EndedTransactions;
 pub(crate) use failure_log::FailureLog;
 pub(crate) use pending_sync::PendingSync;
 pub(crate) use retry::ResourceCalls;
-pub(crate) use shared::{JournaledBranch, POLL_EVERY};
+pub(crate) use shared::{JournaledBranch, POLL_INTERVAL};
 pub(crate) use shared_calls::SharedCalls;
 pub use stuck::{NotSetAside, SettleError, StuckBranch, StuckCall};
 pub(crate) use stuck::{Release, StuckBranches};

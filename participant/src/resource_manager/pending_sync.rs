@@ -13,14 +13,14 @@ pub(crate) struct PendingSync {
     transactions: Mutex<Vec<TransactionId>>,
     /// Batch size at which the linger ends.
     full_batch: usize,
-    /// Notified of the first commit, and of the one that fills the batch.
+    /// Notified by the first commit of a batch, and by the commit that fills it.
     more: Notify,
     syncing: tokio::sync::Mutex<()>,
 }
 
 impl PendingSync {
-    /// The batch is capped at half of `in_flight`: pending commits occupy places, so a larger batch could keep
-    /// new branches out until the linger ends.
+    /// The batch is capped at half of `in_flight`: pending commits occupy slots, so a larger batch could keep new branches out until the
+    /// linger ends.
     pub(crate) fn new(in_flight: usize) -> Self {
         Self {
             transactions: Mutex::default(),
@@ -86,7 +86,7 @@ mod tests {
         for number in 1..=FULL_BATCH {
             if number == 2 {
                 assert!(first.as_mut().now_or_never().is_some());
-                // From here on only its own notification wakes it.
+                // From here on only the notification of a full batch wakes the future.
                 assert!(full_batch.as_mut().now_or_never().is_none());
             }
             pending.add(TransactionId::new(Timestamp::from_unix_ms(1), number as u128));

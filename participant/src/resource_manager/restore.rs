@@ -1,8 +1,8 @@
 //! Restores the holds of prepared branches, before any traffic (R3).
 //!
 //! A storage that is down and a hold that can never be restored look alike, unless the resource manager reports a lost promise. Without
-//! that report, new operations are admitted without a branch's holds only if it fails at two starts while another one is restored.
-//! While none can be restored, operations of new transactions are refused: they could take held resources.
+//! that report, new operations are admitted without a branch's holds only if its `restore` fails at two starts while that of another branch
+//! succeeds. While no branch can be restored, operations of new transactions are refused: they could take held resources.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use unanimo_core::participant::{Backoff, RecoveredBranch};
 use unanimo_core::{TransactionId, error_chain};
 
 use super::missing_holds::{MissingHold, MissingHolds};
-use super::retry::{BoxError, CallFailure, FIRST_PAUSE, ResourceCalls};
+use super::retry::{BoxError, CallFailure, INITIAL_BACKOFF, ResourceCalls};
 use super::stuck::{NotSetAside, RESTORE_FAILED, Release, StuckCall};
 use crate::blocking::run_blocking;
 
@@ -55,7 +55,7 @@ impl ResourceCalls {
             return self.fail_start(new).await;
         }
         drop(missing);
-        let mut backoff = Backoff::new(FIRST_PAUSE, self.retry_pause_max);
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, self.retry_pause_max);
         while self.missing_holds.lock().await.may_be_restored() {
             self.restore_round(&mut backoff).await?;
         }
@@ -69,7 +69,7 @@ impl ResourceCalls {
         redo: &Bytes,
         panics: &mut u32,
     ) -> Option<Result<(), CallFailure>> {
-        let mut backoff = Backoff::new(FIRST_PAUSE, self.retry_pause_max);
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, self.retry_pause_max);
         loop {
             match self.try_restore(transaction, redo).await {
                 Err(CallFailure::Unavailable(_)) => {}
@@ -130,7 +130,7 @@ impl ResourceCalls {
 
     /// Retries `restore` in the background, and admits operations once they are safe. None if the participant stops.
     pub(crate) async fn keep_restoring(&self) -> Option<()> {
-        let mut backoff = Backoff::new(FIRST_PAUSE, self.retry_pause_max);
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, self.retry_pause_max);
         loop {
             let missing = self.missing_holds.lock().await;
             if missing.are_at_fault() {
@@ -171,7 +171,7 @@ impl ResourceCalls {
             let promise = &mut missing.promises[at];
             promise.is_aborted = what == StuckCall::Abort;
             let error = format!("its holds cannot be restored: {}", promise.error);
-            // Under the lock, so that no concurrent round restores them in between.
+            // Set aside under the lock, so that no concurrent round restores the holds in between.
             self.stuck.set_aside(transaction, what, error);
         }
         is_restored

@@ -27,8 +27,8 @@ use crate::storage::Store;
 use crate::{DiskExecutor, Durable, Preparation, ResourceError, StopReason};
 use unanimo_core::participant::Backoff;
 
-/// First backoff: short, because a lock may be released any moment.
-pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(10);
+/// Initial backoff: short, because a lock may be released any moment.
+pub(super) const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 
 /// Maximum length of the reason of a No, which is stored in the journal and the branch table, and sent to the
 /// initiator.
@@ -84,11 +84,11 @@ impl CallFailure {
     }
 }
 
-/// The reason why a decision is not retried although it is not applied.
+/// Why the retries of an unapplied decision end.
 enum Interruption {
     /// The participant stops.
     Stopping,
-    /// An operator has applied it.
+    /// An operator has applied the decision.
     Settled,
 }
 
@@ -139,7 +139,7 @@ impl ResourceCalls {
             Err(failure) => {
                 let is_unavailable = matches!(failure, CallFailure::Unavailable(_));
                 let reason = self.reason_if_survivable(failure)?;
-                // Its holds are unknown after the failure.
+                // The branch's holds are unknown after the failure.
                 Box::pin(self.abort_unprepared(transaction, None)).await?;
                 if is_unavailable {
                     return Some(Err(reason));
@@ -202,7 +202,7 @@ impl ResourceCalls {
             }
             Ok(Preparation::ReadOnly) => return Some(Resolution::ReadOnly),
             Ok(Preparation::No { reason }) => (reason, held),
-            // Its holds are unknown after the failure, and `abort` has to release what there is.
+            // The branch's holds are unknown after the failure, so `abort` has to release any that exist.
             Err(failure) => (self.reason_if_survivable(failure)?, held),
         };
         Some(Resolution::NoWithHolds {
@@ -276,7 +276,7 @@ impl ResourceCalls {
         what: &'static str,
         call: impl Fn() -> BoxFuture<'a, Result<T, ResourceError>>,
     ) -> Option<T> {
-        let mut backoff = Backoff::new(FIRST_PAUSE, self.retry_pause_max);
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, self.retry_pause_max);
         loop {
             match self.attempt("all", what, async { call().await }).await {
                 Ok(done) => return Some(done),
@@ -297,7 +297,7 @@ impl ResourceCalls {
         if !self.stuck.is_empty() {
             Box::pin(self.unblock(transaction, what, redo)).await?;
         }
-        let mut backoff = Backoff::new(FIRST_PAUSE, self.retry_pause_max);
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, self.retry_pause_max);
         loop {
             let failure = match self
                 .attempt(transaction, what.name(), async { call().await })
@@ -366,7 +366,7 @@ impl ResourceCalls {
         }
     }
 
-    /// Whether the resource manager persists prepared transactions itself, and has lost this one. Its storage is not at fault then.
+    /// Whether the resource manager persists prepared transactions itself, and has lost this one. If so, its storage is not at fault.
     async fn has_lost_promise(&self, transaction: TransactionId, redo: Option<&Bytes>) -> bool {
         if !redo.is_some_and(Bytes::is_empty) {
             return false;
@@ -376,7 +376,7 @@ impl ResourceCalls {
         matches!(listed, Ok(Some(listed)) if !listed.contains(&transaction))
     }
 
-    /// Records failures of earlier branches, so that each stops the participant once, and not at every start.
+    /// Records failures of branches from earlier generations, so that each branch stops the participant once, and not at every start.
     pub(super) async fn record_failures(&self, failures: Vec<(TransactionId, String)>) {
         let store = Arc::clone(&self.store);
         let noted = run_blocking(self.writing, move || {

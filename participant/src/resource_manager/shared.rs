@@ -19,9 +19,9 @@ use crate::resource_error::OtherHolder;
 use crate::shared_journal::{Lookup, Promise, SharedState};
 
 /// Poll interval while another process works on a transaction.
-pub(crate) const POLL_EVERY: Duration = Duration::from_millis(10);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What the shared journal has of a transaction.
+/// The state of a transaction in the shared journal.
 pub(crate) enum JournaledBranch {
     Nothing,
     Held {
@@ -34,7 +34,7 @@ pub(crate) enum JournaledBranch {
     Committed {
         request_hash: RequestHash,
     },
-    /// The record exists, but the database does not keep the work: it was refused before its Yes was sent, or is lost.
+    /// The record exists, but the database has no prepared work for it: the promise was refused before its Yes was sent, or is lost.
     Unprepared {
         promise: Prepared,
         witness: Witness,
@@ -68,12 +68,12 @@ impl ResourceCalls {
                 };
                 return Some(Resolution::No { reason });
             }
-            self.wait(POLL_EVERY).await?;
+            self.wait(POLL_INTERVAL).await?;
         }
     }
 
-    /// Asks the process that works on the same request for its vote, so that no process promises what another one has refused. The
-    /// inner option is none if the vote is still unknown.
+    /// Requests the vote from the process that works on the same request, so that no process promises a branch that another has refused.
+    /// `Some(None)` if the vote is still unknown.
     async fn ask_holder(
         &self,
         shared: &SharedCalls,
@@ -132,7 +132,7 @@ impl ResourceCalls {
         }
     }
 
-    /// Locks a transaction for this process, which has only read. None if the participant stops.
+    /// Locks a transaction in which this process has only read. None if the participant stops.
     async fn lock(&self, shared: &SharedCalls, transaction: TransactionId) -> Option<Resolution> {
         let call = async {
             match shared.journal.lock(transaction).await {
@@ -151,7 +151,7 @@ impl ResourceCalls {
         Some(Resolution::NoWithHolds { reason, redo })
     }
 
-    /// Ends the lock. An error, with the reason of a No, if it was lost. None if the participant stops.
+    /// Releases the lock. If the lock was lost, the error is the reason for a No. None if the participant stops.
     async fn unlock(&self, transaction: TransactionId) -> Option<Result<(), String>> {
         let Some(shared) = &self.shared else {
             return Some(Ok(()));
@@ -181,7 +181,7 @@ impl ResourceCalls {
             });
         }
         let (hash, deadline) = (request.request_hash, request.deadline);
-        // The database keeps what a commit needs.
+        // The redo is empty, because the database keeps what a commit needs.
         let promise = request.into_promise(Bytes::new(), shared.clock.now());
         let record = Record::Prepared(transaction, promise.clone());
         let record = encode_participant_record(&shared.participant, &record);
@@ -197,7 +197,7 @@ impl ResourceCalls {
         };
         // After a failed call the promise may exist nevertheless, and another process may have voted Yes since.
         let asking = self.resolution_elsewhere(shared, transaction);
-        let within = deadline.since(shared.clock.now()).max(POLL_EVERY);
+        let within = deadline.since(shared.clock.now()).max(POLL_INTERVAL);
         if let Ok(known) = tokio::time::timeout(within, asking).await
             && let Some(resolution) = known?
         {
@@ -221,7 +221,7 @@ impl ResourceCalls {
         })
     }
 
-    /// What the shared journal has of a transaction. None if the participant stops.
+    /// Looks a transaction up in the shared journal. None if the participant stops.
     pub(crate) async fn find(
         &self,
         shared: &SharedCalls,
@@ -257,7 +257,7 @@ impl ResourceCalls {
             .await
     }
 
-    /// Has the shared journal forget closed transactions (R7). None if the participant stops.
+    /// Lets the shared journal forget closed transactions (R7). None if the participant stops.
     pub(crate) async fn close_below(&self, below: TransactionId) -> Option<()> {
         let Some(shared) = &self.shared else {
             return Some(());
@@ -266,7 +266,7 @@ impl ResourceCalls {
             .await
     }
 
-    /// Has the shared journal mark a Commit that an operator has applied, durably. None if the participant stops.
+    /// Records durably in the shared journal that an operator has applied a Commit. None if the participant stops.
     pub(crate) async fn share_settled(&self, end: &Record) -> Option<()> {
         let (
             Some(shared),
@@ -280,7 +280,7 @@ impl ResourceCalls {
         };
         let settle = || shared.journal.settle(*transaction, *request_hash);
         self.retry_until_done("settle", settle).await?;
-        // The acknowledgement needs a position that only data with the operator's changes has.
+        // The acknowledgement needs a position that covers the operator's changes.
         self.sync_shared(shared).await
     }
 
@@ -300,7 +300,7 @@ impl ResourceCalls {
     }
 }
 
-/// None if a later version has written the record: processes of two versions may share the journal.
+/// Decodes a promise. None if a later version has written the record: processes of two versions may share the journal.
 fn read_promise(transaction: TransactionId, record: &Bytes) -> Option<Prepared> {
     match decode_participant_record(record) {
         Ok((_, Record::Prepared(_, promise))) => Some(promise),

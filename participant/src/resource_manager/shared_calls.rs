@@ -45,7 +45,7 @@ impl SharedCalls {
         }
     }
 
-    /// The current generation, and a position that every copy of the data with all acknowledged commits has reached.
+    /// The current generation, and a position that covers all acknowledged commits.
     pub(crate) fn reached(&self) -> Witness {
         self.progress().reached
     }
@@ -66,7 +66,7 @@ impl SharedCalls {
         is_new
     }
 
-    /// Transactions below it are closed, and perhaps forgotten.
+    /// The watermark: transactions below it are closed, and may be forgotten.
     pub(crate) fn closed(&self) -> Option<TransactionId> {
         self.progress().closed
     }

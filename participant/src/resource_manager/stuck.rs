@@ -41,7 +41,7 @@ pub struct StuckBranch {
     pub call: StuckCall,
     /// Its last error, with every cause.
     pub error: String,
-    /// Time since this process detected it.
+    /// Time since this process detected the failure.
     pub since: Duration,
     /// Whether its commit or abort is retried only on [request](crate::Participant::retry_branch). Otherwise the participant keeps
     /// retrying. Always true for [`StuckCall::Restore`], which the participant retries itself, at the latest when it receives the
@@ -92,8 +92,8 @@ pub enum SettleError {
     /// There is nothing to settle.
     #[error(transparent)]
     NotSetAside(#[from] NotSetAside),
-    /// The participant has stopped, and it is unknown whether the branch counts as settled. If the next start sets it aside again,
-    /// settle it there.
+    /// The participant has stopped, and it is unknown whether the settlement was recorded. If the next start sets the branch aside again,
+    /// settle it again.
     #[error(
         "the participant has stopped, settle the branch after the next start if it is still set aside: {0}"
     )]
@@ -107,11 +107,10 @@ pub(crate) struct StuckBranches {
     recovered: BTreeSet<TransactionId>,
     /// Branches whose `restore` stopped an earlier start.
     failed_restore_before: BTreeSet<TransactionId>,
-    /// Branches whose commit or abort stopped an earlier generation, with the error. Another call for one of
-    /// them may stop this one, too.
+    /// Branches whose commit or abort stopped an earlier generation, with the error. A retry may stop the current generation, too.
     failed_before: BTreeMap<TransactionId, String>,
     branches: Mutex<BTreeMap<TransactionId, StuckState>>,
-    /// Number of stuck branches, which others can read without the lock.
+    /// Number of stuck branches, readable without the lock.
     count: AtomicUsize,
     /// Notified when a branch that was set aside is released.
     released: Notify,
@@ -128,11 +127,11 @@ struct StuckState {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RetryState {
-    /// It is being retried, for a short time so far.
+    /// The call is being retried, and no alarm has been raised yet.
     Running,
-    /// It is being retried, and an alarm was raised.
+    /// The call is being retried, and an alarm has been raised.
     Alarmed,
-    /// It is not retried until an operator releases it.
+    /// The call is not retried until an operator releases the branch.
     SetAside,
 }
 
@@ -146,7 +145,7 @@ pub(crate) enum Release {
 }
 
 impl StuckBranches {
-    /// For a start with these prepared branches, some of which have failed before.
+    /// Creates the list at a start, from the recovered branches and their recorded failures.
     pub(crate) fn new(
         participant: ParticipantId,
         recovered: BTreeSet<TransactionId>,
@@ -295,7 +294,7 @@ impl StuckBranches {
     pub(crate) async fn released(&self, transaction: TransactionId) -> Release {
         loop {
             let mut released = std::pin::pin!(self.released.notified());
-            // Before the check, so that no notification is missed.
+            // Enabled before the check, so that no notification is missed.
             released.as_mut().enable();
             match self.lock().get(&transaction) {
                 None => return Release::Settled,
@@ -334,7 +333,7 @@ impl StuckBranches {
         listed.collect()
     }
 
-    /// The branch if its last call has failed, also if it does not need an operator yet.
+    /// The branch if its last call has failed, even if it does not need an operator yet.
     pub(crate) fn find(&self, transaction: TransactionId) -> Option<StuckBranch> {
         let branches = self.lock();
         let stuck = branches.get(&transaction)?;

@@ -50,7 +50,7 @@ impl Participant {
 #[derive(Clone, Copy)]
 pub(super) enum Callers {
     Nodes,
-    /// Other processes of this participant, too: they forward the messages of coordinators.
+    /// Nodes, and other processes of this participant, which forward the messages of coordinators.
     NodesAndProcesses,
 }
 
@@ -67,7 +67,7 @@ impl Endpoint {
         })
     }
 
-    /// Refuses other callers, and a cluster that formed anew, because it has no record of this participant's branches (R11).
+    /// Refuses unauthorized callers, and a cluster that formed anew, which has no record of this participant's branches (R11).
     fn check<M>(&self, request: &Request<M>, callers: Callers) -> Result<(), Status> {
         self.check_peer(request.extensions(), callers)?;
         check_coordinator(self.handlers.identity.known(), request.metadata())

@@ -60,7 +60,7 @@ impl Applier {
 
 /// Reply handle for a call on a stream. Each branch has two, so they are small, and need no task.
 struct StreamReply<A> {
-    /// Ends with the reply.
+    /// The span of the call, which ends with the reply.
     _span: Span,
     /// Weak, because the branch owns this handle, and the handlers own the branches.
     handlers: Weak<EndpointHandlers>,
@@ -308,7 +308,7 @@ impl EndpointHandlers {
         Ok(self.lifecycle.admit()?)
     }
 
-    /// A coordinator with the same limits never exceeds them (R14).
+    /// Refuses a Prepare that exceeds the request limits (R14). A coordinator with the same limits never sends one.
     fn check_limits(&self, message: &PrepareMessage) -> Result<(), Status> {
         let limits = &self.options.request;
         let over = |what: &str, found: usize, limit: usize| {

@@ -158,9 +158,9 @@ struct EnlistedCall {
 
 struct JoinProgress {
     state: BranchState,
-    /// Running operations. The result of one that is dropped is unknown.
+    /// Number of running operations. A dropped operation stays counted, because its result is unknown.
     under_way: usize,
-    /// True once the reply is complete, so that it could not report another operation.
+    /// True once the reply is complete, and can report no further operation.
     closed: bool,
 }
 

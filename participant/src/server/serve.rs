@@ -30,7 +30,7 @@ use crate::lifecycle::{Lifecycle, ParticipantState, spawn_watched};
 use crate::{Endpoint, Participant, ServeError, StopReason};
 
 /// Time for connections to close after every call has been answered.
-const CLOSING: Duration = Duration::from_millis(500);
+const CLOSE_GRACE_PERIOD: Duration = Duration::from_millis(500);
 
 impl Participant {
     /// Serves the participant, gRPC health and reflection on this listener, for services without methods of
@@ -55,8 +55,8 @@ impl Participant {
         self.serve_incoming(incoming, shutdown).await
     }
 
-    /// [`serve`](Self::serve) with the service's own methods. If both have a method, such as that of gRPC health, the service's
-    /// is called.
+    /// [`serve`](Self::serve) with the service's own methods. If the service and the participant both have a method, such as that of gRPC
+    /// health, the service's method takes precedence.
     ///
     /// ```no_run
     /// # use tonic_health::pb::health_server::{Health, HealthServer};
@@ -156,8 +156,8 @@ impl Participant {
         }
     }
 
-    /// gRPC health for a server that the caller builds: serving while this participant is, under the name of
-    /// its service and under the empty name. Spawns a task that keeps it up to date.
+    /// gRPC health for a server that the caller builds. It reports `SERVING` while this participant serves, under the name of its service
+    /// and under the empty name. Spawns a task that keeps the status up to date.
     pub fn health_service(&self) -> HealthServer<HealthService> {
         let reporter = HealthReporter::new();
         let service = HealthService::from_health_reporter(reporter.clone());
@@ -174,8 +174,8 @@ impl Participant {
     /// The service's own methods, whose calls are counted, with those of the participant as fallback.
     fn with_own_methods(&self, routes: Routes, calls: &TaskTracker) -> Routes {
         let endpoint = self.endpoint();
-        // Checks the caller before the message is read, so that unfinished messages of other programs do not use up the
-        // memory for those of coordinators. The endpoint later refuses node-only calls from other processes of this participant.
+        // Checks the caller before the message is read, so that partial messages of other programs cannot exhaust the memory that
+        // coordinators' messages need. The endpoint later refuses node-only calls from other processes of this participant.
         let check = move |request: Request<()>| {
             let checked = endpoint.check_peer(request.extensions(), Callers::NodesAndProcesses);
             checked.map(|()| request)
@@ -191,7 +191,7 @@ impl Participant {
         calls.close();
         // Methods that run longer, such as streams that their callers keep open, are cut off.
         let _ = timeout(self.shutdown_patience(), calls.wait()).await;
-        tokio::time::sleep(CLOSING).await;
+        tokio::time::sleep(CLOSE_GRACE_PERIOD).await;
     }
 }
 
@@ -241,8 +241,8 @@ async fn report(lifecycle: Arc<Lifecycle>, reporter: HealthReporter) {
     }
 }
 
-/// Ends the streams of health watchers, which have the final status, because the server waits for them. Later
-/// requests get the same status.
+/// Ends the streams of health watchers after the final status, because the server waits for open streams. Later requests get the same
+/// status.
 async fn release_watchers(mut reporter: HealthReporter) {
     for service in ["", <ParticipantServer<Endpoint> as NamedService>::NAME] {
         reporter.clear_service_status(service).await;

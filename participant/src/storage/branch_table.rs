@@ -18,18 +18,17 @@ const TRANSACTION_BYTES: usize = 16;
 /// Key of the last journal record that the table covers.
 const COMPLETE: &[u8] = b"complete";
 
-/// Key of the bookmark. It sorts before the transactions: behind them it would share the block that every batch changes, and be
-/// rewritten with each.
+/// Key of the bookmark. It sorts before the transactions' keys. After them it would share the block that every batch changes, and be
+/// rewritten with each batch.
 const BOOKMARK: &[u8] = b"\0bookmark";
 
 /// Prefix of the keys for failures that branches caused; the transaction's key follows.
 const FAILURE: &[u8] = b"\0failure/";
 
-/// The first key behind these failures.
+/// The exclusive upper bound of the failures' keys.
 const BEHIND_FAILURES: &[u8] = b"\0failure0";
 
-/// Batch size for dropping closed branches: enough to share the cost, and few enough that other writes hardly
-/// wait.
+/// Batch size for dropping closed branches: large enough to amortize the cost, and small enough not to stall other writes.
 const DROPPED_PER_BATCH: usize = 1024;
 
 /// Index of finished branches, so that late and repeated messages get the original answer.
@@ -49,7 +48,7 @@ pub(crate) struct FinishedBranch {
 }
 
 impl FinishedBranch {
-    /// The branch whose end is recorded at `sequence`; none if it has not finished, or leaves no record.
+    /// The branch whose outcome is recorded at `sequence`. None if it has not finished, or leaves no record.
     pub(crate) fn new(sequence: Sequence, branch: &Branch) -> Option<Self> {
         Some(Self {
             sequence,
@@ -160,7 +159,7 @@ impl BranchTable {
         self.table.apply(batch)
     }
 
-    /// The recorded failures, without those that `is_over` reports.
+    /// The recorded failures. Deletes and omits each failure for which `is_over` returns true.
     pub(crate) fn failures(
         &self,
         is_over: impl Fn(TransactionId) -> bool,

@@ -7,13 +7,14 @@ use unanimo_core::{Position, Reach, Record, TransactionId};
 use unanimo_journal::Sequence;
 use unanimo_proto::storage::Bookmark;
 
-/// State of the participant as of the last end of a branch that the branch table has, and its later changes. A bookmark describes the
-/// journal up to that end, and must not contain later changes, which may not be durable.
+/// The participant's state as of the last outcome record (Committed or Aborted) in the branch table, and its later changes. A bookmark
+/// describes the journal up to that record, and must not contain later changes, which may not be durable.
 pub(crate) struct CheckpointState {
     at_last_end: JournalState,
-    /// At most one between two ends, so at most one more than the ends that await the branch table.
+    /// Later states, at most one between two outcome records. So the length exceeds the number of outcomes that await the table by at most
+    /// one.
     since: VecDeque<(Sequence, JournalState)>,
-    /// The last end of a branch in the journal.
+    /// The last outcome record in the journal.
     last_end: Sequence,
 }
 
@@ -40,8 +41,8 @@ impl CheckpointState {
             Record::Started { .. } | Record::Registered { .. } | Record::Closed { .. } => {
                 let mut state = self.latest();
                 state.apply(Position(sequence.get()), record);
-                // A state that was replaced before another branch ended is never needed. Without this the queue would grow
-                // while no branch ends.
+                // A state that is superseded before the next outcome record is never needed. Dropping it bounds the queue while no branch
+                // finishes.
                 if self.since.back().is_some_and(|(from, _)| *from > self.last_end) {
                     self.since.pop_back();
                 }
@@ -52,7 +53,7 @@ impl CheckpointState {
         }
     }
 
-    /// Advances to the state as of this end of a branch, up to which the branch table covers the journal.
+    /// Advances to the state as of this outcome record, up to which the branch table covers the journal.
     pub(crate) fn advance(&mut self, sequence: Sequence) {
         let before = self.since.partition_point(|(from, _)| *from < sequence);
         if let Some((_, state)) = self.since.drain(..before).next_back() {

@@ -10,10 +10,10 @@ use super::branch_table::BranchTable;
 use super::replay::{Replay, ReplayResult};
 use crate::{ParticipantOptions, StartError};
 
-/// An Aborted record: the transaction, a reason of at most 1 KiB, and the frame.
+/// Maximum size of an Aborted record: the transaction, a reason of at most 1 KiB, and the frame.
 const TOMBSTONE_BYTES: usize = 1024 + 256;
 
-/// The remedy for a damaged journal. Unlike a coordinator's it has no second copy.
+/// The remedy for a damaged journal. Unlike a coordinator's log, the journal has no replica.
 const REPAIR: &str = "The journal cannot be rebuilt, and the cluster refuses stale copies of the data folder; \
                       docs/operations/runbook.md, \"Lost or old participant data\", says what can be done. \
                       Never delete or edit the file.";
@@ -43,8 +43,8 @@ pub(crate) fn open_journal(
     open_from(options, disk, table, None)
 }
 
-/// Opens the journal and completes the branch table from it. With a bookmark it reads only the records after it, and the Prepared records
-/// that were open there.
+/// Opens the journal and completes the branch table from it. Before a bookmark it reads only the Prepared records of branches that were in
+/// doubt.
 fn open_from(
     options: &ParticipantOptions,
     disk: &Arc<dyn Disk>,

@@ -13,9 +13,9 @@ use super::branch_table::{BranchTable, FinishedBranch};
 use super::checkpoint_state::CheckpointState;
 use crate::StartError;
 
-/// Maximum ends of branches in one extent of the journal: some kilobytes are retained longer than necessary. Lower in tests,
-/// whose few branches would otherwise fill a single extent, so that no segment could be released.
-const ENDS_PER_EXTENT: u64 = if cfg!(test) { 8 } else { 1024 };
+/// Committed and Aborted records per extent of the journal. Extents are released whole, which retains a few extra kilobytes. Lower in
+/// tests, whose few branches would otherwise fit a single extent, so that no segment could be released.
+const OUTCOMES_PER_EXTENT: u64 = if cfg!(test) { 8 } else { 1024 };
 
 /// Records in one fold. Only prepared branches are carried over to the next, so memory does not grow with the
 /// journal.
@@ -23,16 +23,15 @@ const RECORDS_PER_FOLD: usize = 1024;
 
 /// Folds the journal into the state for recovery: prepared branches in memory, and every finished branch in the branch table.
 ///
-/// The table may have lost everything since its last checkpoint, or all its data. It names the last record
-/// that it covers, and replay writes the later ones into it again. With a bookmark, replay reads only those
-/// Prepared records before it that were open there.
+/// The table may have lost everything since its last checkpoint, or all its data. It names the last record that it covers, and replay
+/// writes the later ones into it again. Before the bookmark, replay reads only the Prepared records of branches that were in doubt.
 pub(crate) struct Replay<'a> {
     cluster: &'a ClusterId,
     name: &'a ParticipantId,
     table: &'a BranchTable,
     /// The last record that the table covered when the replay began.
     covered: Sequence,
-    /// The position of the bookmark, which covers everything before it except open promises.
+    /// The position of the bookmark, which covers all earlier records except those of branches in doubt.
     known: Sequence,
     recovery: Recovery,
     /// Number of records read since the last fold.
@@ -78,7 +77,7 @@ impl<'a> Replay<'a> {
             unfolded: 0,
             folded: Sequence::BEFORE_FIRST,
             checkpoint_state: CheckpointState::new(bookmark),
-            retention: bookmark.map_or_else(|| RetentionIndex::new(ENDS_PER_EXTENT), retention_at),
+            retention: bookmark.map_or_else(|| RetentionIndex::new(OUTCOMES_PER_EXTENT), retention_at),
             last: Sequence::BEFORE_FIRST,
         })
     }
@@ -101,7 +100,7 @@ impl<'a> Replay<'a> {
                     self.retention.ended(position, *transaction);
                     self.checkpoint_state.advance(sequence);
                 }
-                // It is in the table after the replay.
+                // Replay writes the branch to the table before it ends.
                 self.retention.stored(*transaction);
             }
         }
@@ -113,7 +112,7 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Ends the replay. The table is complete then.
+    /// Ends the replay, after which the table is complete.
     pub(crate) fn finish(mut self) -> Result<ReplayResult, StartError> {
         // The table covers only records that are durable in the journal.
         if self.covered > self.last {
@@ -149,7 +148,7 @@ impl<'a> Replay<'a> {
         let known = self.checkpoint_state.latest().generation;
         let (cluster, found, follows) = match record {
             Record::Started { cluster, generation } => (cluster, *generation, *generation > known),
-            // The record of its start precedes it, unless that was released.
+            // The Started record of the same generation precedes this record, unless its segment was released.
             Record::Closed {
                 cluster, generation, ..
             } => (
@@ -188,9 +187,10 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Writes the finished branches to the table. The prepared ones stay until their ends are read.
+    /// Writes the finished branches to the table. Prepared branches stay in memory until replay reads their outcomes.
     fn fold(&mut self) -> Result<(), StartError> {
-        // The table may have the end of an earlier promise although replay has not read that record yet.
+        // The table may already have the outcome of a branch that was prepared up to this position, although replay has not read that
+        // record yet.
         let compared = Position(self.folded.max(self.covered).get());
         for promise in self
             .recovery
@@ -206,7 +206,7 @@ impl<'a> Replay<'a> {
         for RecoveredBranch { branch, position } in self.recovery.take_finished() {
             let sequence = Sequence::new(position.0);
             match branch.phase() {
-                // In the branch table already, and compared when they were written there.
+                // These branches are in the table already, and were checked for contradictions when they were written.
                 BranchPhase::Finished(_) if sequence <= self.covered => {}
                 BranchPhase::Finished(finish) => {
                     self.check_finish(branch.transaction(), finish)?;
@@ -238,10 +238,10 @@ impl<'a> Replay<'a> {
     }
 }
 
-/// The index as of this bookmark, without its open promises.
+/// The retention index as of this bookmark, without the branches in doubt.
 fn retention_at(bookmark: &Bookmark) -> RetentionIndex {
     let last_end = (bookmark.position, bookmark.transaction);
-    RetentionIndex::resume(ENDS_PER_EXTENT, bookmark.ends.iter().copied(), last_end)
+    RetentionIndex::resume(OUTCOMES_PER_EXTENT, bookmark.ends.iter().copied(), last_end)
 }
 
 const fn name(finish: &Finish) -> &'static str {

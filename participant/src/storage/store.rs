@@ -110,7 +110,7 @@ impl Store {
         Ok(())
     }
 
-    /// Records the end of a branch durably, before its state machine does. Replay accepts both records.
+    /// Records the outcome of a branch durably, before its state machine does. Replay accepts the duplicate record.
     pub(crate) async fn record_end(&self, end: &Record) -> Result<(), StopReason> {
         self.append_and_wait(end).await.map_err(refused_append)?;
         Ok(())
@@ -130,8 +130,8 @@ impl Store {
         Ok(sequence)
     }
 
-    /// Appends the record of a branch, which [`take_recorded`](Self::take_recorded) returns once it is
-    /// durable. If it never is, the journal has failed.
+    /// Appends the record of a branch, which [`take_recorded`](Self::take_recorded) returns once it is durable. Only a failure of the
+    /// journal prevents that.
     pub(crate) fn record(&self, transaction: TransactionId, record: &Record) -> Result<Sequence, StopReason> {
         let payload = encode_participant_record(&self.name, record);
         let confirms_early = !record.must_be_durable();
@@ -140,8 +140,8 @@ impl Store {
         let sequence = if confirms_early {
             self.journal.append_lazily(payload)
         } else {
-            // The record lingers, at most until `hurry` is called for a prepared branch. A finished branch holds nothing, and its
-            // initiator has been answered: only the coordinator waits, to forget the transaction.
+            // The record lingers; for a Prepared record `hurry` ends the linger. An outcome can wait, because the branch holds nothing and
+            // its initiator has been answered: the linger delays only the acknowledgement.
             self.journal.append_patiently(payload, |_| ())
         };
         let sequence = sequence.map_err(refused_append)?;
@@ -245,7 +245,7 @@ impl Store {
         Ok(finished.iter().map(|branch| branch.transaction).collect())
     }
 
-    /// Stores the position from which the next start reads the journal. Only while no batch is being written to the table, which
+    /// Stores the position from which the next start reads the journal. Call it only while no batch is being written to the table, which
     /// has to cover everything up to the bookmark.
     fn put_bookmark(&self) -> Result<(), TableError> {
         let released = self.journal.first();
@@ -267,9 +267,9 @@ impl Store {
         self.lock().checkpoint_state.latest().identity
     }
 
-    /// Makes the watermark durable, before any record below it is forgotten (R7). Only after the cluster has confirmed this start: the
-    /// record of the confirmation precedes this one, so a journal that is truncated up to this record, or later, still determines the
-    /// position for the next registration (R11).
+    /// Makes the watermark durable, before any record below it is forgotten (R7). Call it only after the cluster has confirmed this start.
+    /// The Registered record then precedes the watermark's record, so a journal that is truncated up to this record, or later, still
+    /// determines the position for the next registration (R11).
     pub(crate) async fn close_below(
         &self,
         cluster: &ClusterId,
@@ -373,7 +373,7 @@ impl Store {
     }
 }
 
-/// A call of the resource manager may outlast the shutdown, and its result is not recorded then.
+/// The stop reason for a refused append. A call of the resource manager may outlast the shutdown, and its result is then not recorded.
 fn refused_append(error: AppendError) -> StopReason {
     match error {
         AppendError::Closed { .. } => StopReason::Shutdown,
@@ -477,7 +477,7 @@ mod tests {
             while !store.flush_finished().unwrap().is_empty() {}
             let mut closing =
                 Box::pin(store.close_below(&cluster, generation, transaction(n.saturating_sub(WINDOW))));
-            // Polling it has queued the record.
+            // The poll queues the record.
             if closing.as_mut().now_or_never().is_none() {
                 all_done(sequence.next());
                 closing.now_or_never().unwrap().unwrap();
@@ -498,7 +498,7 @@ mod tests {
                 most.3 = most.3.max(extents);
             }
         }
-        // A branch takes about 300 bytes here, so a window is a dozen of these files; four are there in any case.
+        // A branch takes about 300 bytes here, so a window fills a dozen files; four more exist in any case.
         let window = WINDOW as usize;
         assert!(
             most.0 <= window + 3 && most.1 <= 24 && most.2 == 0 && most.3 <= MAX_EXTENTS,

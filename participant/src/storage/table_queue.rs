@@ -10,8 +10,7 @@ use unanimo_proto::storage::Bookmark;
 use super::branch_table::FinishedBranch;
 use super::checkpoint_state::CheckpointState;
 
-/// Maximum branches in one batch for the branch table: enough to share its cost, and far below the table's
-/// limit.
+/// Maximum branches in one batch for the branch table: enough to amortize its cost, and far below the table's limit.
 const BRANCHES_PER_BATCH: usize = 1024;
 
 /// Finished branches that await the branch table, in journal order, and the state for the next bookmark.
@@ -80,7 +79,7 @@ impl TableQueue {
             .min()
     }
 
-    /// The bookmark as of the last end in the branch table. Call it only while that table has every branch that
+    /// The bookmark as of the last outcome record in the branch table. Call it only while that table has every branch that
     /// [`take_batch`](Self::take_batch) has returned.
     pub(crate) fn bookmark(
         &self,
@@ -93,8 +92,8 @@ impl TableQueue {
             self.checkpoint_state.at_last_end(),
         );
         let closed = state.closed;
-        // A release after the last end is not part of the bookmark: the journal may never record it, and a start has to read
-        // the records there.
+        // The bookmark omits a release past the last outcome record: the journal may never record that release, and a start has to read the
+        // records in its range.
         let released = Position(released.get()).min(known.position);
         Some(Bookmark {
             cluster: cluster.clone(),

@@ -14,10 +14,10 @@ use crate::support::{Call, FakeCoordinator, Peer, World, transaction};
 #[derive(Clone, Default)]
 struct History {
     /// Yes votes, with the positions of their records.
-    heard_yes: BTreeMap<TransactionId, Witness>,
-    heard_no: Vec<TransactionId>,
-    told_commit: Vec<TransactionId>,
-    told_abort: Vec<TransactionId>,
+    voted_yes: BTreeMap<TransactionId, Witness>,
+    voted_no: Vec<TransactionId>,
+    commit_sent: Vec<TransactionId>,
+    abort_sent: Vec<TransactionId>,
     commit_acknowledged: Vec<TransactionId>,
     abort_acknowledged: Vec<TransactionId>,
 }
@@ -64,12 +64,12 @@ async fn run(peer: Peer, history: SharedHistory, tx: TransactionId, plan: Plan) 
             let known = history
                 .lock()
                 .unwrap()
-                .heard_yes
+                .voted_yes
                 .insert(tx, vote.witness.unwrap());
             assert_eq!(known, None);
         }
         Vote::No { .. } => {
-            history.lock().unwrap().heard_no.push(tx);
+            history.lock().unwrap().voted_no.push(tx);
             return Some(());
         }
         Vote::ReadOnly => panic!("nothing here only reads"),
@@ -82,14 +82,14 @@ async fn run(peer: Peer, history: SharedHistory, tx: TransactionId, plan: Plan) 
 }
 
 async fn tell_commit(peer: &Peer, history: &SharedHistory, tx: TransactionId) -> Option<()> {
-    history.lock().unwrap().told_commit.push(tx);
+    history.lock().unwrap().commit_sent.push(tx);
     peer.commit(tx).await.ok()?;
     history.lock().unwrap().commit_acknowledged.push(tx);
     Some(())
 }
 
 async fn tell_abort(peer: &Peer, history: &SharedHistory, tx: TransactionId) -> Option<()> {
-    history.lock().unwrap().told_abort.push(tx);
+    history.lock().unwrap().abort_sent.push(tx);
     peer.abort(tx).await.ok()?;
     history.lock().unwrap().abort_acknowledged.push(tx);
     Some(())
@@ -139,14 +139,14 @@ async fn check(world: &World, history: &History, context: &str) {
     let participant = start(world).await.expect("it starts again");
     let peer = Peer::new(&participant);
     let recorder = &world.recorder;
-    // Holds first: they are restored before any message is answered.
-    for (tx, witness) in &history.heard_yes {
-        let told_commit = history.told_commit.contains(tx);
-        let told_abort = history.told_abort.contains(tx);
+    // The holds are checked first, because they are restored before any message is answered.
+    for (tx, witness) in &history.voted_yes {
+        let commit_sent = history.commit_sent.contains(tx);
+        let abort_sent = history.abort_sent.contains(tx);
         let held = recorder.holds().contains(tx);
         let committed = recorder.applied(*tx) == 1;
         assert!(
-            held || (told_commit && committed) || told_abort,
+            held || (commit_sent && committed) || abort_sent,
             "{context}: the Yes of {tx} was received, and its prepare is lost"
         );
         assert!(participant.generation() > witness.generation, "{context}");
@@ -158,8 +158,8 @@ async fn check(world: &World, history: &History, context: &str) {
             "{context}: {tx} is held after its end"
         );
     }
-    for (tx, witness) in &history.heard_yes {
-        if history.told_abort.contains(tx) {
+    for (tx, witness) in &history.voted_yes {
+        if history.abort_sent.contains(tx) {
             continue;
         }
         let again = peer.prepare_again(*tx).await.unwrap();
@@ -169,7 +169,7 @@ async fn check(world: &World, history: &History, context: &str) {
             again.position >= witness.position,
             "{context}: the repeated vote of {tx} has an earlier position"
         );
-        if !history.told_commit.contains(tx) {
+        if !history.commit_sent.contains(tx) {
             assert_eq!(
                 again.position, witness.position,
                 "{context}: the repeated vote of {tx} has another position"
@@ -179,7 +179,7 @@ async fn check(world: &World, history: &History, context: &str) {
     settle(&peer, history, context).await;
     for (n, _) in PLANS {
         let tx = transaction(n);
-        let expected = u32::from(history.heard_yes.contains_key(&tx) && !history.told_abort.contains(&tx));
+        let expected = u32::from(history.voted_yes.contains_key(&tx) && !history.abort_sent.contains(&tx));
         assert_eq!(recorder.applied(tx), expected, "{context}: the effects of {tx}");
     }
     assert!(
@@ -198,7 +198,7 @@ async fn settle(peer: &Peer, history: &History, context: &str) {
     for _ in 0..2 {
         for (n, _) in PLANS {
             let tx = transaction(n);
-            let result = if history.heard_yes.contains_key(&tx) && !history.told_abort.contains(&tx) {
+            let result = if history.voted_yes.contains_key(&tx) && !history.abort_sent.contains(&tx) {
                 peer.commit(tx).await
             } else {
                 peer.abort(tx).await
@@ -218,10 +218,10 @@ fn every_answer_still_holds_after_a_power_loss_at_any_operation() {
     let operations = undisturbed.disk.operations();
     assert!(operations > 10, "the power has {operations} moments to fail in");
     // The undisturbed run reaches every planned state, so that no assertion above is vacuous.
-    assert_eq!(complete.heard_yes.len(), 6);
+    assert_eq!(complete.voted_yes.len(), 6);
     assert_eq!(complete.commit_acknowledged.len(), 3);
     assert_eq!(complete.abort_acknowledged.len(), 2);
-    assert_eq!(complete.heard_no.len(), 2);
+    assert_eq!(complete.voted_no.len(), 2);
 
     let (mut promises, mut half_done) = (0, 0);
     for operation in 0..=operations {
@@ -230,8 +230,8 @@ fn every_answer_still_holds_after_a_power_loss_at_any_operation() {
             let world = World::with(coordinator.clone());
             world.disk.power_off_at_operation(operation);
             let history = first_process(&world);
-            promises += history.heard_yes.len();
-            half_done += history.told_commit.len() - history.commit_acknowledged.len();
+            promises += history.voted_yes.len();
+            half_done += history.commit_sent.len() - history.commit_acknowledged.len();
             world.crash(seed);
             // The power fails again during recovery, at a different operation each time.
             let again = world.disk.operations() + (operation + seed) % 12;
@@ -252,8 +252,8 @@ fn every_answer_still_holds_after_a_power_loss_at_any_operation() {
 }
 
 async fn try_settle(peer: &Peer, history: &History) {
-    for tx in history.heard_yes.keys() {
-        if history.told_commit.contains(tx) && peer.commit(*tx).await.is_err() {
+    for tx in history.voted_yes.keys() {
+        if history.commit_sent.contains(tx) && peer.commit(*tx).await.is_err() {
             return;
         }
     }

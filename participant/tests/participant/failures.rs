@@ -329,13 +329,13 @@ async fn a_shutdown_lets_running_calls_finish_and_answers_waiting_callers() {
             && world.recorder.count(Call::Commit, committing) == 1
     })
     .await;
-    // A busy machine cannot use up the timeout.
+    // With a paused clock a busy machine cannot use up the timeout.
     tokio::time::pause();
     let stopping = tokio::spawn({
         let participant = participant.clone();
         async move { participant.shutdown().await }
     });
-    // Everything that does not wait for the calls gets its turn, timers included.
+    // The sleep lets all tasks and timers run that do not wait for the calls.
     tokio::time::sleep(Duration::from_millis(30)).await;
     assert!(!stopping.is_finished());
     let status = peer.prepare(transaction(3), "yes").await.unwrap_err();
@@ -373,7 +373,7 @@ async fn a_branch_in_doubt_does_not_use_up_the_timeout_of_running_calls() {
         async move { peer.commit(committing).await }
     });
     eventually("called", || world.recorder.is_running(committing)).await;
-    // A busy machine cannot use up the timeout.
+    // With a paused clock a busy machine cannot use up the timeout.
     tokio::time::pause();
     let stopping = tokio::spawn({
         let participant = participant.clone();
@@ -565,7 +565,8 @@ async fn an_unspecified_address_is_not_registered_again_in_a_cluster_without_an_
     assert!(again.is_err(), "it has registered again");
 }
 
-/// Without the cancellation the abort would continue during the next generation, and could affect a branch prepared there.
+/// Without the cancellation the abort would continue during the next generation, and could affect a branch that is prepared in that
+/// generation.
 #[tokio::test]
 async fn a_stopped_participant_cancels_aborts_of_unpromised_transactions() {
     let world = World::new();

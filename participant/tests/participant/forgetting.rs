@@ -107,7 +107,7 @@ async fn the_journal_releases_closed_branches_but_never_a_promise() {
     }
     promise(&peer, 100).await.unwrap();
     for n in 101..2200 {
-        // One extent covers about a thousand ends.
+        // One extent covers about a thousand outcome records.
         peer.abort(transaction(n)).await.unwrap();
     }
     let all = segments(&world);
@@ -218,7 +218,7 @@ async fn a_watermark_far_ahead_of_the_clock_closes_nothing() {
 struct SentAnswers {
     promised: Vec<u128>,
     acknowledged: Vec<u128>,
-    told_commit: Vec<u128>,
+    commit_sent: Vec<u128>,
     forgot: bool,
 }
 
@@ -241,7 +241,7 @@ async fn run_process(world: &World, history: &mut SentAnswers) -> Option<()> {
         if n == IN_DOUBT {
             continue;
         }
-        history.told_commit.push(n);
+        history.commit_sent.push(n);
         peer.commit(transaction(n)).await.ok()?;
         history.acknowledged.push(n);
         if n % 12 == 0 {

@@ -68,7 +68,7 @@ async fn a_thousand_branches_in_doubt_share_a_handful_of_inquiries() {
     let (participant, _peer) = world.start().await;
     eventually("all are committed", || participant.statistics().committed == 1000).await;
     let calls = world.coordinator.inquiries();
-    // Four calls, unless some are retried because this machine is slow. Such a call has taken a second.
+    // Four calls are needed. A slow machine adds retries, each after a timeout of one second.
     let most = 8 + started.elapsed().as_secs();
     assert!(calls.len() as u64 <= most, "{} calls", calls.len());
     assert!(calls.iter().all(|call| call.inquiries.len() <= 256));
@@ -116,8 +116,8 @@ async fn an_outage_costs_one_call_at_a_time_however_many_branches_are_in_doubt()
     let started = Instant::now();
     let (participant, _peer) = world.start().await;
     eventually("all are committed", || participant.statistics().committed == 1000).await;
-    // During the outage each round sends only its first batch. Four calls bring the answers afterwards. A call without an answer
-    // has taken a second.
+    // During the outage each round sends only its first batch. Four calls bring the answers afterwards. Each call that times out takes a
+    // second.
     let calls = world.coordinator.inquiries().len() as u64;
     let most = u64::from(FAILURES) + 8 + started.elapsed().as_secs();
     assert!(calls <= most, "{calls} calls");

@@ -144,7 +144,7 @@ async fn a_dropped_transaction_is_aborted_unless_it_was_committed() {
     call(tx.layer(), &participant, "yes").await;
     tx.abort(TIMEOUT).await.unwrap();
     assert_eq!(world.coordinator.aborts().len(), 2);
-    // No further call is sent for it.
+    // The client sends no further call for this transaction.
     let response = call(layer, &participant, "yes").await;
     let status = Status::from_header_map(response.headers()).unwrap();
     assert_eq!(status.code(), tonic::Code::FailedPrecondition);

@@ -106,7 +106,7 @@ async fn the_number_of_remembered_read_only_branches_is_limited() {
     let counts: Vec<_> = (1..=3)
         .map(|n| world.recorder.count(Call::Prepare, transaction(n)))
         .collect();
-    // The third evicted the first, whose return evicted the second, and so on.
+    // The third branch evicted the first. Repeating the first evicted the second, and so on.
     assert_eq!(counts, [2, 2, 2]);
 }
 

@@ -53,7 +53,8 @@ async fn a_restart_keeps_promises_and_remembers_ends() {
         (late.vote, late.promise),
         (Vote::Yes, Some(PromiseState::Committed))
     );
-    // The participant has forgotten the position of the record. Its answer has at least that position, and at most the registered one.
+    // The participant has forgotten the position of the record. The position in its answer lies between that position and the registered
+    // one.
     let registered = world.coordinator.registrations().pop().unwrap().position;
     let position = late.witness.unwrap().position;
     assert!(position >= promise.position && position.0 <= registered);
@@ -373,7 +374,7 @@ async fn records_that_contradict_each_other_are_refused() {
         request_hash: unanimo_core::RequestHash::from_bytes([7; 32]),
     };
     let mut far_apart = vec![started(1), committed.clone()];
-    // Too far apart for one fold.
+    // The records are too far apart for one fold.
     far_apart.extend((2..1500).map(|n| Record::Aborted {
         transaction: transaction(n),
         reason: String::new(),

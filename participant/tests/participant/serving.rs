@@ -78,7 +78,7 @@ async fn serve(
     }
 }
 
-/// A participant with its environment; dropping the parts removes them.
+/// A participant with its environment, which lasts until the returned values are dropped.
 async fn first_start() -> (TempDir, FakeCoordinator, Recorder, RunningServer) {
     let folder = tempfile::tempdir().unwrap();
     let (coordinator, recorder) = (FakeCoordinator::start(), Recorder::new());
@@ -153,8 +153,8 @@ async fn a_prepared_record_is_synced_without_linger() {
         .unwrap();
     eventually("registered", || participant.statistics().registered).await;
     let peer = Peer::new(&participant);
-    // A lingering record is written 50 ms after the one before, unless the test itself was delayed for as
-    // long.
+    // A lingering record would take 50 ms, so a quick vote shows that its record did not linger. Slow votes prove nothing on a busy
+    // machine.
     let quick = async {
         let (mut number, mut quick) = (0, 0);
         while quick < 20 {

@@ -30,7 +30,7 @@ struct Journal {
     disk: Arc<tokio::sync::Mutex<()>>,
     /// Number of lookups.
     lookups: Arc<AtomicU64>,
-    /// Locked while operations of this process take long.
+    /// Locked to stall the operations of this process.
     operating: Arc<tokio::sync::Mutex<()>>,
     /// Whether `settle` fails.
     is_read_only: Arc<AtomicBool>,
@@ -351,7 +351,7 @@ async fn a_commit_waits_for_a_repeated_prepare() {
     assert_eq!(repeating.statistics().violations, 0);
 }
 
-/// As above, but an administrator has rolled the promise back.
+/// A Commit overtakes a retried Prepare, and an administrator has rolled the promise back.
 #[tokio::test]
 async fn a_commit_of_a_lost_promise_waits_for_a_repeated_prepare() {
     let coordinator = FakeCoordinator::start();
@@ -409,7 +409,7 @@ async fn a_process_that_has_refused_repeats_the_later_yes_of_another() {
     }
 }
 
-/// Serves a process to the others, which find that it holds the transaction.
+/// Serves a process to its peers, whose lookups name it as the holder of the transaction.
 async fn serve_holder(holder: &Participant, journal: &Journal, held: TransactionId) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let by = Some(listener.local_addr().unwrap().to_string());
@@ -431,7 +431,7 @@ async fn a_process_that_has_refused_passes_an_abort_on_to_the_holder() {
     assert_eq!(holder.statistics().in_flight, 0);
 }
 
-/// A new leader requests a vote again that another process has given.
+/// A new leader requests a vote that another process has already given.
 #[tokio::test]
 async fn a_process_repeats_the_read_only_vote_of_the_holder() {
     let (world, journal) = (World::new(), Journal::new());
@@ -457,7 +457,7 @@ async fn a_shutdown_waits_for_no_settled_commit_that_the_journal_cannot_store() 
     let settling = participant.clone();
     let settling = tokio::spawn(async move { settling.settle_branch(lost).await });
     eventually("released", || participant.stuck_branches().is_empty()).await;
-    // A busy machine cannot use up the timeouts.
+    // With a paused clock a busy machine cannot use up the timeouts.
     tokio::time::pause();
     participant.shutdown().await;
     assert!(journal.was_left.load(Ordering::Relaxed), "the shutdown timed out");
@@ -465,7 +465,7 @@ async fn a_shutdown_waits_for_no_settled_commit_that_the_journal_cannot_store() 
     assert!(matches!(settled, Err(SettleError::Stopped(_))), "{settled:?}");
 }
 
-/// Without heartbeats the other processes would take it for dead, and end its transactions.
+/// Without heartbeats the other processes would consider this process dead, and end its transactions.
 #[tokio::test]
 async fn a_process_attends_while_the_disk_stalls() {
     let coordinator = FakeCoordinator::start();
@@ -489,7 +489,7 @@ async fn a_process_attends_while_no_coordinator_answers() {
     let other = "127.0.0.1:10".to_owned();
     journal.state.lock().unwrap().addresses.push(other);
     let attended = || journal.attended.load(Ordering::Relaxed);
-    // Each attempt to register begins with a heartbeat, and there are others while it waits.
+    // Each attempt to register begins with a heartbeat, and further heartbeats follow while the attempt waits.
     let attends = async {
         held.begun().await;
         let mut before = attended();
@@ -548,7 +548,7 @@ async fn a_registered_process_stops_only_once_all_nodes_refuse_it() {
     assert!(coordinator.registrations().len() < before + 10);
 }
 
-/// Perhaps only that node has a wrong table of roles.
+/// The refusing node may be the only one with a wrong table of roles.
 #[tokio::test]
 async fn a_process_that_a_node_has_refused_registers_for_the_first_time() {
     let coordinator = FakeCoordinator::start();

@@ -26,8 +26,8 @@ async fn is_set_aside(participant: &Participant, peer: &Peer, call: StuckCall) {
     others_go_on(peer).await;
 }
 
-/// The first transaction is prepared, and its commit in a later generation fails and stops the participant:
-/// the resource manager still has the promise, so its storage may be broken. The second is prepared.
+/// Prepares two transactions. In a later generation the commit of the first fails and stops the participant: the resource manager still has
+/// the promise, so its storage may be broken. The second stays prepared.
 async fn stops_at_a_commit(world: &World) {
     let (participant, peer) = world.start().await;
     peer.prepare(transaction(1), "kept").await.unwrap();
@@ -383,7 +383,7 @@ async fn a_hold_that_is_restored_later_is_restored_before_any_traffic() {
     let (participant, peer) = world.start().await;
     peer.yes(transaction(1)).await;
     participant.shutdown().await;
-    // A failure that is over does not count against the branch.
+    // A resolved failure does not count against the branch.
     for _ in 0..2 {
         world.crash(0);
         world.recorder.fail_broken(Call::Restore);

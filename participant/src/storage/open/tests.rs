@@ -148,7 +148,7 @@ fn forget_below(
     let cluster = options().cluster;
     let mut closing = Box::pin(store.close_below(&cluster, generation, below));
     if store.closed_below().is_none_or(|closed| closed < below) {
-        // Its record is in the queue, and a bookmark may be stored before it is durable.
+        // The watermark's record is queued, and a bookmark may be stored before that record is durable.
         assert!(
             closing
                 .as_mut()
@@ -243,7 +243,7 @@ fn first_needed(disk: &SimulatedDisk, below: TransactionId) -> Option<Sequence> 
     promises.into_values().chain(ends).min()
 }
 
-/// The bookmark with this many prepared branches only.
+/// A copy of the bookmark that lists at most this many prepared branches.
 fn with_room_for(bookmark: Bookmark, promises: usize) -> Bookmark {
     let others = bookmark.promises.get(promises);
     Bookmark {

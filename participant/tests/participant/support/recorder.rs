@@ -21,7 +21,7 @@ pub(crate) enum Call {
     Restore,
     /// Recorded with [`all`] as its transaction.
     Sync,
-    /// Only for failures.
+    /// Used only to inject failures.
     Forget,
 }
 
@@ -326,7 +326,7 @@ impl ResourceManager for Recorder {
                     state.kept.insert(transaction);
                     return Ok(Preparation::Yes { redo: Bytes::new() });
                 }
-                // These keep their holds, and have to be aborted.
+                // These operations keep their holds, so the participant has to abort them.
                 "unavailable" => return Err(ResourceError::unavailable(DatabaseError::new("no connection"))),
                 "broken" => return Err(ResourceError::failed(DatabaseError::new("input/output error"))),
                 "panic" => {
@@ -383,7 +383,7 @@ impl ResourceManager for Recorder {
             state.wrong.push(format!("{transaction} votes twice"));
         }
         let text = String::from_utf8_lossy(&redo).into_owned();
-        // The last operation has the answer.
+        // The last operation determines the answer.
         let last = text.rsplit(", ").next().unwrap();
         let answer = last.strip_prefix("vote ").unwrap_or("yes");
         let (kind, rest) = answer.split_once(' ').unwrap_or((answer, ""));
@@ -395,7 +395,7 @@ impl ResourceManager for Recorder {
                 state.holds.remove(&transaction);
                 return Ok(Preparation::ReadOnly);
             }
-            // These keep their holds, and have to be aborted.
+            // These answers keep the holds, so the participant has to abort the transaction.
             "no" => {
                 let reason = rest.to_owned();
                 return Ok(Preparation::No { reason });
