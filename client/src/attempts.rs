@@ -19,8 +19,8 @@ use crate::{CallError, ClientOptions};
 /// Upper limit for timeouts, so that adding one to an instant cannot overflow.
 pub(crate) const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// With only one address, a call ends after this many consecutive TLS or certificate failures. Fewer are not enough, because several
-/// nodes may be behind the address.
+/// With only one address, a call ends after this many consecutive TLS or certificate failures. One failure is not conclusive, because
+/// several nodes may be behind the address.
 const REFUSALS_AT_ONE_ADDRESS: usize = 3;
 
 /// Why the retry loop ended without an answer.
@@ -90,9 +90,8 @@ impl Attempts {
         let deadline = started + timeout.min(MAX_TIMEOUT);
         let mut pause = self.options.first_pause;
         let mut may_have_started = false;
-        // The nodes that have refused this client, or that it has refused, because of a certificate or the lack of one. Cleared by any
-        // other error.
-        let mut strangers = BTreeSet::new();
+        // The nodes with which this client has had a TLS or certificate failure. Any other error clears the set.
+        let mut tls_failed = BTreeSet::new();
         let mut refusals = 0;
         loop {
             let (place, node) = self.nodes.preferred();
@@ -125,7 +124,7 @@ impl Attempts {
                 waited,
             };
             if certificate_refused(&error) || is_tls_required(&error) {
-                strangers.insert(place);
+                tls_failed.insert(place);
                 refusals += 1;
                 if self.nodes.avoid_refused(place) {
                     tracing::warn!(
@@ -135,7 +134,7 @@ impl Attempts {
                     );
                 }
             } else {
-                strangers.clear();
+                tls_failed.clear();
                 refusals = 0;
                 if reason.is_some() {
                     self.nodes.note_answered(place);
@@ -143,10 +142,10 @@ impl Attempts {
             }
             let all_refuse = match self.nodes.count() {
                 1 => refusals == REFUSALS_AT_ONE_ADDRESS,
-                count => strangers.len() == count,
+                count => tls_failed.len() == count,
             };
             if let Some(reason) = reason.filter(|reason| reason.is_final())
-                && (strangers.is_empty() || all_refuse)
+                && (tls_failed.is_empty() || all_refuse)
             {
                 // Perhaps only this node is misconfigured, so the next call goes to another one.
                 let is_forbidden = error.code() == Code::PermissionDenied;
@@ -162,7 +161,7 @@ impl Attempts {
                 waited,
                 last_error,
             };
-            // Retries would find the outcome, and hide the bug.
+            // Retries would find the outcome, and hide the planted bug.
             if mutants::is_on(Mutant::M21) && may_have_started {
                 return Err(no_answer(ErrorReason::NoLeader));
             }
@@ -257,7 +256,7 @@ impl RetryFailure {
     }
 }
 
-/// Adds to a refusal that an earlier call may still commit.
+/// Appends a caveat to the message of a refusal: an earlier call may still commit.
 pub(crate) fn qualify(earlier: EarlierCall, message: String) -> String {
     match earlier {
         EarlierCall::None | EarlierCall::Join => message,

@@ -140,8 +140,8 @@ impl Client {
     /// [`new_transaction`](Self::new_transaction) has just made. Any other call may repeat one that has committed, so the outcome
     /// is [unknown](SubmitError::Unknown).
     ///
-    /// There is no read-your-writes guarantee: participants apply the decision after this call returns, usually within
-    /// milliseconds, and an unreachable one when it is back. Until then the transaction's locks are held.
+    /// There is no read-your-writes guarantee: participants apply the decision after this call returns, usually within milliseconds, and an
+    /// unreachable participant applies it when it is back. Until then the transaction's locks are held.
     pub async fn submit(
         &self,
         transaction: TransactionId,
@@ -247,7 +247,7 @@ impl Client {
                 RetryFailure::Refused { message, .. } if end == CallEnd::Expired => {
                     SubmitError::Expired { transaction, message }
                 }
-                // The id is new, because any other one ends as expired or unknown.
+                // The id is new: for any other id this refusal maps to `Expired` or `Unknown`.
                 RetryFailure::Refused {
                     reason: reason @ (ErrorReason::Expired | ErrorReason::Premature),
                     message,

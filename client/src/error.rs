@@ -227,7 +227,7 @@ pub enum Doom {
     LetGo {
         /// The participant.
         participant: ParticipantId,
-        /// Its hold time.
+        /// How long the participant held the work.
         held: Duration,
     },
 }

@@ -46,7 +46,7 @@ pub struct InteractiveTransaction {
 struct SharedTransaction {
     cluster: ClusterId,
     transaction: TransactionId,
-    /// By the local clock, for logs.
+    /// The deadline by the local clock, for logs.
     deadline: Timestamp,
     ends: Instant,
     progress: Mutex<Progress>,
@@ -56,7 +56,7 @@ struct SharedTransaction {
 #[derive(Default)]
 struct Progress {
     branches: BTreeMap<ParticipantId, Generation>,
-    /// The hold that ends first. None if all last until the transaction's deadline.
+    /// The hold that ends first. None if all holds last until the transaction's deadline.
     earliest_hold: Option<Hold>,
     calls_in_flight: usize,
     doom: Option<Doom>,
@@ -179,8 +179,8 @@ impl InteractiveTransaction {
         committed
     }
 
-    /// Aborts the transaction. The participants release their work; those that are not known from replies do so at the deadline.
-    /// Returns the decision, which is Commit only if another process has committed the same id.
+    /// Aborts the transaction. The participants release their work; a participant that no reply has named does so at the deadline. Returns
+    /// the decision, which is Commit only if another process has committed the same id.
     ///
     /// # Errors
     ///
@@ -416,7 +416,7 @@ struct CallGuard {
 }
 
 impl CallGuard {
-    /// An error says why the call was not sent.
+    /// Registers a call as in flight. After an error the call must not be sent.
     fn begin(shared: &Arc<SharedTransaction>) -> Result<(Self, HeaderValue), Status> {
         let context = shared.context()?;
         let mut progress = shared.lock();

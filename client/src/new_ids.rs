@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use unanimo_core::TransactionId;
 use unanimo_proto::transport::{Clock as _, SystemClock};
 
-/// Maximum number of new ids; older ones count as submitted.
+/// Maximum number of tracked ids. An evicted id counts as already submitted.
 const CAPACITY: usize = 1024;
 
 /// After this time another process may have submitted the id. Much shorter than any retention window.

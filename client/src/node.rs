@@ -21,7 +21,7 @@ use unanimo_trace::Span;
 use crate::preference::Preference;
 
 /// Maximum number of runtimes with a connection. With more in use, connections are evicted and reopened repeatedly.
-const RUNTIMES: usize = 8;
+const MAX_RUNTIMES: usize = 8;
 
 /// One coordinator node.
 ///
@@ -42,11 +42,11 @@ pub(crate) struct Node {
 /// Client of one node, which adds the cluster's identity to each call once it is known.
 pub(crate) type NodeClient = CoordinatorClient<InterceptedService<Channel, IdentityHeader>>;
 
-/// A stream for frequent calls, and unary calls for the others.
+/// A connection to a node: frequent calls share a stream, and the others are unary.
 pub(crate) struct Connection {
     pub(crate) client: NodeClient,
     stream: StreamClient<Initiators>,
-    /// The connector's count of renewals when this connection was made.
+    /// The connector's count of renewals when this connection was made. A later renewal invalidates the connection.
     renewals: u64,
 }
 
@@ -117,7 +117,7 @@ impl Node {
             self.preference.clone(),
             self.identity.clone(),
         ));
-        if connections.len() == RUNTIMES {
+        if connections.len() == MAX_RUNTIMES {
             connections.remove(0);
         }
         connections.push((runtime.id(), Arc::clone(&connection)));
@@ -205,7 +205,7 @@ pub(crate) fn within<M>(message: M, until: Instant) -> Request<M> {
     request
 }
 
-/// The outcome of the call is unknown.
+/// The error for a reply that belongs to another call. It leaves the outcome unknown.
 fn answer_to_another_call() -> Status {
     Status::internal("malformed reply: it answers another call")
 }

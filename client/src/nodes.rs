@@ -24,7 +24,7 @@ pub(crate) struct Nodes {
     foreign: Arc<Mutex<BTreeSet<usize>>>,
     /// Nodes that require TLS or refused the client's certificate, or whose certificate the client refused. An answer to a call removes
     /// the node.
-    strangers: Arc<Mutex<BTreeSet<usize>>>,
+    tls_failed: Arc<Mutex<BTreeSet<usize>>>,
 }
 
 impl Nodes {
@@ -53,7 +53,7 @@ impl Nodes {
             preference,
             identity,
             foreign: Arc::default(),
-            strangers: Arc::default(),
+            tls_failed: Arc::default(),
         })
     }
 
@@ -78,24 +78,24 @@ impl Nodes {
         self.preference.avoid(index);
     }
 
-    /// Fails over from a node that TLS or certificates prevent this client from calling. Returns whether this is the first such failure
-    /// since the node's last answer.
+    /// Fails over from a node after a TLS or certificate failure. Returns whether this is the first such failure since the node's last
+    /// answer.
     pub(crate) fn avoid_refused(&self, index: usize) -> bool {
         self.preference.avoid_refused(index);
-        let mut strangers = self.strangers.lock().unwrap_or_else(PoisonError::into_inner);
-        strangers.insert(index)
+        let mut tls_failed = self.tls_failed.lock().unwrap_or_else(PoisonError::into_inner);
+        tls_failed.insert(index)
     }
 
-    /// Notes that the node has answered a call, with a result or with a refusal for another reason than certificates.
+    /// Notes that the node has answered a call, with a result or with a refusal that does not concern certificates.
     pub(crate) fn note_answered(&self, index: usize) {
-        let mut strangers = self.strangers.lock().unwrap_or_else(PoisonError::into_inner);
-        strangers.remove(&index);
+        let mut tls_failed = self.tls_failed.lock().unwrap_or_else(PoisonError::into_inner);
+        tls_failed.remove(&index);
     }
 
     /// Whether TLS or certificates prevent calls to every node.
     pub(crate) fn are_all_refused(&self) -> bool {
-        let strangers = self.strangers.lock().unwrap_or_else(PoisonError::into_inner);
-        strangers.len() == self.nodes.len()
+        let tls_failed = self.tls_failed.lock().unwrap_or_else(PoisonError::into_inner);
+        tls_failed.len() == self.nodes.len()
     }
 
     /// Notes whether the node that answered belongs to another cluster.

@@ -46,7 +46,7 @@ impl Preference {
         self.avoid_for(index, AVOIDED_FOR);
     }
 
-    /// As [`avoid`](Self::avoid), for a node that has refused this client, or that this client has refused.
+    /// As [`avoid`](Self::avoid), after a TLS or certificate failure on either side.
     pub(crate) fn avoid_refused(&self, index: usize) {
         self.avoid_for(index, REFUSED_FOR);
     }

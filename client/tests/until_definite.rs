@@ -212,8 +212,8 @@ async fn submit(client: &Client, timeout: Duration) -> (TransactionId, Result<De
     (transaction, client.submit(transaction, branches, timeout).await)
 }
 
-/// Submits a new transaction of `maker` until the coordinator has received one, and returns it with the error. On a busy machine that may
-/// take longer than a timeout.
+/// Submits new transactions of `maker` until the coordinator has received one, and returns that transaction with its error. On a busy
+/// machine the first attempts may time out before they arrive.
 async fn submit_until_asked(
     coordinator: &ScriptedCoordinator,
     maker: &Client,
@@ -392,7 +392,7 @@ async fn a_new_id_with_a_refused_timestamp_had_no_effect_and_the_error_names_the
     assert!(matches!(error, SubmitError::Expired { .. }), "{error}");
 }
 
-/// Why a new transaction had no effect.
+/// The reason why a new transaction was refused without effect.
 fn why_refused((_, submitted): (TransactionId, Result<Decision, SubmitError>)) -> (ErrorReason, String) {
     let error = submitted.unwrap_err();
     assert!(error.is_definite(), "{error}");
@@ -708,7 +708,7 @@ async fn a_premature_id_is_retried_until_the_timeout() {
     assert!(matches!(error, SubmitError::Unknown { .. }), "{error}");
 }
 
-/// The node that refuses may be misconfigured.
+/// The client fails over, because the refusing node may be misconfigured.
 #[tokio::test]
 async fn the_next_call_goes_to_another_node_after_a_refusal() {
     let refused = || Answer::Fail(forbidden("this certificate has another name"));
@@ -908,7 +908,7 @@ async fn a_call_fails_before_its_timeout_if_no_node_accepts_the_client_certifica
         let credentials = Credentials::open(authority.folder("client/billing")).unwrap();
         Client::connect_with(credentials, "test".parse().unwrap(), nodes.clone()).unwrap()
     };
-    // Longer than the test may take.
+    // The timeout is longer than the test may take.
     let (_, refused) = submit(&connect(&other), Duration::from_secs(3600)).await;
     let refused = refused.unwrap_err();
     assert!(refused.is_definite(), "{refused}");
