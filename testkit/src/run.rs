@@ -18,8 +18,8 @@ use crate::{Operations, Service, Storage};
 /// Attempts to send a message before the service counts as stuck. Each crash of a run costs one.
 const ATTEMPTS: usize = 50;
 
-/// Number of operations that run beside a commit: more than a service has connections.
-const BESIDE: u8 = 64;
+/// Number of operations that run concurrently with a commit: more than a service has connections.
+const CONCURRENT_OPERATIONS: u8 = 64;
 
 /// One run under one schedule.
 pub(crate) struct Run<S: Service> {
@@ -301,7 +301,7 @@ impl<S: Service> Run<S> {
 
     /// Commits while many operations wait for resources that the transaction holds.
     pub(crate) fn commit_beside(&mut self, number: u8, rival: &Bytes) -> Result<(), String> {
-        let others = (100..100 + BESIDE).map(|other| {
+        let others = (100..100 + CONCURRENT_OPERATIONS).map(|other| {
             let prepare = Message::Prepare(other, rival.clone());
             (prepare, Message::Abort(other))
         });
@@ -312,14 +312,15 @@ impl<S: Service> Run<S> {
         {
             CallResult::Answered(true) => Ok(()),
             CallResult::Answered(false) => Err(format!(
-                "{BESIDE} operations that waited for what a transaction holds delayed its commit until they were cancelled: they had taken \
-                 all connections, or another resource that commits need. Give commits and aborts connections of their own"
+                "{CONCURRENT_OPERATIONS} operations that waited for what a transaction holds delayed its commit until they were \
+                 cancelled: they had taken all connections, or another resource that commits need. Give commits and aborts connections of \
+                 their own"
             )),
-            CallResult::Refused(why) => {
-                Err(format!("a commit beside {BESIDE} operations does not end: {why}"))
-            }
+            CallResult::Refused(why) => Err(format!(
+                "a commit beside {CONCURRENT_OPERATIONS} operations does not end: {why}"
+            )),
             CallResult::Crashed => Err(format!(
-                "the participant stops at a commit beside {BESIDE} operations"
+                "the participant stops at a commit beside {CONCURRENT_OPERATIONS} operations"
             )),
         }
     }

@@ -31,7 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a commit may take while operations wait for resources that its transaction holds. A busy machine may exceed it: see
 /// `Rule::trials`.
-const COMMIT_BESIDE: Duration = Duration::from_secs(2);
+const CONTENDED_COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The n-th transaction of a run.
 pub(crate) fn transaction(number: u8) -> TransactionId {
@@ -205,9 +205,13 @@ impl<M: ResourceManager> RunningService<M> {
                 });
             }
             // Calls that the participant refuses never reach the resource manager.
-            let _ = timeout(COMMIT_BESIDE, prepares.wait_for(|prepares| *prepares >= expected)).await;
+            let _ = timeout(
+                CONTENDED_COMMIT_TIMEOUT,
+                prepares.wait_for(|prepares| *prepares >= expected),
+            )
+            .await;
             let mut committing = pin!(answer(client(), commit));
-            let in_time = match timeout(COMMIT_BESIDE, &mut committing).await {
+            let in_time = match timeout(CONTENDED_COMMIT_TIMEOUT, &mut committing).await {
                 Ok(answered) => answered.map(|_| true)?,
                 Err(_) => {
                     trap.drop_prepares();

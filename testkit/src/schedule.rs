@@ -70,8 +70,8 @@ impl Schedule {
         matches!(self, Self::Calm | Self::Twice | Self::Late)
     }
 
-    /// Whether the power is cut after every reply. This includes the schedules for calls of a recovery: without a crash there
-    /// is none.
+    /// Whether the power is cut after every reply. This includes the schedules that target calls during recovery, because only a crash
+    /// leads to a recovery.
     pub(crate) const fn cuts_after_answers(self) -> bool {
         matches!(self, Self::AfterAnswers) || self.is_at_a_start()
     }

@@ -275,7 +275,7 @@ fn grouped_syncs_of_commits_pass_everywhere() {
     test(stock(StockFault::NothingAndSyncs)).assert_all_passed();
 }
 
-/// The participant would stop at a second `vote`, and at a call with another redo than that of the last Yes.
+/// The participant would stop at a second `vote`, and at a call whose redo differs from that of the last Yes.
 #[test]
 fn refusals_by_the_vote_pass_everywhere() {
     test(stock(StockFault::NothingAndVotes)).assert_all_passed();
