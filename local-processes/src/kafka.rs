@@ -10,12 +10,12 @@ use crate::server::{Product, Server, system};
 
 const PACKAGE: &str = "noida-db==0.2.3";
 
-/// Each second the broker writes all its records to this file, and renames it, which keeps the disk busy after some minutes of messages. A
-/// folder of this name prevents that.
+/// The broker's snapshot file. Each second the broker writes all its records to it and renames it, which saturates the disk after some
+/// minutes of messages. A folder of this name makes the snapshot fail.
 const SNAPSHOT: &str = "kafka.tmp";
 
-/// Replaces itself by the package's program. The package's own launcher would start it as a child, which survives when the
-/// launcher is killed.
+/// A script that executes the package's program in place (`exec`). The package's own launcher would start a child process, which survives
+/// when the launcher is killed.
 const LAUNCHER: &str = r#"import os, sys, noida_db
 program = os.path.join(os.path.dirname(noida_db.__file__), "noida-db")
 os.chmod(program, 0o755)

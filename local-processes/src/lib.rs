@@ -2,8 +2,8 @@
 //!
 //! [`Processes`] starts programs by role, each with a log and a data folder, signals them, waits for them, and kills the remaining ones
 //! when it is dropped. [`PortBlock`] reserves their ports, and [`NodeConfig`] is the configuration of a coordinator node. [`Certificates`]
-//! are those that `unanimo cert` makes. Usually a program runs its own executable as child processes: [`open_log`] and
-//! [`end_with_parent`] are for its `main`, and [`run_example`] is the `main` of an example.
+//! runs `unanimo cert` for a cluster. Usually a program runs its own executable as child processes: [`open_log`] and [`end_with_parent`]
+//! are for its `main`, and [`run_example`] is the `main` of an example.
 //!
 //! A [`Server`] is a private database server, [`PostgresServer`] or [`MariaDbServer`], or a private broker: [`KafkaServer`],
 //! [`NatsServer`], [`RabbitMqServer`], [`RedisServer`] or [`SqsServer`]. A [`PrometheusServer`] scrapes the metrics of the processes.

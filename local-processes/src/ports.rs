@@ -9,7 +9,7 @@ use tokio::net::TcpSocket;
 /// The range of all blocks: below the ephemeral ports of common systems.
 const FIRST: u16 = 10_000;
 const BEYOND: u16 = 30_000;
-/// Ports in a block. The first one reserves the others.
+/// Ports in a block. A listener on the first port reserves the whole block.
 const BLOCK: u16 = 25;
 const BLOCKS: u16 = (BEYOND - FIRST) / BLOCK;
 
@@ -81,8 +81,8 @@ fn bind(port: u16) -> io::Result<TcpListener> {
     TcpListener::bind((Ipv4Addr::LOCALHOST, port))
 }
 
-/// Fails if a port is in use. A process that another thread starts meanwhile inherits the socket until its `exec`, so the socket does not
-/// listen: servers with `SO_REUSEADDR` can use the port nevertheless.
+/// Fails if a port is in use. The socket only binds and does not listen, because a child that another thread forks meanwhile inherits it
+/// until `exec`. A bound socket does not block a server with `SO_REUSEADDR`.
 fn probe(port: u16) -> io::Result<TcpSocket> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;

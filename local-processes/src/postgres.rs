@@ -31,7 +31,7 @@ impl Product for Postgres {
     const PROGRAM: &'static str = "postgres";
     // SIGTERM would wait for the sessions.
     const STOP: Signal = Signal::SIGINT;
-    // Ends without a checkpoint, but frees the shared memory, which a killed server would not.
+    // SIGQUIT skips the checkpoint but frees the shared memory, which SIGKILL would leak.
     const END: Signal = Signal::SIGQUIT;
 
     fn launch(server: &mut PostgresServer) -> Result<(), ServerError> {

@@ -7,7 +7,7 @@ use std::{fs, io, thread};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-const POLL_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Kills a process and its children, and waits for their end. Does nothing if the process has ended.
 pub(crate) fn kill_tree(process: &mut Child, timeout: Duration) -> io::Result<()> {
@@ -38,7 +38,7 @@ fn wait_until(deadline: Instant, reason: &'static str) -> io::Result<()> {
     if Instant::now() > deadline {
         return Err(io::Error::new(io::ErrorKind::TimedOut, reason));
     }
-    thread::sleep(POLL_EVERY);
+    thread::sleep(POLL_INTERVAL);
     Ok(())
 }
 

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use crate::child::ChildProcess;
 use crate::{NodeConfig, ProcessError, Program, StartOptions, coordinator_arguments};
 
-const POLL_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Processes with their logs and data in one folder, each named after its role. Dropping it kills them and waits for their
 /// exit.
@@ -136,7 +136,7 @@ impl<R: Copy + Ord + Display> Processes<R> {
         self.terminate(role)?;
         let status = self.wait_for_exit(role, within).await?;
         match status.success() {
-            // Marks the process as stopped instead of exited on its own.
+            // Marks the process as stopped, so that its exit does not count as unexpected.
             true => self.kill(role),
             false => Err(exited(role, status)),
         }
@@ -180,11 +180,11 @@ impl<R: Copy + Ord + Display> Processes<R> {
                 let what = format!("{role} has not exited");
                 return Err(ProcessError::TimedOut { what, within });
             }
-            sleep(POLL_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Polls until `poll` succeeds. The error of `poll` names the missing condition. Fails if a process exits before.
+    /// Polls until `poll` succeeds. The error of `poll` names the missing condition. Fails if a process exits first.
     pub async fn wait_until_ready<T>(
         &mut self,
         within: Duration,
@@ -200,7 +200,7 @@ impl<R: Copy + Ord + Display> Processes<R> {
             if Instant::now() >= deadline {
                 return Err(ProcessError::TimedOut { what, within });
             }
-            sleep(POLL_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 

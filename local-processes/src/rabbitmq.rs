@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::ServerError;
 use crate::server::{Product, Server, run, system};
 
-/// Debian's folder with the scripts. Those in PATH run only as the package's own user.
+/// Debian's folder with the scripts. The scripts in PATH run only as the package's own user.
 const DEBIAN: &str = "/usr/lib/rabbitmq/bin";
 
 /// The server's Erlang node name. Each server has its own name service, so equal names do not collide.
@@ -78,8 +78,8 @@ impl RabbitMqServer {
         run("rabbitmqctl", self.command("rabbitmqctl").args(arguments))
     }
 
-    /// Writes the definitions of queues to disk, which takes a second or two. RabbitMQ 3.10 may lose those of the last seconds when it is
-    /// killed.
+    /// Writes the definitions of queues to disk, which takes a second or two. RabbitMQ 3.10 may lose queues declared in the last seconds
+    /// when it is killed.
     pub fn sync_definitions(&self) -> Result<(), ServerError> {
         self.control(&["eval", "ok = mnesia:sync_log()."])
     }

@@ -18,7 +18,7 @@ use crate::{PortBlock, ServerError};
 /// Debian's folder with some servers. Not in every user's PATH.
 const DEBIAN: &str = "/usr/sbin";
 
-const POLL_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A shell that reads process ids until this process ends for any reason. Then it sends them a signal, and deletes the server's
 /// folder.
@@ -59,7 +59,7 @@ struct ServerProcesses {
     guard: Child,
     /// Sends process ids to the guard. The kernel closes the pipe when this process ends.
     guarded: PipeWriter,
-    /// The last one is the server itself.
+    /// The last process is the server itself.
     processes: Vec<Child>,
 }
 
@@ -186,7 +186,7 @@ impl<P: Product> Server<P> {
             if !runs || Instant::now() > deadline {
                 return Err(self.failed());
             }
-            thread::sleep(POLL_EVERY);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -209,7 +209,7 @@ impl<P: Product> Server<P> {
         }
     }
 
-    /// Sends the server a signal until it has ended.
+    /// Signals the server repeatedly until it has exited.
     fn shut_down(&mut self, signal: Signal) -> Result<(), ServerError> {
         let deadline = Instant::now() + P::TIMEOUT;
         while let Some(server) = self.server()
@@ -221,7 +221,7 @@ impl<P: Product> Server<P> {
             }
             // Repeated signals have no further effect.
             system("stop the server", kill(process, signal).map_err(Into::into))?;
-            thread::sleep(POLL_EVERY);
+            thread::sleep(POLL_INTERVAL);
         }
         self.kill()
     }
