@@ -44,8 +44,8 @@ impl Span {
         let mut span = builder.start_with_context(&global::tracer(TRACER), parent);
         let of_parent = parent.span().span_context().clone();
         if !span.span_context().is_valid() || *span.span_context() == of_parent {
-            // There is no tracer provider. The result has the context of the parent, but not its span: another library may record that
-            // one, and it must not get the attributes of this span.
+            // There is no tracer provider. The result keeps the parent's context but not the parent's span, because another library may
+            // record that span, and it must not get the child's attributes.
             return Self(parent.with_remote_span_context(of_parent));
         }
         if span.is_recording() {
