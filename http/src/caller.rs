@@ -31,7 +31,7 @@ impl Caller {
         Self(Kind::Named(Arc::new(name)))
     }
 
-    /// All callers share their keys, so a caller that guesses the key and the content of another caller's request gets its response. Use
+    /// All callers share one key space, so a caller that guesses the key and the content of another caller's request gets its response. Use
     /// this only with random keys, or if callers trust each other.
     pub fn anonymous() -> Self {
         Self(Kind::Anonymous)

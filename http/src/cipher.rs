@@ -1,7 +1,8 @@
 //! Encrypts stored responses with ChaCha20-Poly1305, under a secret that is derived from the caller and its idempotency key.
 //!
-//! Responses may contain credentials or personal data, and a database server shows values in its log, its statistics and its backups. It
-//! receives another hash of the idempotency key, never the secret. Left out: protection of responses whose idempotency key can be guessed.
+//! Responses may contain credentials or personal data, and a database server shows values in its log, its statistics and its backups. The
+//! server receives only a different hash of the idempotency key, never the secret. Left out: protection of responses whose idempotency key
+//! can be guessed.
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom as _, SystemRandom};
@@ -34,7 +35,8 @@ impl Cipher {
 
     /// Encrypts the concatenation of these parts.
     pub(crate) fn encrypt(&self, parts: &[&[u8]]) -> Result<Vec<u8>, CipherError> {
-        // Random, because a key gets another response after a rollback, and the server may have logged both.
+        // The nonce is random to prevent its reuse: after a rollback the same secret encrypts a second response, and the server may have
+        // logged both.
         let mut nonce = [0; NONCE_LEN];
         let random = SystemRandom::new().fill(&mut nonce);
         random.map_err(|_| CipherError::Encryption)?;
@@ -54,7 +56,7 @@ impl Cipher {
         Ok(record)
     }
 
-    /// Decrypts a record of [`encrypt`](Self::encrypt).
+    /// Decrypts a record that [`encrypt`](Self::encrypt) produced.
     pub(crate) fn decrypt(&self, record: &[u8]) -> Result<Vec<u8>, CipherError> {
         let (nonce, text) = match record.split_first() {
             Some((&FORMAT, rest)) => rest.split_first_chunk().ok_or(CipherError::Damaged)?,

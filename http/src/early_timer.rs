@@ -1,7 +1,7 @@
-//! A timer that is due within a second while there are requests.
+//! A dummy timer that fires every second while requests arrive, to avoid needless thread wakeups.
 //!
-//! tokio wakes the thread that waits for IO for each new timer that is earlier than all others. In an otherwise idle process the timeouts
-//! of each request would be the earliest timers, and would wake threads that have nothing to do.
+//! tokio wakes its IO driver thread whenever a new timer expires before all existing ones. In an otherwise idle process the timeouts of
+//! each request would be the earliest timers, and would wake threads that have nothing to do.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -24,7 +24,7 @@ pub(crate) struct EarlyTimer(Arc<AtomicU8>);
 impl EarlyTimer {
     /// Keeps the timer running for this period and the next one.
     pub(crate) fn keep(&self) {
-        // Usually another request has stored this value, and then the cache line stays shared.
+        // Loads first: usually another request has already stored `USED`, and skipping the write keeps the cache line shared.
         if self.0.load(Ordering::Relaxed) == USED || self.0.swap(USED, Ordering::Relaxed) != STOPPED {
             return;
         }

@@ -31,16 +31,16 @@ use crate::store::{Claim, ClaimError, Store, roll_back};
 use crate::transaction::Loan;
 
 /// Initial and maximum backoff between attempts to claim a key that another process holds.
-const FIRST_PAUSE: Duration = Duration::from_millis(5);
-const LONGEST_PAUSE: Duration = Duration::from_millis(100);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
+const MAX_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Minimum timeout of the wait for a database connection. Usually other requests return theirs within milliseconds.
+/// Minimum timeout for acquiring a database connection. Other requests usually release their connections within milliseconds.
 const CONNECTION_WAIT: Duration = Duration::from_secs(1);
 
-const CLEAN_UP_EVERY: Duration = Duration::from_secs(60);
+const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Maximum wait, because a longer one would overflow the clock.
-const LONGEST_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
+/// Caps the configured wait, so that adding it to an `Instant` cannot overflow.
+const MAX_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Shared by all requests of a layer.
 pub(crate) struct RequestHandler<D: Database> {
@@ -172,7 +172,7 @@ impl<D: Database> RequestHandler<D> {
     /// Claims the key, or waits for the response of another process.
     async fn claim(&self, identity: &Identity, deadline: Instant) -> Result<Claim<D::Connection>, Refusal> {
         let connected_by = deadline.max(Instant::now() + CONNECTION_WAIT);
-        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
             let claim = self.store.claim(identity, connected_by).await;
             let claim = claim.map_err(unavailable)?;
@@ -204,7 +204,7 @@ impl<D: Database> RequestHandler<D> {
         }
     }
 
-    /// Ends the transaction according to the response's status. Returns the response and the stored part of it.
+    /// Ends the transaction according to the response's status. Returns the response and its stored form.
     async fn finish(
         &self,
         loan: Loan<D::Connection>,
@@ -259,20 +259,20 @@ impl<D: Database> RequestHandler<D> {
         }
     }
 
-    /// Claims a key that this request has lost.
+    /// Claims the key again after this request's transaction has ended and released it.
     async fn claim_again(&self, identity: &Identity) -> Result<Claim<D::Connection>, Refusal> {
         self.claim(identity, self.deadline()).await
     }
 
     /// The deadline of a request that waits for an equal one.
     fn deadline(&self) -> Instant {
-        Instant::now() + self.options.wait.min(LONGEST_WAIT)
+        Instant::now() + self.options.wait.min(MAX_WAIT)
     }
 
     /// Deletes old responses in the background, once a minute at most.
     fn clean_up_if_due(self: &Arc<Self>) {
         let mut last = self.last_clean_up.lock().unwrap_or_else(PoisonError::into_inner);
-        if last.elapsed() < CLEAN_UP_EVERY {
+        if last.elapsed() < CLEAN_UP_INTERVAL {
             return;
         }
         *last = SystemInstant::now();
@@ -298,7 +298,7 @@ fn unavailable(error: BoxError) -> Refusal {
         Some(ClaimError::Unreadable { source, .. }) => {
             tracing::error!(error = error_chain(&*error), "cannot replay a stored response");
             match source {
-                // During a rolling upgrade a retry may reach a process that reads it.
+                // During a rolling upgrade a retry may reach a newer process that can read this format.
                 CipherError::Format(_) => Refusal::Unavailable,
                 CipherError::Damaged | CipherError::Encryption => Refusal::LostResponse,
             }

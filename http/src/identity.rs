@@ -20,7 +20,7 @@ const HEADER: &str = "idempotency-key";
 /// A SHA-256 hash.
 pub(crate) type Hash = [u8; 32];
 
-/// The first half of the hash of a caller and its key, both of which may be long.
+/// A fixed-size id for a caller and its key: the first half of their hash.
 pub(crate) type KeyId = [u8; 16];
 
 /// A caller's key, from the request's header, or generated.
@@ -90,7 +90,7 @@ fn read_key(headers: &HeaderMap) -> Result<Option<IdempotencyKey>, Refusal> {
     Ok(Some(IdempotencyKey::new(&key)?))
 }
 
-/// Parses a string of structured fields (RFC 9651, section 4.2.5) without parameters.
+/// Parses a Structured Field string (RFC 9651, section 4.2.5) that has no parameters.
 fn read_string(value: &str) -> Option<String> {
     let quoted = value.trim_matches(' ').strip_prefix('"')?.strip_suffix('"')?;
     let mut text = String::with_capacity(quoted.len());
@@ -108,7 +108,7 @@ fn read_string(value: &str) -> Option<String> {
     Some(text)
 }
 
-/// Hashes these parts with their lengths, so that different parts never have the same input.
+/// Hashes each part together with its length, so that the boundaries between parts are unambiguous.
 fn hash<const PARTS: usize>(parts: [&[u8]; PARTS]) -> Output<Sha256> {
     let mut hash = Sha256::new();
     for part in parts {

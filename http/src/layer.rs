@@ -95,7 +95,8 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        // `poll_ready` applies to this instance, not to its clones. So the call takes this one, and leaves a clone for later requests.
+        // `poll_ready` applies to this instance, not to its clones. So the call takes the ready instance, and leaves a clone for later
+        // requests.
         let clone = self.handler.clone();
         let mut handler = std::mem::replace(&mut self.handler, clone);
         let request = request.map(Body::new);

@@ -63,7 +63,7 @@ impl StoredResponse {
         cipher.encrypt(&[&self.fingerprint, &status, &length, &self.headers, &self.content])
     }
 
-    /// Reads a record of [`encrypt`](Self::encrypt).
+    /// Reads a record that [`encrypt`](Self::encrypt) produced.
     pub(crate) fn decrypt(record: &[u8], cipher: &Cipher) -> Result<Self, CipherError> {
         Self::parse(&cipher.decrypt(record)?.into()).ok_or(CipherError::Damaged)
     }

@@ -68,7 +68,7 @@ impl<C: Connection> Loan<C> {
         }
     }
 
-    /// Lends the connection to the handler of a request, until the result is dropped.
+    /// Lends the connection to the handler of a request, until the returned value is dropped.
     pub(crate) fn lend(self, request: &mut Extensions) -> Arc<Mutex<Self>> {
         let loan = Arc::new(Mutex::new(self));
         request.insert(Arc::downgrade(&loan));
@@ -106,7 +106,7 @@ impl<C: Connection, S: Sync> FromRequestParts<S> for Transaction<C> {
 }
 
 impl IntoResponse for NoTransaction {
-    /// An error in the service's code, described in the log.
+    /// Logs the error, which is a bug in the service's code, and builds the response.
     fn into_response(self) -> Response {
         tracing::error!(error = %self, "a handler has no SQL transaction");
         StatusCode::INTERNAL_SERVER_ERROR.into_response()

@@ -36,7 +36,7 @@ use promises::{drop_at_each_await, send_concurrently};
 use shop::{Shop, long_timeouts};
 use world::World;
 
-/// Orders whose requests are sent concurrently. With 128 requests for each, both processes reach the default `in_flight`.
+/// Orders per wave, whose requests are sent concurrently. With 128 requests per order, both processes reach the default `in_flight`.
 const WAVE: usize = 16;
 
 /// Tests the guarantees of the idempotency layer on private servers with durable commits. Their data is in the folder for temporary files,

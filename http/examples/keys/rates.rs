@@ -21,9 +21,9 @@ use crate::session::{Service, Session};
 use crate::shop::Shop;
 
 /// Minimum throughput with keys, relative to that without keys, by number of clients.
-const PROMISED: [(i64, f64); 2] = [(1, 0.8), (16, 0.68)];
+const TARGET_RATIOS: [(i64, f64); 2] = [(1, 0.8), (16, 0.68)];
 
-/// Connections of the service without keys, which equal the layer's default.
+/// Pool size of the service without keys. It equals the layer's default.
 const CONNECTIONS: usize = 32;
 
 type Answer = Result<(StatusCode, String), (StatusCode, String)>;
@@ -42,7 +42,7 @@ pub(crate) async fn measure(shop: &Shop, turns: usize, lasting: Duration) -> Tri
 
     let (mut holds, mut text, mut figures) = (true, String::new(), Vec::new());
     let mut next = 0;
-    for (clients, promised) in PROMISED {
+    for (clients, promised) in TARGET_RATIOS {
         let (mut with, mut without, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
         // The first turn is a warm-up, which opens connections.
         for turn in 0..=turns {

@@ -1,7 +1,8 @@
 //! Keys and responses in MariaDB. An uncommitted row holds a key.
 //!
-//! Keys are random, so their rows are short. Responses are clustered by the time of their request, so they are appended, and deleted from
-//! the other end. This time is that of a service's clock: a wrong one may delay the deletion of a response, but never hastens it.
+//! Keys are inserted in random order, so their rows are kept short. Responses are clustered by request time, so inserts append and the
+//! clean-up deletes from the other end. The request time comes from the service's clock: clock skew may delay the deletion of a response,
+//! but never hastens it.
 //!
 //! After a deadlock the server has rolled back the transaction with its key, but the handler may continue. A savepoint detects this,
 //! because it ends with its transaction. The statement that ends a transaction also sets the next savepoint, to save a round trip.
@@ -14,7 +15,7 @@ use unanimo_messages::{BoxError, Connection, Value};
 use super::{KeyState, halves};
 use crate::identity::{Identity, KeyId};
 
-/// Without autocommit a handler's statements after a rollback by the server are not committed.
+/// Disables autocommit, which would commit the statements that a handler runs after the server has rolled back.
 pub(super) const SESSION: &str = "set autocommit = 0";
 
 /// Sets the idle transaction timeout, and the statement timeout unless the service sets its own.
@@ -30,7 +31,7 @@ const ROLL_BACK: &str =
 const CLAIM: &str = "set statement innodb_lock_wait_timeout = 0 for \
      insert ignore into unanimo_http_keys (id_high, id_low, received) values (?, ?, ?)";
 
-/// Like [`CLAIM`], but slower, and without the error if another transaction holds the lock (1205): then it changes nothing.
+/// A slower variant of [`CLAIM`] that changes nothing, instead of failing with error 1205, if another transaction holds the lock.
 const TRY_CLAIM: &str = "begin not atomic \
      declare continue handler for 1205 begin end; \
      set statement innodb_lock_wait_timeout = 0 for \
@@ -40,9 +41,9 @@ const TRY_CLAIM: &str = "begin not atomic \
 const READ: &str = "select response, received from unanimo_http_keys \
      left join unanimo_http_responses using (received, id_high, id_low) where id_high = ? and id_low = ?";
 
-/// Ends the transaction of a repeated request, and waits until the response that it has found is durable. For this it commits a change of
-/// its own, because a commit returns only when all earlier ones are durable. The rollback first releases the shared lock of the row,
-/// which other repetitions may hold, too: otherwise their updates would deadlock.
+/// Ends the transaction of a repeated request, and waits until the response that it has found is durable. It commits a write as a
+/// durability barrier: a commit returns only when all earlier commits are durable. It first rolls back to release its shared lock on the
+/// row. Otherwise concurrent retries would deadlock when they upgrade their locks.
 const CONFIRM: &str = "begin not atomic \
      rollback; \
      update unanimo_http_keys set repetitions = repetitions + 1 where id_high = ? and id_low = ?; \
@@ -56,7 +57,7 @@ const STORE: &str = "begin not atomic \
      commit; savepoint unanimo_http_transaction_of_request; \
      end";
 
-/// Like [`STORE`], but slower, and also if the handler has committed the claim. Returns an error if the claim was rolled back.
+/// A slower variant of [`STORE`] that also works if the handler has committed the claim. Returns an error if the claim was rolled back.
 const STORE_IF_CLAIMED: &str = "begin not atomic \
      insert into unanimo_http_responses (response, id_high, id_low, received) \
      select ?, id_high, id_low, received from unanimo_http_keys where id_high = ? and id_low = ? and received = ?; \
@@ -64,7 +65,7 @@ const STORE_IF_CLAIMED: &str = "begin not atomic \
      commit; set autocommit = 0; savepoint unanimo_http_transaction_of_request; \
      end";
 
-/// Deletes a key that a handler has committed, and that has got no response.
+/// Deletes a key that a handler has committed without a response.
 const REMOVE_UNANSWERED: &str = "begin not atomic \
      rollback; \
      delete from unanimo_http_keys where id_high = ? and id_low = ? and received = ? and not exists (\
@@ -73,7 +74,7 @@ const REMOVE_UNANSWERED: &str = "begin not atomic \
      end";
 
 /// Deletes responses that are old by the clocks of both service and server, and their keys. MariaDB subtracts intervals from local time,
-/// which is wrong by an hour across a change to or from summer time.
+/// which is wrong by an hour across a change to or from daylight saving time.
 const REMOVE: &str = "set statement time_zone = '+00:00' for \
      delete response, claim from (\
          select received, id_high, id_low from unanimo_http_responses \
@@ -149,7 +150,7 @@ pub(super) async fn roll_back(sql: &mut impl Connection) -> Result<(), BoxError>
     sql.execute(ROLL_BACK, &[]).await.map(drop)
 }
 
-/// Deletes up to [`STEP`](super::STEP) responses that are older than this many seconds, and returns their number.
+/// Deletes up to [`DELETE_BATCH`](super::DELETE_BATCH) responses that are older than this many seconds, and returns their number.
 pub(super) async fn remove_old(sql: &mut impl Connection, seconds: i64) -> Result<u64, BoxError> {
     // The isolation level cannot be set within a transaction.
     sql.execute("rollback", &[]).await?;
@@ -163,7 +164,7 @@ pub(super) async fn remove_old(sql: &mut impl Connection, seconds: i64) -> Resul
     Ok(rows.div_ceil(2))
 }
 
-/// The latest time of a request that is older than this many seconds.
+/// The cutoff for request times: now minus this many seconds.
 fn expired_until(seconds: i64) -> i64 {
     to_micros(SystemTime::now()).saturating_sub(seconds.saturating_mul(1_000_000))
 }

@@ -24,13 +24,13 @@ use crate::response::StoredResponse;
 const MARGIN: Duration = Duration::from_secs(1);
 
 /// The maximum timeout that both servers accept.
-const LONGEST: Duration = Duration::from_secs(20 * 24 * 60 * 60);
+const MAX_TIMEOUT: Duration = Duration::from_secs(20 * 24 * 60 * 60);
 
 /// Maximum retention in seconds, because the servers cannot subtract a much longer interval from a timestamp.
-const CENTURY: i64 = 100 * 365 * 24 * 60 * 60;
+const MAX_RETENTION: i64 = 100 * 365 * 24 * 60 * 60;
 
 /// Maximum rows that one statement of a clean-up deletes.
-const STEP: u64 = 1000;
+const DELETE_BATCH: u64 = 1000;
 
 pub(crate) struct Store<D: Database> {
     pool: Pool<D>,
@@ -70,8 +70,8 @@ impl<D: Database> Store<D> {
         let retention = i64::try_from(options.retention.as_secs());
         Self {
             pool: Pool::new(database, options.connections, mariadb::SESSION),
-            limit: options.time_limit.saturating_add(MARGIN).min(LONGEST),
-            retention: retention.map_or(CENTURY, |seconds| seconds.min(CENTURY)),
+            limit: options.time_limit.saturating_add(MARGIN).min(MAX_TIMEOUT),
+            retention: retention.map_or(MAX_RETENTION, |seconds| seconds.min(MAX_RETENTION)),
         }
     }
 
@@ -81,7 +81,7 @@ impl<D: Database> Store<D> {
         request: &Identity,
         deadline: Instant,
     ) -> Result<Claim<D::Connection>, BoxError> {
-        // Pinned, because a moved future is copied whole, and a driver's are large.
+        // Pinned, because moving a future copies it, and the drivers' futures are large.
         let claimed = pin!(async {
             loop {
                 let lease = self.pool.take_until(deadline).await?;
@@ -114,7 +114,8 @@ impl<D: Database> Store<D> {
         in_time(claimed).await
     }
 
-    /// Seconds after which a committed key without a response is free again. Until the timeout its handler may still run.
+    /// Seconds after which a committed key without a response is free again. Includes the timeout, because the key's handler may run until
+    /// then.
     fn expiry(&self) -> i64 {
         self.retention.max(self.limit.as_secs_f64().ceil() as i64)
     }
@@ -168,14 +169,14 @@ impl<D: Database> Store<D> {
             });
             let step = step.await?;
             removed += step;
-            if step < STEP {
+            if step < DELETE_BATCH {
                 return Ok(removed);
             }
         }
     }
 }
 
-/// Ends the transaction of a repeated request, when its response is durable.
+/// Ends the transaction of a repeated request, and returns once the stored response is durable.
 async fn confirm<C: Connection>(mut lease: Lease<C>, request: &Identity) -> Result<(), BoxError> {
     match lease.connection.dialect() {
         Dialect::Postgres => roll_back(lease).await,
@@ -199,7 +200,7 @@ pub(crate) async fn roll_back<C: Connection>(mut lease: Lease<C>) {
     }
 }
 
-/// The id as integers, which the servers compare faster than bytes, and which no character set of a session changes.
+/// The id as two integers. The servers compare integers faster than bytes, and a session's character set cannot alter them.
 fn halves(id: &KeyId) -> [Value<'static>; 2] {
     let id = i128::from_be_bytes(*id);
     [(id >> 64) as i64, id as i64].map(Value::Integer)

@@ -12,7 +12,7 @@ const LIMITS: &str = "select \
      set_config('statement_timeout', \
          case current_setting('statement_timeout') when '0' then $1 else current_setting('statement_timeout') end, false)";
 
-/// Takes the key's lock, and returns a row if it is free.
+/// Takes the key's lock, and returns a row if the lock was free.
 const LOCK: &str =
     "select where pg_try_advisory_xact_lock($1 # 'unanimo_http_responses'::regclass::oid::bigint)";
 
@@ -85,7 +85,7 @@ pub(super) async fn roll_back(sql: &mut impl Connection) -> Result<(), BoxError>
     sql.rollback().await
 }
 
-/// Deletes up to [`STEP`](super::STEP) responses that are older than this many seconds, and returns their number.
+/// Deletes up to [`DELETE_BATCH`](super::DELETE_BATCH) responses that are older than this many seconds, and returns their number.
 pub(super) async fn remove_old(sql: &mut impl Connection, seconds: i64) -> Result<u64, BoxError> {
     sql.begin().await?;
     let removed = sql.execute(REMOVE, &[Value::Integer(seconds)]).await?;

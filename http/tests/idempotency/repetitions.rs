@@ -151,7 +151,7 @@ async fn concurrent_clean_ups_delete_only_old_responses_also_in_a_partitioned_ta
     assert_eq!(removed.unwrap().unwrap() + locked, 1000);
 }
 
-/// The rows are those of other processes, some of them with wrong clocks.
+/// The rows come from other processes, some of which have skewed clocks.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_clean_up_deletes_old_keys_and_responses_behind_those_of_a_slow_clock() {
     let shop = Shop::new(World::new(Dialect::MariaDb, "clean_up").await).await;

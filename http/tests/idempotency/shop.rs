@@ -1,4 +1,4 @@
-//! A service that takes orders over HTTP, and fails on request.
+//! A service that takes orders over HTTP, and fails on demand.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
@@ -23,12 +23,12 @@ use uuid::Uuid;
 use crate::session::{Service, Session};
 use crate::world::World;
 
-/// The service, with its database. Each of its routers stands for a process.
+/// The service, with its database. Each of its routers simulates a process.
 pub(crate) struct Shop {
     pub(crate) world: World,
     /// The orders whose handler has run before.
     seen: Mutex<HashSet<i64>>,
-    /// Each handler that has changed something and waits adds a permit.
+    /// A handler adds a permit when it has made its change and starts to wait.
     pub(crate) waiting: Semaphore,
     /// Lets waiting handlers continue.
     pub(crate) resume: Semaphore,
@@ -96,7 +96,7 @@ impl Shop {
             .nest("/gifts", orders)
     }
 
-    /// The number of orders, and of distinct ones.
+    /// The number of orders, and the number of distinct orders.
     pub(crate) async fn orders(&self) -> Vec<i64> {
         let query = "select count(*), count(distinct number) from orders";
         self.world.integers(query).await
@@ -172,7 +172,7 @@ async fn place(
         _ => {}
     }
     let location = format!("/orders/{number}");
-    // Each run of the handler returns another content. It is not ASCII, to detect a conversion of the character set by the server.
+    // Each run of the handler returns different content. It is not ASCII, to detect a conversion of the character set by the server.
     let content = format!("{key} {} 安", Uuid::now_v7());
     (StatusCode::CREATED, [("location", location)], content).into_response()
 }
