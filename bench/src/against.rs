@@ -16,7 +16,7 @@ use crate::databases::{PoolSizes, Storage};
 use crate::ratio::{Ratio, write_ratios};
 use crate::single_point::SinglePoint;
 
-/// Minimum number of pairs: the median of fewer follows the machine's fluctuations.
+/// Minimum number of pairs. With fewer pairs, machine noise dominates the median.
 pub const LEAST_PAIRS: u16 = 15;
 
 /// The two builds, the workload and the number of pairs.
@@ -102,7 +102,7 @@ pub enum CompareError {
     },
 }
 
-/// The part of a build's JSON output that is compared.
+/// The fields of a build's JSON output that are compared.
 #[derive(Deserialize)]
 struct BuildOutput {
     figures: ReportedFigures,

@@ -7,7 +7,7 @@ use crate::floor::{time_echo, time_fdatasync};
 use crate::stage::{Problem, Stage, StageError, on_stage};
 use crate::{Floor, Pace, Place, Size, Turns, Way};
 
-/// One turn, in microseconds. Both values come from the same seconds, so a slow machine affects both.
+/// One turn, in microseconds. Both values are measured within the same few seconds, so a slow machine affects both.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct AloneTurn {
     /// The hardware floor, measured directly before the transactions.

@@ -147,7 +147,7 @@ impl Chart {
             .map(|&(x, y)| (self.place_x(x), self.place_y(y)));
         let path: Vec<String> = places.clone().map(|(x, y)| format!("{x:.1},{y:.1}")).collect();
         let mut drawn = format!("<polyline class=\"{class}\" points=\"{}\"/>\n", path.join(" "));
-        // Dots only for few points: many points are a continuous curve.
+        // Draws dots only for short series: a long series reads as a continuous curve.
         if series.points.len() <= 12 {
             for ((x, y), (value_x, value_y)) in places.zip(&series.points) {
                 let label = format!("{}: {}, {}", series.name, number(*value_x), number(*value_y));

@@ -34,7 +34,7 @@ pub enum NoDisk {
     },
 }
 
-/// The named folder. By default the system's temporary folder or, if that is in memory, the folder of this program.
+/// Chooses the data folder: the named one, or else the system's temporary folder or, if that is in memory, the folder of this program.
 pub fn folder_on_disk(named: Option<&Path>, executable: &Path) -> Result<PathBuf, NoDisk> {
     if let Some(named) = named {
         return on_disk(named);
@@ -59,7 +59,7 @@ fn on_disk(folder: &Path) -> Result<PathBuf, NoDisk> {
     }
 }
 
-/// The type of a folder's file system: that of the longest mount point above it, the last one if there are several.
+/// The type of a folder's file system. The longest mount point that contains the folder wins, and among equal ones the last mount.
 fn kind_of<'a>(folder: &Path, mounts: &'a str) -> Option<&'a str> {
     let mount = |line: &'a str| {
         let mut fields = line.split(' ').skip(1);
@@ -74,7 +74,7 @@ fn kind_of<'a>(folder: &Path, mounts: &'a str) -> Option<&'a str> {
 
 /// Bytes written so far to the disk under a folder. None if the system does not report them, as for overlay file systems.
 ///
-/// The `write_bytes` counter of a process is unsuitable: it counts whole folios of the page cache, which may have megabytes.
+/// The `write_bytes` counter of a process is unsuitable: it counts whole folios of the page cache, which can be megabytes in size.
 pub(crate) fn written_bytes(folder: &Path) -> Option<u64> {
     let device = fs::metadata(folder).ok()?.dev();
     // Linux's encoding of device numbers.

@@ -13,7 +13,7 @@ pub(crate) struct Slice {
     pub(crate) per_second: f64,
     /// In microseconds.
     pub(crate) latencies: Histogram<u64>,
-    /// Committed payments, including those of the warm-up, because `used` includes it.
+    /// Committed payments, including those of the warm-up, because `used` covers the warm-up, too.
     pub(crate) made: u64,
     /// Payments that were refused.
     pub(crate) refused: u64,
@@ -74,7 +74,7 @@ pub struct Cost {
 }
 
 impl Figures {
-    /// Aggregates slices, at least one.
+    /// Aggregates one or more slices.
     pub(crate) fn of(slices: &[Slice]) -> Self {
         let made = slices.iter().map(|slice| slice.made).sum::<u64>();
         let mut used = slices[0].used.clone();

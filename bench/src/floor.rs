@@ -14,7 +14,7 @@ use crate::figures::median;
 use crate::wire::EchoRequest;
 use crate::wire::probe_client::ProbeClient;
 
-/// Forced writes, and calls, in one measurement.
+/// Samples in one measurement, of forced writes or of calls.
 const ROUND: usize = 100;
 /// Bytes in one write: about the size of one transaction's record.
 const WRITE: usize = 256;

@@ -18,7 +18,7 @@ pub struct MembersTurn {
     pub ten: f64,
 }
 
-/// Measures two clusters alternately: transactions have two members in one, and ten in the other.
+/// Alternates between a cluster whose transactions have two members and a cluster whose transactions have ten.
 pub(crate) async fn measure_members(place: &Place, turns: Turns) -> Result<Vec<MembersTurn>, StageError> {
     let size = |members| Size {
         members,
@@ -38,7 +38,7 @@ pub(crate) async fn measure_members(place: &Place, turns: Turns) -> Result<Vec<M
     .await
 }
 
-/// Latency with ten members over that with two, median of the turns.
+/// Ratio of the latency with ten members to the latency with two, median of the turns.
 pub(crate) fn ten_over_two(turns: &[MembersTurn]) -> f64 {
     median(turns.iter().map(|turn| turn.ten / turn.two))
 }

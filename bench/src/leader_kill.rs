@@ -12,11 +12,11 @@ use crate::world::{Place, Role, Size};
 /// Payments in flight.
 const IN_FLIGHT: usize = 64;
 /// Interval between kills. An election takes less than a second, and the old leader needs time to catch up.
-const EVERY: Duration = Duration::from_secs(4);
+const KILL_INTERVAL: Duration = Duration::from_secs(4);
 /// Time under load before the first kill.
-const CALM: Duration = Duration::from_secs(1);
+const WARM_UP: Duration = Duration::from_secs(1);
 /// The part of the run that is charted: the first kill and the recovery.
-const DRAWN: Duration = Duration::from_secs(3);
+const CHART_SPAN: Duration = Duration::from_secs(3);
 /// Resolution of the chart.
 const STEP: Duration = Duration::from_millis(50);
 
@@ -56,7 +56,7 @@ impl LeaderKills {
     }
 }
 
-/// The time of a kill, and of the next leader's first readiness.
+/// When the leader was killed, and when the next leader became ready.
 struct Outage {
     at: Instant,
     over: Instant,
@@ -66,7 +66,7 @@ struct Outage {
 pub(crate) async fn measure(place: &Place, kills: u32) -> Result<LeaderKills, StageError> {
     on_stage(place, Size::USUAL, false, async |stage| {
         let started = Instant::now();
-        let until = started + CALM + EVERY * kills;
+        let until = started + WARM_UP + KILL_INTERVAL * kills;
         let payer = stage.payer.clone();
         let load = async {
             let calls = Pace::InFlight(IN_FLIGHT).pay(&payer, Way::Unanimo, until).await;
@@ -88,7 +88,7 @@ pub(crate) async fn measure(place: &Place, kills: u32) -> Result<LeaderKills, St
         Ok(LeaderKills {
             kills: judged.collect(),
             refused: calls.refused,
-            rate: rate(&calls.made, started, started + DRAWN),
+            rate: rate(&calls.made, started, started + CHART_SPAN),
         })
     })
     .await
@@ -97,12 +97,12 @@ pub(crate) async fn measure(place: &Place, kills: u32) -> Result<LeaderKills, St
 async fn kill_leaders(stage: &mut Stage<'_>, started: Instant, kills: u32) -> Result<Vec<Outage>, Problem> {
     let mut outages = Vec::new();
     for place in 0..kills {
-        sleep_until(started + CALM + EVERY * place).await;
-        let leader = stage.observer.until_led().await?.node;
+        sleep_until(started + WARM_UP + KILL_INTERVAL * place).await;
+        let leader = stage.observer.wait_for_leader().await?.node;
         let role = Role::Coordinator(leader as u16);
         let at = Instant::now();
         stage.world.kill(role)?;
-        stage.observer.until_led().await?;
+        stage.observer.wait_for_leader().await?;
         outages.push(Outage {
             at,
             over: Instant::now(),
@@ -112,7 +112,7 @@ async fn kill_leaders(stage: &mut Stage<'_>, started: Instant, kills: u32) -> Re
     Ok(outages)
 }
 
-/// Evaluates the payments between a kill and `until`. They are sorted by end.
+/// Evaluates the payments between a kill and `until`. The payments are sorted by end time.
 fn judge(outage: &Outage, until: Instant, started: Instant, made: &[Call]) -> Kill {
     let milliseconds = |time: Duration| time.as_secs_f64() * 1000.0;
     let hit = made

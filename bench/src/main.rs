@@ -28,8 +28,7 @@ type AnyError = Box<dyn std::error::Error>;
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let log = open_log(arguments.command.is_some());
-    // The runtime configuration of the `unanimo` binary's node: the processes share the CPUs, so none needs a worker for each
-    // CPU.
+    // Uses the same runtime configuration as a `unanimo` node. The processes share the CPUs, so no process needs a worker for each CPU.
     let runtime = unanimo_coordinator::runtime();
     let result = runtime.map_err(AnyError::from).and_then(|runtime| {
         runtime.block_on(async {
@@ -56,7 +55,7 @@ async fn serve(command: Command) -> Result<(), AnyError> {
 }
 
 async fn measure(arguments: Arguments) -> Result<ExitCode, AnyError> {
-    // Installed before the run, which has to end its processes when it is interrupted.
+    // Installs the signal handler before the run starts, so that an interrupted run can stop its child processes.
     let interrupted = until_terminated()?;
     // Dropping the future ends the processes and removes their data.
     tokio::select! {

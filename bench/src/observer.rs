@@ -24,7 +24,7 @@ use crate::world::{Addresses, LOAD, Role, World};
 const TIMEOUT: Duration = Duration::from_millis(500);
 const POLL_EVERY: Duration = Duration::from_millis(10);
 /// Timeout of any awaited condition. Forming a cluster takes two seconds.
-const LONGEST: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Polls the status of the processes.
 pub(crate) struct Observer {
@@ -51,7 +51,7 @@ pub(crate) enum ObserverError {
     #[error(transparent)]
     Usage(#[from] UsageError),
     /// A condition timed out.
-    #[error("timed out after {LONGEST:?} waiting until {what}")]
+    #[error("timed out after {WAIT_TIMEOUT:?} waiting until {what}")]
     TimedOut {
         /// The condition.
         what: &'static str,
@@ -87,7 +87,7 @@ impl Observer {
     }
 
     /// Waits for a leader that accepts transactions.
-    pub(crate) async fn until_led(&self) -> Result<GetStatusReply, ObserverError> {
+    pub(crate) async fn wait_for_leader(&self) -> Result<GetStatusReply, ObserverError> {
         self.until("a coordinator leads", |_| true).await
     }
 
@@ -99,7 +99,7 @@ impl Observer {
     }
 
     /// Waits until no transaction is in flight and every decision is delivered.
-    pub(crate) async fn until_at_rest(&self) -> Result<GetStatusReply, ObserverError> {
+    pub(crate) async fn wait_until_idle(&self) -> Result<GetStatusReply, ObserverError> {
         let what = "all transactions are finished";
         self.until(what, |leader| leader.in_flight + leader.completing == 0)
             .await
@@ -109,7 +109,7 @@ impl Observer {
     pub(crate) async fn until_applied(&self, node: u16, index: u64) -> Result<(), ObserverError> {
         let node = &self.coordinators[usize::from(node) - 1];
         let started = Instant::now();
-        while started.elapsed() < LONGEST {
+        while started.elapsed() < WAIT_TIMEOUT {
             let status = status(node.clone()).await;
             if status.is_some_and(|status| status.applied_index >= index) {
                 return Ok(());
@@ -126,7 +126,7 @@ impl Observer {
         reached: impl Fn(&GetStatusReply) -> bool,
     ) -> Result<GetStatusReply, ObserverError> {
         let started = Instant::now();
-        while started.elapsed() < LONGEST {
+        while started.elapsed() < WAIT_TIMEOUT {
             if let Some(leader) = self.leader().await.filter(&reached) {
                 return Ok(leader);
             }
@@ -138,7 +138,7 @@ impl Observer {
     /// Resource usage of all processes, once no transaction is in flight.
     pub(crate) async fn counters(&self, world: &World) -> Result<Counters, ObserverError> {
         let mut counters = Counters {
-            raft_entries: self.until_at_rest().await?.last_log_index,
+            raft_entries: self.wait_until_idle().await?.last_log_index,
             written_bytes: written_bytes(world.folder()),
             processes: BTreeMap::from([(LOAD.to_owned(), used(Usage::of(std::process::id())?, 0))]),
         };

@@ -18,7 +18,7 @@ pub struct Point {
     /// Number of banks and of coordinators.
     #[serde(flatten)]
     pub size: Size,
-    /// Whether the first bank's change is always on the same account.
+    /// Whether every payment debits the same (hot) account at the first bank.
     pub hot: bool,
     /// The compared ways of payment.
     #[serde(skip)]

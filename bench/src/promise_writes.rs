@@ -104,7 +104,7 @@ async fn prepare(
     }
 }
 
-/// The number of forced writes so far. The server may count those of a connection only when the connection ends, so all others
+/// The number of forced writes so far. The server may report a connection's writes only when the connection ends, so all other connections
 /// have to be closed first.
 async fn forced_writes(client: &Client) -> Result<i64, BoxError> {
     let others = "select count(*) from pg_stat_activity where backend_type = 'client backend' and pid <> pg_backend_pid()";

@@ -66,7 +66,7 @@ pub async fn measure(
 
 /// Kills and restarts a follower, and waits until it has caught up.
 async fn restart(stage: &mut Stage<'_>) -> Result<Duration, Problem> {
-    let leader = stage.observer.until_led().await?;
+    let leader = stage.observer.wait_for_leader().await?;
     let follower = if leader.node == 1 { 2 } else { 1 };
     let role = Role::Coordinator(follower);
     stage.world.kill(role)?;

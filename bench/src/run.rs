@@ -22,7 +22,7 @@ pub struct Plan {
     pub points: Vec<Point>,
     /// Number and length of the turns at each point.
     pub turns: Turns,
-    /// Whether to add an open-loop measurement, at half the rate that 64 in flight have reached.
+    /// Whether to add an open-loop measurement, at half the throughput measured with 64 in flight.
     pub open_loop: bool,
     /// Number of groups of points. Each starts with a measurement of single transactions against the hardware floor, because a
     /// machine can be disturbed for minutes.

@@ -36,7 +36,7 @@ pub async fn measure(place: &Place, one: SinglePoint) -> Result<PointReport, Sta
         let slice = stage
             .slice(one.way, Pace::InFlight(one.in_flight), one.lasting)
             .await?;
-        let leader = stage.observer.until_at_rest().await?.node;
+        let leader = stage.observer.wait_until_idle().await?.node;
         Ok(PointReport {
             figures: Figures::of(&[slice]),
             leader: format!("coordinator-{leader}"),

@@ -28,7 +28,7 @@ const OPENING_BALANCE: u64 = 1_000_000_000;
 const LEAST_FDATASYNC_US: f64 = 5.0;
 /// Warm-up at the start of each slice, which is not measured.
 const WARM_UP: Duration = Duration::from_millis(250);
-/// A slice without a payment is replaced by one of twice its duration, unless it lasted this long.
+/// A slice without any payment is repeated with twice the duration, until the duration reaches this limit.
 const LONGEST_SLICE: Duration = Duration::from_secs(60);
 
 /// A running cluster with funded accounts.
@@ -110,7 +110,7 @@ pub(crate) async fn on_stage<T>(
     let played = async {
         let mut stage = Stage::prepare(&mut world, hot).await?;
         let played = play(&mut stage).await?;
-        stage.count_money().await?;
+        stage.audit_balances().await?;
         Ok(played)
     };
     let played = played.await;
@@ -155,7 +155,7 @@ impl<'a> Stage<'a> {
     }
 
     /// Makes payments for this time, and returns when every decision is delivered. If no payment begins or ends in this time, for example
-    /// because the disk stalls, a slice of twice the time replaces this one.
+    /// because the disk stalls, the slice is repeated with twice the duration.
     pub(crate) async fn slice(
         &mut self,
         way: Way,
@@ -191,8 +191,8 @@ impl<'a> Stage<'a> {
     }
 
     /// Checks that every payment was applied exactly once at every bank, and that the sum of the balances is unchanged.
-    async fn count_money(&self) -> Result<(), Problem> {
-        self.observer.until_at_rest().await?;
+    async fn audit_balances(&self) -> Result<(), Problem> {
+        self.observer.wait_until_idle().await?;
         let (mut found, mut changes) = (0, Vec::new());
         for (bank, channel) in &self.payer.banks {
             let totals = VaultClient::new(channel.clone())

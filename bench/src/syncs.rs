@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use unanimo_journal::{Disk, DiskFile};
 use unanimo_table::{Batch, Entry, Table, TableError};
 
-/// Counter of the forced writes of disks and tables. A clone is another handle.
+/// Counter of the forced writes of disks and tables. Clones share their state.
 ///
 /// A table's checkpoint counts as one, as in [`SledTable`](unanimo_table::SledTable). Syncs at file creation count for disks,
 /// not for tables.

@@ -39,7 +39,7 @@ impl Usage {
         })
     }
 
-    /// The usage of a database server with all its processes. They share most of their memory, so only that of the largest one
+    /// The usage of a database server with all its processes. They share most of their memory, so only the memory of the largest process
     /// counts.
     pub(crate) fn of_server(process: u32) -> Result<Self, UsageError> {
         let children = children_of(process).map_err(|error| UsageError {

@@ -23,7 +23,7 @@ const MAX_NODES: u16 = 5;
 /// Maximum number of banks.
 pub const MAX_MEMBERS: u16 = 10;
 
-/// The program, the data folder and the kind of banks of clusters.
+/// Settings for starting a cluster: the executable, the data folder and the kind of banks.
 #[derive(Clone, Debug)]
 pub struct Place {
     /// This program, which also runs each of the processes.

@@ -112,7 +112,8 @@ fn compare_with_sql(bank: &str) {
     let server =
         lines.map(|line| line.unwrap()["processes"]["bank-00-server"]["cpu_seconds_per_1000"].as_f64());
     assert!(server.flatten().sum::<f64>() > 0.0, "{text}");
-    // The server's few background writes count, too, but one of them may also write a promise, which then needs none of its own.
+    // The server's few background writes count, too. But a background write may also flush a promise, which then needs no forced write of
+    // its own.
     let forced = summary["forced_writes_per_promise"].as_f64().unwrap();
     assert!((0.9..1.5).contains(&forced), "{summary}");
     let left = std::fs::read_dir(data.path()).unwrap().count();

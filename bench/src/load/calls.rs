@@ -13,7 +13,7 @@ const LONGEST_US: u64 = 120_000_000;
 /// One committed payment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Call {
-    /// Start, or the scheduled time.
+    /// The start time. In an open loop, the scheduled start time.
     pub(crate) began: Instant,
     /// Time of the reply.
     pub(crate) ended: Instant,

@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Way {
-    /// One plain call to each bank, in parallel. Each is durable on its own, without atomicity.
+    /// One plain call to each bank, in parallel. Each call is durable on its own, but the payment is not atomic.
     Baseline,
     /// One plain call to each bank, whose database prepares the change before it commits it (`PREPARE TRANSACTION`). Nothing
     /// coordinates the banks. Needs banks in a database.
@@ -52,7 +52,7 @@ impl Way {
 pub(crate) struct AccountRange {
     /// Accounts at each bank.
     pub(crate) count: u32,
-    /// Whether the first bank's change is always on the same account.
+    /// Whether every payment debits the same (hot) account at the first bank.
     pub(crate) hot: bool,
 }
 

@@ -12,8 +12,7 @@ use super::{Change, VaultError};
 /// Balances and holds of one bank's accounts. Holds are restored at recovery from the participant's journal, balances from the
 /// books.
 ///
-/// A debit may rely neither on money that is held for other transactions, nor on credits that are not yet on disk: a crash
-/// would undo those.
+/// A debit may spend neither money that is held for other transactions, nor credits that are not yet on disk, which a crash would undo.
 pub(super) struct Accounts {
     books: Books,
     accounts: HashMap<u32, Account>,
@@ -72,7 +71,7 @@ impl Refusal {
 impl Account {
     fn check(&self, change: Change) -> Result<(), Refusal> {
         let available = self.balance.saturating_sub(self.promised + self.arriving);
-        let needed = change.taken();
+        let needed = change.debited();
         if available < needed {
             return Err(Refusal::InsufficientFunds {
                 account: change.account,
@@ -90,7 +89,7 @@ impl Account {
             what: format!("{change:?} of {id} was prepared and cannot be applied: the account is {self:?}"),
         })?;
         self.balance = changed;
-        self.arriving += change.brought();
+        self.arriving += change.credited();
         Ok(())
     }
 }
@@ -127,7 +126,9 @@ impl Accounts {
     ) -> Result<Result<(), Refusal>, VaultError> {
         self.release(transaction);
         let checked = match account(&mut self.accounts, &self.books, change.account)? {
-            Some(account) => account.check(change).map(|()| account.promised += change.taken()),
+            Some(account) => account
+                .check(change)
+                .map(|()| account.promised += change.debited()),
             None => Err(Refusal::unknown(change)),
         };
         if checked.is_ok() {
@@ -137,7 +138,7 @@ impl Accounts {
     }
 
     /// Restores the holds of a prepared change after a restart, unless it was applied. The balance is not checked again.
-    pub(super) fn promise_again(
+    pub(super) fn restore_promise(
         &mut self,
         transaction: TransactionId,
         change: Change,
@@ -146,7 +147,7 @@ impl Accounts {
         if !self.has(transaction)? {
             let account =
                 account(&mut self.accounts, &self.books, change.account)?.ok_or_else(|| gone(change))?;
-            account.promised += change.taken();
+            account.promised += change.debited();
             self.promises.insert(transaction, change);
         }
         Ok(())
@@ -157,7 +158,7 @@ impl Accounts {
         if let Some(change) = self.promises.remove(&transaction)
             && let Some(account) = self.accounts.get_mut(&change.account)
         {
-            account.promised -= change.taken();
+            account.promised -= change.debited();
         }
     }
 
@@ -173,7 +174,7 @@ impl Accounts {
         let account =
             account(&mut self.accounts, &self.books, change.account)?.ok_or_else(|| gone(change))?;
         if is_held {
-            account.promised -= change.taken();
+            account.promised -= change.debited();
         }
         if is_new {
             account.carry_out(transaction, change)?;
@@ -194,7 +195,7 @@ impl Accounts {
         Ok(std::mem::take(&mut self.unsynced))
     }
 
-    /// Writes committed changes to the books, without sync. A batch costs a fraction of single writes.
+    /// Writes committed changes to the books, without sync. One batch is much cheaper than individual writes.
     pub(super) fn write_unsynced(&mut self) -> Result<(), VaultError> {
         let unwritten = self.unsynced[self.written..].iter().filter(|made| made.is_new);
         let changes: Vec<_> = unwritten.map(|made| (made.id, made.change)).collect();
@@ -243,7 +244,7 @@ impl Accounts {
     pub(super) fn settle(&mut self, made: &[AppliedChange]) {
         for made in made.iter().filter(|made| made.is_new) {
             if let Some(account) = self.accounts.get_mut(&made.change.account) {
-                account.arriving -= made.change.brought();
+                account.arriving -= made.change.credited();
             }
         }
     }
@@ -329,7 +330,7 @@ mod tests {
         }
         // New accounts over the same books continue with their balances.
         let mut again = Accounts::new(accounts.books.clone());
-        again.promise_again(transaction(1), change(-70)).unwrap();
+        again.restore_promise(transaction(1), change(-70)).unwrap();
         for accounts in [&mut accounts, &mut again] {
             assert!(accounts.promise(transaction(2), change(-31)).unwrap().is_err());
             assert_eq!(accounts.promise(transaction(2), change(-30)).unwrap(), Ok(()));

@@ -21,11 +21,10 @@ pub(super) struct Totals {
     pub(super) changes: u64,
 }
 
-/// A bank's persistent accounts and changes. A clone is another handle.
+/// A bank's persistent accounts and changes. Clones share their state.
 ///
-/// The table holds `a<account>` with its balance, and `c<id>` with the change that a transaction or a plain call of that
-/// id has made. Both are written in one batch, so changes are idempotent, and a crash leaves both or
-/// neither.
+/// The table holds `a<account>` with its balance, and `c<id>` with the change that the transaction or plain call with that id has made.
+/// Both are written in one batch, so changes are idempotent, and a crash leaves both or neither.
 #[derive(Clone)]
 pub(super) struct Books {
     table: Arc<dyn Table>,
@@ -90,7 +89,7 @@ impl Books {
         self.write(&[(id, change)], [(change.account, changed)].into_iter())
     }
 
-    /// Sums over all accounts. The caller excludes writers.
+    /// Sums over all accounts. The caller must block concurrent writes.
     pub(super) fn totals(&self) -> Result<Totals, VaultError> {
         let mut totals = Totals::default();
         self.each_under(ACCOUNTS, |value| {

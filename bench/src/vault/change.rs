@@ -39,7 +39,7 @@ impl Change {
     }
 
     /// The debited amount, or 0.
-    pub(super) fn taken(self) -> u64 {
+    pub(super) fn debited(self) -> u64 {
         if self.amount < 0 {
             self.amount.unsigned_abs()
         } else {
@@ -48,7 +48,7 @@ impl Change {
     }
 
     /// The credited amount, or 0.
-    pub(super) fn brought(self) -> u64 {
+    pub(super) fn credited(self) -> u64 {
         self.amount.max(0).unsigned_abs()
     }
 }

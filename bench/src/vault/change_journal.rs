@@ -13,20 +13,20 @@ use super::books::Books;
 use super::change::BYTES as CHANGE_BYTES;
 use super::{Change, VaultError};
 
-/// Changes between checkpoints: enough that most accounts change more than once, and few enough that recovery reads little. The
-/// table's memory holds up to about 1.5 times as many.
+/// Changes between checkpoints: enough that most accounts change more than once, and few enough that recovery reads little. The memtable
+/// holds up to about 1.5 times as many.
 const PER_CHECKPOINT: u64 = 65_536;
 
-/// A change takes 28 bytes in a record, and 64 in a record of its own, so a segment holds at least one checkpoint's changes.
+/// A change takes 28 bytes in a batched record and 64 in a record of its own, so a segment holds at least one checkpoint's changes.
 const SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
 
 const ID_BYTES: usize = 16;
 const ENTRY_BYTES: usize = ID_BYTES + CHANGE_BYTES;
 
-/// Changes in one record, at most.
+/// Maximum changes in one record.
 const PER_RECORD: usize = 1024;
 
-/// Makes changes durable with a small sequential write; the table receives them in batches. A clone is another handle.
+/// Makes changes durable with a small sequential write; the table receives them in batches. Clones share their state.
 ///
 /// Records hold ids and changes. Replay skips a change that the table has, so the overlap of journal and table and the order of
 /// concurrent changes do not matter.
@@ -49,8 +49,8 @@ struct DurableRecords {
 type Callback = Box<dyn FnOnce(Result<(), JournalFailure>) + Send>;
 
 impl ChangeJournal {
-    /// Opens the journal on this disk and replays the changes that the books lack. Blocks. `checkpointer` has to be that of the
-    /// books' table.
+    /// Opens the journal on this disk and replays the changes that the books lack. Blocks. `checkpointer` has to belong to the books'
+    /// table.
     pub(super) fn open(
         disk: Arc<dyn Disk>,
         books: &Books,
@@ -109,8 +109,7 @@ impl ChangeJournal {
         }
     }
 
-    /// Releases the journal up to this record once a checkpoint has written its changes, which are already in the table's
-    /// memory.
+    /// Releases the journal up to this record once a checkpoint has written its changes, which are already in the memtable.
     fn release_after_checkpoint(&self, last: Sequence) {
         let journal = self.journal.clone();
         self.checkpointer.durable_soon(move |written| match written {

@@ -36,7 +36,7 @@ use accounts::{Accounts, AppliedChange, Refusal};
 use books::{Books, Totals};
 use change_journal::ChangeJournal;
 
-/// One bank. A clone is another handle.
+/// One bank. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Vault {
     books: Books,
@@ -66,7 +66,7 @@ enum VaultError {
 }
 
 impl From<VaultError> for ResourceError {
-    /// All are fatal: a retry would not succeed.
+    /// Every `VaultError` is fatal: a retry would not succeed.
     fn from(error: VaultError) -> Self {
         Self::failed(error)
     }

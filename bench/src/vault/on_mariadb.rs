@@ -25,7 +25,7 @@ const INSERT: &str = "insert into changes values (?, ?, ?)";
 const INSERT_CREDIT: &str = "insert into changes select ?, account, ? from accounts where account = ?";
 const DELETE: &str = "delete from changes where id = ?";
 
-/// A bank whose accounts are in MariaDB. A clone is another handle.
+/// A bank whose accounts are in MariaDB. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct MariaDbVault {
     pub(crate) accounts: Reservations<AccountReservation>,
@@ -33,7 +33,7 @@ pub(crate) struct MariaDbVault {
 }
 
 /// The operations of transactions. A debit changes the balance when it is reserved, and a credit when it is confirmed, so that no
-/// other transaction can spend money of an undecided one. Both run an `update` and an `insert`, like a plain change.
+/// transaction can spend money from an undecided transaction. Both run an `update` and an `insert`, like a plain change.
 pub(crate) struct AccountReservation;
 
 impl Reservation for AccountReservation {

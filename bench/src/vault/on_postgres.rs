@@ -20,7 +20,7 @@ const SCHEMA: &str = "
 const UPDATE: &str = "update accounts set balance = balance + $2 where account = $1 and balance + $2 >= 0";
 const INSERT: &str = "insert into changes values ($1::text::uuid, $2, $3)";
 
-/// A bank whose accounts are in PostgreSQL. A clone is another handle.
+/// A bank whose accounts are in PostgreSQL. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct PostgresVault {
     pub(crate) postgres: Postgres,

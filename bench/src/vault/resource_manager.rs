@@ -38,7 +38,7 @@ impl ResourceManager for Vault {
     }
 
     async fn restore(&self, transaction: TransactionId, redo: Bytes) -> Result<(), ResourceError> {
-        Ok(self.accounts().promise_again(transaction, read_redo(&redo)?)?)
+        Ok(self.accounts().restore_promise(transaction, read_redo(&redo)?)?)
     }
 }
 

@@ -185,7 +185,7 @@ impl VaultConfig {
         self.data.join("participant")
     }
 
-    /// Adds the certificate, if there is one.
+    /// Adds the bank's TLS certificate to the options, if it has one.
     fn secured(&self, options: ParticipantOptions) -> Result<StartOptions, CredentialsError> {
         Ok(match &self.certificates {
             Some(folder) => options.with_credentials(Credentials::open(folder)?),
