@@ -11,12 +11,12 @@ use crate::session::Session;
 pub(crate) enum Branch {
     /// Operations have run in its SQL transaction, which is open.
     Open(Session),
-    /// Like `Open`, but also has the operation, which is stored together with the promise.
+    /// The SQL transaction is open, and the operation is kept in memory until it is stored with the promise.
     Held(Session, Bytes),
     /// A call is running.
     Working,
-    /// A call has ended without a result: it was dropped, panicked, timed out, or lost its connection. The server may still execute
-    /// the last statement, such as a commit or `XA PREPARE`, on the connection with this number.
+    /// A call has ended without a result: it was dropped, panicked, timed out, or lost its connection. The server may still execute the
+    /// last statement, such as a commit or `XA PREPARE`, on the connection with this id.
     Interrupted(u32),
     /// The branch has voted Yes. An XA branch stays on the connection that prepared it until other operations need that
     /// connection.
@@ -41,7 +41,7 @@ pub(crate) struct Call {
 }
 
 impl Branches {
-    /// Records that a call runs for the branch, on the connection with this number.
+    /// Records that a call runs for the branch, on the connection with this id.
     pub(crate) fn call(&self, transaction: TransactionId, connection: u32) -> Call {
         self.lock().insert(transaction, Branch::Working);
         Call {
@@ -95,7 +95,7 @@ impl Branches {
         }
     }
 
-    /// Takes the connection of any promise.
+    /// Takes the connection of an arbitrary prepared branch.
     pub(crate) fn take_any_prepared(&self) -> Option<Session> {
         let mut branches = self.lock();
         branches.values_mut().find_map(|branch| match branch {
@@ -126,7 +126,7 @@ impl Branches {
         self.lock().remove(&transaction);
     }
 
-    /// The number of the connection, if the branch was interrupted.
+    /// The connection id, if the branch was interrupted.
     pub(crate) fn interrupted(&self, transaction: TransactionId) -> Option<u32> {
         match self.lock().get(&transaction)? {
             Branch::Interrupted(connection) => Some(*connection),

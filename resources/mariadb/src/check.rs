@@ -10,7 +10,7 @@ use crate::failure::code;
 use crate::journal::tables;
 use crate::table::{CREATE, TABLE};
 
-/// Minimum version. Earlier ones lose prepared XA branches with their connection, or are untested.
+/// Minimum version. Earlier versions lose prepared XA branches with their connection, or are untested.
 const VERSION: (u32, u32) = (10, 6);
 
 /// The table does not exist.

@@ -2,9 +2,9 @@
 //!
 //! MariaDB detaches the branch from its connection in two steps. Between the two, an `XA COMMIT` or `XA ROLLBACK` from another connection
 //! returns OK, but only removes the branch from the server's list of XA ids, and the rows stay locked. Clients cannot observe the second
-//! step, which directly follows the removal of the connection from the process list. So another connection waits for this removal, and
-//! then for `SECOND_STEP`, before it ends the branch. A stalled server may need longer, so that connection also checks that the rows are
-//! free. If they are not, it adds the branch to the list again, and retries the statement.
+//! step, which directly follows the removal of the connection from the process list. So the participant waits for this removal, and then
+//! for `SECOND_STEP`, before it ends the branch from another connection. A stalled server may need longer, so the participant also checks
+//! that the rows are unlocked. If they are not, it adds the branch to the list again, and retries the statement.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crate::session::Session;
 
-/// How long to wait for the second step. It takes far less time, unless the server's thread does not get a CPU. The wait only avoids
+/// How long to wait for the second step. The step takes far less time, unless the server's thread does not get a CPU. The wait only avoids
 /// retries.
 pub(crate) const SECOND_STEP: Duration = Duration::from_millis(30);
 
@@ -28,7 +28,7 @@ pub(crate) fn list_open<'a>(connections: impl IntoIterator<Item = &'a u32>) -> S
     )
 }
 
-/// The server's numbers of closed connections that may still have their branch.
+/// The ids of closed connections from which the server may not have detached the branch yet.
 #[derive(Default)]
 pub(crate) struct ClosingConnections(Mutex<BTreeSet<u32>>);
 

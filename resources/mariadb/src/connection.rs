@@ -20,8 +20,8 @@ const KEEPALIVE: Duration = Duration::from_secs(30);
 /// Minimum size of each connection's cache of prepared statements.
 const CACHED_STATEMENTS: usize = 8;
 
-/// Attempts to find a free name for a connection's lock. Most names are free.
-const DRAWS: u32 = 100;
+/// Maximum attempts to pick a free name for a connection's lock. Most names are free.
+const LOCK_NAME_ATTEMPTS: u32 = 100;
 
 /// No connection could be made.
 #[derive(Debug, Error)]
@@ -48,7 +48,7 @@ pub enum ConnectionError {
 /// How to reach the server.
 pub(crate) struct Target {
     opts: Opts,
-    /// Whether the trusted issuers are in a file. It is read for each connection, so that a changed one needs no restart.
+    /// Whether the trusted issuers are in a file. The file is read for each connection, so that certificate rotation needs no restart.
     has_issuers_file: bool,
     /// Read for each connection, so that a changed password needs no restart.
     password_file: Option<PathBuf>,
@@ -105,7 +105,7 @@ impl Target {
     /// Opens a connection that may change data. It holds a named lock, so that the next run can find and kill it.
     pub(crate) async fn connect_named(&self, names: &Names, settings: &str) -> Result<Conn, ConnectionError> {
         let mut connection = self.connect_with(settings).await?;
-        for _ in 0..DRAWS {
+        for _ in 0..LOCK_NAME_ATTEMPTS {
             let name = format!("{}{}", names.locks(), rand::random_range(0..LOCKS));
             let lock = format!("select get_lock('{name}', 0)");
             if connection.query_first::<Option<i64>, _>(lock).await?.flatten() == Some(1) {

@@ -1,4 +1,4 @@
-//! Connections for the project's other crates, to the database of a service.
+//! Opens connections to a service's database for the project's other crates.
 
 use std::path::{Path, PathBuf};
 
@@ -7,8 +7,8 @@ use mysql_async::Conn;
 use crate::connection::{ConnectionError, Target};
 use crate::manager::{ConnectError, parse};
 
-/// Commits statements outside of transactions, whatever the server's default is. Lets the server end the transaction of a client whose
-/// machine or network has failed, which would otherwise keep its locks until a TCP timeout, for hours.
+/// Enables autocommit, whatever the server's default is. Lets the server end the transaction of a client whose machine or network has
+/// failed, which would otherwise keep its locks until a TCP timeout, for hours.
 const SETTINGS: &str = "set autocommit = 1, \
      idle_transaction_timeout = if(@@idle_transaction_timeout = 0, 300, @@idle_transaction_timeout)";
 

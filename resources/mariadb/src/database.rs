@@ -24,8 +24,8 @@ use crate::pool::{NoConnection, Pool};
 use crate::session::{BEGIN, Session, Start};
 use crate::table;
 
-/// Timeout of the statements around a decision, which wait for the disk. After a timeout the server still completes them, and the
-/// next attempt finds their effect.
+/// Timeout of the statements that apply a decision, which wait for the disk. After a timeout the server still completes them, and the next
+/// attempt finds their effect.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum marks that one statement deletes.
@@ -50,7 +50,7 @@ pub(crate) struct Database {
     /// Connections for decisions. With a common pool there would be a deadlock: all operations may wait for locks that only a
     /// decision releases.
     pub(crate) finishing: Pool,
-    /// Connections for holds. Separate, because customers may occupy all of them.
+    /// Connections for holds. A separate pool, so that customers cannot starve transactions of connections.
     pub(crate) holds: Pool,
     /// Set when holds are enabled.
     pub(crate) has_holds: OnceCell<()>,
@@ -320,17 +320,17 @@ impl Database {
 }
 
 /// The result of a statement, or an error after [`TIMEOUT`].
-pub(crate) async fn in_time<T>(
+pub(crate) async fn with_timeout<T>(
     statement: impl Future<Output = Result<T, Failure>>,
 ) -> Result<Result<T, Failure>, ResourceError> {
     timeout(TIMEOUT, statement).await.map_err(|_| no_answer())
 }
 
-/// As [`in_time`], for a statement that has to succeed.
+/// Like [`with_timeout`], but also returns the statement's failure as an error.
 pub(crate) async fn answer<T>(
     statement: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, ResourceError> {
-    Ok(in_time(statement).await??)
+    Ok(with_timeout(statement).await??)
 }
 
 pub(crate) fn no_answer() -> ResourceError {

@@ -14,8 +14,8 @@ pub type BoxError = Box<dyn Error + Send + Sync>;
 const UNKNOWN_BRANCH: u16 = 1397;
 /// `XAER_RMFAIL`: the branch is not in the state for this statement.
 const WRONG_STATE: u16 = 1399;
-/// A null value in a `not null` column. For the participant of a promise it means that this process has lost its liveness lock, or that
-/// the transaction is closed.
+/// A null value in a `not null` column. In the `participant` column of a promise it means that this process has lost its liveness lock, or
+/// that the transaction is closed.
 const NO_PARTICIPANT: u16 = 1048;
 /// A statement of [`crate::table`] has found no reservation.
 const SIGNAL: u16 = 1644;
@@ -38,7 +38,7 @@ pub(crate) enum Failure {
     Ended,
     /// The operation has returned, but has kept its `Sql`.
     Kept,
-    /// The row or branch behind a promise was removed by hand.
+    /// The row or XA branch that stores a promise was removed by hand.
     Lost(String),
     /// The server has no such XA branch, or the connection that prepared it is still open.
     UnknownBranch,
@@ -63,7 +63,7 @@ impl Failure {
         Self::Refused(error_chain(&*error))
     }
 
-    /// Converts an error of this library's own statements before and after an operation.
+    /// Converts an error of the guard statements that this library runs before and after an operation.
     pub(crate) fn of_guard(error: mysql_async::Error) -> Self {
         match code(&error) {
             Some(NO_SAVEPOINT | WRONG_STATE) => Self::Ended,
@@ -119,7 +119,7 @@ fn conclude(error: &mysql_async::Error) -> Conclusion {
         mysql_async::Error::Server(error) => match error.code {
             // Lock timeout, deadlock, a row that has changed since it was read, a statement that took too long or was killed.
             1205 | 1213 | 1020 | 1969 | 1317 => Conclusion::Busy,
-            // Too many connections, also of this user, too many prepared statements, locks or transactions, no memory, no disk space.
+            // A resource is exhausted: connections (in total or per user), prepared statements, locks, transactions, memory or disk space.
             1040 | 1203 | 1226 | 1461 | 1206 | 1637 | 1037 | 1038 | 1041 | 1021 | 1114 => Conclusion::Busy,
             // The server is shutting down, has killed the connection, is read-only, or is cut off from its Galera cluster, or the result of
             // a commit is unknown.

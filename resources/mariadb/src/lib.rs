@@ -1,4 +1,4 @@
-//! The participant of a service with a MariaDB database in Unanimo transactions.
+//! Lets a service with a MariaDB database take part in Unanimo transactions.
 //!
 //! ```no_run
 //! use serde::Deserialize;

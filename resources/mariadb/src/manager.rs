@@ -27,7 +27,7 @@ pub enum ConnectError {
     /// The connection string has no database.
     #[error("the connection string names no database: mariadb://user@host/DATABASE")]
     NoDatabase,
-    /// The certificates of issuers cannot be used.
+    /// The CA certificates cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// The server cannot be reached, or refuses the connection.

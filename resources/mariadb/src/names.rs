@@ -67,8 +67,8 @@ pub(crate) struct Names {
     /// Part of every name, because participants of two clusters may have the same name and database.
     pub(crate) cluster: ClusterId,
     pub(crate) participant: ParticipantId,
-    /// Part of each lock's name and each XA id, because these belong to the whole server, and a copy of the database has the same
-    /// participant.
+    /// Part of each lock's name and each XA id, because both are global to the server, and a copy of the database has the same participant
+    /// name.
     pub(crate) database: String,
     pub(crate) incarnation: Incarnation,
     /// Whether several processes serve the participant. If so, a starting process must not end all of the participant's connections.
@@ -90,7 +90,7 @@ impl Names {
         }
     }
 
-    /// Prefix of the names of liveness locks; the session follows.
+    /// Prefix of the names of liveness locks. The session id is appended to it.
     pub(crate) fn processes(&self) -> String {
         let fits = NAME_BYTES - "unanimo//00000000/00000000".len();
         format!("unanimo/{}/", self.shortened(fits))
@@ -102,7 +102,7 @@ impl Names {
         format!("unanimo/{participant:016x}/{transaction}")
     }
 
-    /// The second part of the participant's XA ids.
+    /// The branch qualifier (`bqual`) of the participant's XA ids.
     pub(crate) fn qualifier(&self) -> String {
         self.shortened(NAME_BYTES)
     }
@@ -138,7 +138,7 @@ impl Names {
     }
 }
 
-/// FNV-1a with 64 bits, because the hash has to be equal in every version of the program.
+/// 64-bit FNV-1a, because the hash has to be stable across versions of the program.
 fn fnv1a(text: &str) -> u64 {
     text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)

@@ -12,18 +12,17 @@ pub struct MariaDbOptions {
     ///
     /// A server on another machine needs a certificate for its host name, unless the string has `?require_ssl=false`.
     pub url: String,
-    /// A file with the certificates of the issuers that are trusted (PEM), read for each new connection. Default: those that the
-    /// operating system trusts.
+    /// A PEM file with the trusted CA certificates, read for each new connection. Default: the operating system's trust store.
     pub issuers: Option<PathBuf>,
     /// The participant's cluster. Stored rows name the cluster and the participant, so several participants may share a database.
     pub cluster: ClusterId,
     /// The name of the participant.
     pub participant: ParticipantId,
-    /// Whether the participant has no data folder, but a journal in this database, which several processes may share. Only with
+    /// Whether the participant has no data folder, but a journal in this database, which several processes may share. Requires
     /// reservations. Default: as in the participant's options.
     pub shares_journal: bool,
-    /// Maximum connections for operations. With XA, an interactive transaction occupies one from its first operation to its vote, and a
-    /// promise occupies one until its decision, unless operations need it. Default 16.
+    /// Maximum connections for operations. With XA, an interactive transaction occupies a connection from its first operation to its vote.
+    /// A prepared branch keeps its connection until the decision, unless the pool runs out. Default 16.
     pub connections: usize,
     /// Maximum connections for commits, aborts and recovery, which operations never use. Default 8.
     pub finishing_connections: usize,
@@ -35,7 +34,7 @@ pub struct MariaDbOptions {
     /// Idle timeout for the SQL transaction of an interactive transaction, in whole seconds. After it the server rolls back, even if the
     /// service hangs. Default: the participant's [`joined_for_at_most`](ParticipantOptions::joined_for_at_most) plus ten seconds.
     pub idle_timeout: Duration,
-    /// A file with the password, read for each new connection, so that a changed one needs no restart. Default none.
+    /// A file with the password, read for each new connection, so that password rotation needs no restart. Default none.
     pub password_file: Option<PathBuf>,
     /// Interval between sweeps for old or lost promises, and between sweeps for expired holds. Default 10 s.
     pub sweep_pause: Duration,

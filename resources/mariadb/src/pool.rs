@@ -1,7 +1,7 @@
-//! A bounded set of connections.
+//! A bounded connection pool.
 //!
-//! Only [`Lease::give_back`] returns a connection to the pool. A lease that is dropped closes its connection. Unlike the driver's own
-//! pool, this one never resets connections, because a reset after `XA PREPARE` loses the commit.
+//! Only [`Lease::give_back`] returns a connection to the pool. A lease that is dropped closes its connection. Unlike the driver's own pool,
+//! this pool never resets connections, because a reset after `XA PREPARE` loses the commit.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -13,8 +13,9 @@ use tokio::time::{Instant, timeout};
 use crate::connection::{ConnectionError, Target};
 use crate::names::Names;
 
-/// Idle time up to which a connection is assumed to be open without a check. Servers keep idle connections for at least a second.
-const OPEN: Duration = Duration::from_millis(500);
+/// A connection that was idle for less than this is assumed to be open, without a check. Servers keep idle connections for at least a
+/// second.
+const MAX_UNCHECKED_IDLE: Duration = Duration::from_millis(500);
 
 pub(crate) struct Pool {
     pub(crate) target: Arc<Target>,
@@ -35,11 +36,11 @@ struct Idle {
 pub(crate) struct Lease {
     /// Shared with the running operation, which locks it.
     pub(crate) connection: Arc<AsyncMutex<Conn>>,
-    /// The server's number of the connection.
+    /// The connection id that the server assigned.
     pub(crate) id: u32,
     /// The server's version.
     pub(crate) version: (u16, u16, u16),
-    /// Whether the connection was opened for this lease. An older one may have been closed by the server since its last use.
+    /// Whether the connection was opened for this lease. The server may have closed a reused connection while it was idle.
     pub(crate) is_new: bool,
     /// Whether the next SQL transaction was begun in advance, with its guard.
     pub(crate) has_begun: bool,
@@ -87,7 +88,7 @@ impl Pool {
             version: connection.server_version(),
             connection: Arc::new(AsyncMutex::new(connection)),
             is_new,
-            has_begun: begun.is_some_and(|begun| begun.elapsed() < OPEN),
+            has_begun: begun.is_some_and(|begun| begun.elapsed() < MAX_UNCHECKED_IDLE),
             idle: Arc::clone(&self.idle),
             permit,
         })

@@ -14,7 +14,7 @@ use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{Bytes, Durable, Preparation, ResourceError, ResourceManager, TransactionId};
 
 use crate::branches::Branch;
-use crate::database::{Database, answer, in_time};
+use crate::database::{Database, answer, with_timeout};
 use crate::failure::{BoxError, Failure};
 use crate::journal::tables;
 use crate::names::Redo;
@@ -23,8 +23,8 @@ use crate::sql::Sql;
 use crate::table;
 pub use holds::Holds;
 
-/// Operations up to this size stay in memory until the decision, so that a commit reads nothing.
-const MAX_KEPT: usize = 4096;
+/// Operations up to this size stay in memory until the decision, so that a commit need not read them from the table.
+const MAX_CACHED_BYTES: usize = 4096;
 
 /// A service that reserves the resources of an operation, such as an item of the stock, and confirms or cancels the reservation after the
 /// decision.
@@ -136,7 +136,7 @@ impl<R: Reservation> Reservations<R> {
         let Some((mut session, call)) = begun else {
             return Ok(database.exhausted());
         };
-        let give_up = database.give_up(transaction);
+        let rollback = database.rollback_statements(transaction);
         let voted = {
             let mut sql = session.sql(transaction)?;
             let reserving = async {
@@ -156,11 +156,11 @@ impl<R: Reservation> Reservations<R> {
             }
             Ok(Vote::Yes) => {
                 let reservation = table::reservation(&database.names, transaction, &bytes);
-                match in_time(session.commit(table::RESERVE, reservation)).await? {
+                match with_timeout(session.commit(table::RESERVE, reservation)).await? {
                     Ok(()) => {
                         call.finish(Some(match bytes.len() {
                             // Copied, because the operation may be a slice of a large message, which would stay in memory.
-                            ..=MAX_KEPT => Branch::Reserved(Bytes::copy_from_slice(&bytes)),
+                            ..=MAX_CACHED_BYTES => Branch::Reserved(Bytes::copy_from_slice(&bytes)),
                             _ => Branch::Promised(None),
                         }));
                         session.end();
@@ -171,19 +171,21 @@ impl<R: Reservation> Reservations<R> {
                 }
             }
             // Checks the guard, because the operation may have committed its changes.
-            Ok(Vote::ReadOnly) => match in_time(session.run(&format!("{RELEASE_GUARD}; {give_up}"))).await? {
-                Ok(()) => {
-                    call.finish(None);
-                    session.end();
-                    return Ok(Preparation::ReadOnly);
+            Ok(Vote::ReadOnly) => {
+                match with_timeout(session.run(&format!("{RELEASE_GUARD}; {rollback}"))).await? {
+                    Ok(()) => {
+                        call.finish(None);
+                        session.end();
+                        return Ok(Preparation::ReadOnly);
+                    }
+                    Err(failure) => failure,
                 }
-                Err(failure) => failure,
-            },
+            }
             Ok(Vote::No { reason }) => Failure::Refused(reason),
             Err(error) => Failure::of_operation(error),
         };
         match shares_journal {
-            false => database.refuse(refused, session, call, &give_up).await,
+            false => database.refuse(refused, session, call, &rollback).await,
             true => database.refuse_locked(refused, session, call, transaction).await,
         }
     }
@@ -194,10 +196,10 @@ impl<R: Reservation> Reservations<R> {
         let database = &self.database;
         let mut session = database.begin_finishing(Start::Early).await?;
         let applied = self.apply(&session, transaction, End::Confirm, Some(operation));
-        let mut confirmed = in_time(applied).await?;
+        let mut confirmed = with_timeout(applied).await?;
         if confirmed.is_ok() {
             let mark = table::mark(&database.names, transaction);
-            confirmed = in_time(session.commit(table::CONFIRM, mark)).await?;
+            confirmed = with_timeout(session.commit(table::CONFIRM, mark)).await?;
         }
         let Err(failure) = confirmed else {
             session.end();
@@ -236,7 +238,7 @@ impl<R: Reservation> Reservations<R> {
             && must_apply(*commits > 0)
         {
             let applied = self.apply(&session, transaction, end, operation.as_deref());
-            if let Err(failure) = in_time(applied).await? {
+            if let Err(failure) = with_timeout(applied).await? {
                 // Rolled back immediately, because the next attempt needs the rows.
                 self.database.roll_back(session, "rollback").await?;
                 return Err(failure.into());
@@ -275,7 +277,7 @@ impl<R: Reservation> Reservations<R> {
     }
 }
 
-/// The error is not final: a later version of the service may read the operation.
+/// The failure for a stored operation that cannot be parsed. It is not final: a later version of the service may parse the operation.
 fn unreadable(error: BoxError) -> Failure {
     Failure::Refused(format!("cannot read the operation that was reserved: {error}"))
 }
@@ -339,7 +341,7 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
             };
         }
         let branches = &self.database.branches;
-        // Without an entry the server has neither locks nor changes of the branch. So most aborts need no call.
+        // A branch without an entry in memory has neither locks nor changes at the server, so most aborts need no round trip.
         if !branches.is_known(transaction) {
             return Ok(());
         }

@@ -23,7 +23,7 @@ pub(crate) enum Start<'a> {
     /// Like [`BEGIN`], but without a round trip if the connection's last commit has already begun this transaction. If the server has
     /// closed the connection since then, the first query fails.
     Early,
-    /// Like `Early`, followed by this query as a prepared statement with these values.
+    /// Begins like `Early`, and then runs this query as a prepared statement with these parameters.
     EarlyWith(&'a str, &'a Params),
     /// Begins with these statements, of which at most one is a query.
     Statements(&'a str),
@@ -86,14 +86,14 @@ impl Session {
     /// Executes a last change and commits. Returns an error if the operation has ended the SQL transaction. All of this is one compound
     /// statement, because the server sends a packet after each statement.
     ///
-    /// Also begins the next SQL transaction, by a savepoint without autocommit. An idle connection with such a transaction holds no
-    /// locks.
+    /// Also begins the next SQL transaction: it disables autocommit and sets a savepoint. An idle connection with such a transaction holds
+    /// no locks.
     pub(crate) async fn commit(&mut self, change: &str, values: Params) -> Result<(), Failure> {
         self.commit_then::<Row>(change, None, values).await.map(drop)
     }
 
-    /// Like [`commit`](Self::commit), and returns the rows of the query in `then`, which follows the commit. It must read no table,
-    /// because the next SQL transaction would keep its snapshot.
+    /// Like [`commit`](Self::commit), and returns the rows of the query in `then`, which follows the commit. The query must not read a
+    /// table, because the next SQL transaction would inherit its snapshot.
     pub(crate) async fn commit_then<R: FromRow + Send + 'static>(
         &mut self,
         change: &str,
@@ -148,7 +148,7 @@ impl Session {
         }
     }
 
-    /// The server's number of the connection.
+    /// The connection id that the server assigned.
     pub(crate) fn connection_id(&self) -> u32 {
         self.lease.id
     }
@@ -174,7 +174,7 @@ impl Session {
     }
 }
 
-/// Whether the server knows `innodb_snapshot_isolation`, which is on by default from 11.6.2 on.
+/// Whether the server knows `innodb_snapshot_isolation`, which is enabled by default since 11.6.2.
 fn has_snapshot_isolation(version: (u16, u16, u16)) -> bool {
     match version {
         (10, 6, patch) => patch >= 18,

@@ -13,16 +13,16 @@ use unanimo_participant::shared_journal::{
 use unanimo_participant::{Bytes, Preparation, ResourceError, TransactionId};
 
 use crate::branches::{Branch, Call};
-use crate::database::{BATCH, Database, TIMEOUT, answer, in_time, no_answer, unavailable};
+use crate::database::{BATCH, Database, TIMEOUT, answer, no_answer, unavailable, with_timeout};
 use crate::failure::Failure;
 use crate::journal::{LivenessLock, tables};
 use crate::session::{Session, Start};
 
 /// Interval at which an operation checks whether the cluster has confirmed the data.
-const RETRY_EVERY: Duration = Duration::from_millis(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Age in seconds at which a promise counts as orphaned: a healthy cluster decides earlier, so the promise's process may be dead.
-const ORPHANED: u32 = 2;
+const ORPHAN_AGE_SECONDS: u32 = 2;
 
 /// The journal's data about a transaction.
 pub(crate) struct JournalEntry {
@@ -95,7 +95,7 @@ impl SharedJournal for Database {
                 return Ok(false);
             };
             let call = self.branches.call(transaction, session.connection_id());
-            let unlocked = in_time(session.run(&self.give_up(transaction))).await;
+            let unlocked = with_timeout(session.run(&self.rollback_statements(transaction))).await;
             let is_unlocked = matches!(unlocked, Ok(Ok(())));
             if is_unlocked {
                 session.end();
@@ -106,7 +106,7 @@ impl SharedJournal for Database {
     }
 
     fn open_promises(&self) -> JournalFuture<'_, Vec<TransactionId>> {
-        Box::pin(self.waiting(ORPHANED))
+        Box::pin(self.waiting(ORPHAN_AGE_SECONDS))
     }
 
     fn settle(&self, transaction: TransactionId, request: RequestHash) -> JournalFuture<'_, ()> {
@@ -170,7 +170,8 @@ impl Database {
                 if is_locked && is_alive {
                     return Ok(Some((session, call)));
                 }
-                self.roll_back(session, &self.give_up(transaction)).await?;
+                self.roll_back(session, &self.rollback_statements(transaction))
+                    .await?;
                 call.finish(None);
                 if is_alive {
                     return Err(ResourceError::elsewhere());
@@ -180,12 +181,12 @@ impl Database {
             if Instant::now() > deadline {
                 return Err(unregistered());
             }
-            sleep(RETRY_EVERY).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 
     /// The statements that end the SQL transaction of an operation without a promise.
-    pub(crate) fn give_up(&self, transaction: TransactionId) -> String {
+    pub(crate) fn rollback_statements(&self, transaction: TransactionId) -> String {
         match self.names.shares_journal {
             false => "rollback".to_owned(),
             true => format!("rollback; {}", tables::unlock_branch(&self.names, transaction)),
@@ -203,9 +204,9 @@ impl Database {
             return no(format!("{BUSY} its SQL transaction has ended"));
         };
         let call = self.branches.call(transaction, session.connection_id());
-        let give_up = self.give_up(transaction);
+        let rollback = self.rollback_statements(transaction);
         let Some(liveness) = self.journal.confirmed() else {
-            self.roll_back(session, &give_up).await?;
+            self.roll_back(session, &rollback).await?;
             call.finish(None);
             return no(format!("{BUSY} {UNREGISTERED}"));
         };
@@ -213,7 +214,7 @@ impl Database {
         let values = tables::promise_values(&self.names, transaction, request, [&record, &operation]);
         let promising =
             session.commit_then::<(u64, Option<bool>)>(&promise, Some(tables::AFTER_PROMISE), values);
-        let promised = in_time(promising).await?;
+        let promised = with_timeout(promising).await?;
         let reason = match promised {
             Ok(positions) => {
                 call.finish(None);
@@ -223,7 +224,7 @@ impl Database {
             }
             Err(failure) => failure.into_reason()?,
         };
-        self.roll_back(session, &give_up).await?;
+        self.roll_back(session, &rollback).await?;
         call.finish(None);
         let known = self.known(transaction, &liveness).await?;
         if !known.is_current {
@@ -324,9 +325,10 @@ impl Database {
         })
     }
 
-    /// The address of another process that works on a branch. None if it is this process, or a dead one, whose connection is killed.
+    /// The address of another process that works on a branch. None if the holder is this process or a dead process. Kills the connection of
+    /// a dead process.
     async fn holder(&self, transaction: TransactionId) -> Result<Option<String>, ResourceError> {
-        // Both queries use the same connection, so that a restart of the server between them is an error. Otherwise the number could
+        // Both queries use the same connection, so that a restart of the server between them is an error. Otherwise the connection id could
         // belong to another connection.
         let session = self.begin_finishing("do 0").await?;
         let holder = tables::branch_holder(&self.names, transaction);
@@ -343,7 +345,7 @@ impl Database {
             Some((_, address)) => Some(address),
             None => {
                 // Fails if the connection has ended already.
-                let _ = in_time(session.run(&format!("kill {connection}"))).await?;
+                let _ = with_timeout(session.run(&format!("kill {connection}"))).await?;
                 None
             }
         };
@@ -357,17 +359,18 @@ impl Database {
         Ok(rows.iter().filter_map(|row| row.parse().ok()).collect())
     }
 
-    /// Rolls back this process's work for a transaction, but no promise.
+    /// Rolls back this process's unpromised work for a transaction. A promise is left intact.
     pub(crate) async fn release(&self, transaction: TransactionId) -> Result<(), ResourceError> {
         if let Some((session, _)) = self.branches.take_held(transaction) {
             let call = self.branches.call(transaction, session.connection_id());
-            self.roll_back(session, &self.give_up(transaction)).await?;
+            self.roll_back(session, &self.rollback_statements(transaction))
+                .await?;
             call.finish(None);
         }
         self.end_call(transaction).await
     }
 
-    /// Kills the connection of a call that ended without a result. Its commit, if any, stays.
+    /// Kills the connection of a call that ended without a result. This does not undo a commit that the call has made.
     async fn end_call(&self, transaction: TransactionId) -> Result<(), ResourceError> {
         if let Some(connection) = self.branches.interrupted(transaction) {
             self.end_connection(connection).await?;

@@ -28,8 +28,8 @@ impl Database {
         let listed = match promises {
             Promises::Reserved => self.reservations().await?,
             Promises::Prepared => {
-                // Interrupted branches of a participant that was stopped in this process. Without the abort they would keep their locks
-                // until the next start.
+                // Aborts the interrupted branches of a participant that was stopped in this process. Without the abort they would keep
+                // their locks until the next start.
                 for transaction in self.branches.all_interrupted() {
                     self.abort(transaction, self.names.incarnation).await?;
                 }

@@ -24,27 +24,27 @@ pub(crate) const CREATE: &str = "create table if not exists unanimo_branches (
 /// other values to the character set of the session.
 pub(crate) const RESERVE: &str = "insert into unanimo_branches values (?, ?, ?, unhex(?), 0)";
 
-/// The values of [`RESERVE`].
+/// The parameters of [`RESERVE`].
 pub(crate) fn reservation(names: &Names, transaction: TransactionId, operation: &[u8]) -> Params {
     let (participant, incarnation) = (names.owner(), names.incarnation.to_string());
     let (transaction, operation) = (transaction.to_string(), hex::encode(operation));
     (participant, transaction, incarnation, operation).into()
 }
 
-/// Turns a reservation into a mark, with the values of [`mark`]. Fails if there is no reservation, or if it is a mark already. Not an
-/// `update`, which would take the server longer.
+/// Turns a reservation into a mark, with the values of [`mark`]. Fails if there is no reservation, or if it is a mark already. Uses an
+/// `insert`, because an `update` is slower on the server.
 pub(crate) const CONFIRM: &str = "insert into unanimo_branches (participant, transaction, started_by, commits) \
      values (?, ?, ?, 1) on duplicate key update commits = greatest(commits, 1); \
      if row_count() <> 2 then \
      signal sqlstate '45000' set message_text = 'the server has no reservation for the transaction'; end if";
 
-/// The values of [`CONFIRM`].
+/// The parameters of [`CONFIRM`].
 pub(crate) fn mark(names: &Names, transaction: TransactionId) -> Params {
     let (participant, incarnation) = (names.owner(), names.incarnation.to_string());
     (participant, transaction.to_string(), incarnation).into()
 }
 
-/// Bytes as a literal of SQL.
+/// Bytes as an SQL literal.
 pub(crate) fn bytes_literal(bytes: &[u8]) -> String {
     format!("x'{}'", hex::encode(bytes))
 }
@@ -59,8 +59,8 @@ pub(crate) fn insert_mark(names: &Names, transaction: TransactionId) -> String {
 pub(crate) const LOCK: &str =
     "select operation, commits from unanimo_branches where participant = ? and transaction = ? for update";
 
-/// Counts a commit, with the values of [`key`]. A repeated commit also changes the row, so that it returns only when the first one is
-/// durable, whose reply may have been lost.
+/// Counts a commit, with the values of [`key`]. A repeated commit also changes the row, so that it returns only when the first commit is
+/// durable. The reply to the first commit may have been lost.
 pub(crate) const COUNT_COMMIT: &str =
     "update unanimo_branches set commits = commits + 1 where participant = ? and transaction = ?";
 
@@ -88,7 +88,7 @@ pub(crate) fn lock_mark(names: &Names, transaction: TransactionId) -> String {
     )
 }
 
-/// Adds a mark that belongs to no transaction, unless it exists. The next run deletes it with the other marks of this one.
+/// Adds a mark that belongs to no transaction, unless it exists. The next run deletes it with the other marks of this run.
 pub(crate) fn insert_placeholder(names: &Names) -> String {
     let (participant, incarnation) = (names.owner(), names.incarnation);
     format!("insert ignore into {TABLE} values ('{participant}', '{incarnation}', '{incarnation}', null, 1)")
@@ -109,8 +109,8 @@ pub(crate) fn reservations(names: &Names) -> String {
     )
 }
 
-/// Deletes some marks of earlier runs. Keeps those of transactions that were unfinished when this run started, because only these can be
-/// committed again.
+/// Deletes a batch of marks of earlier runs. Keeps the marks of transactions that were unfinished when this run started, because only these
+/// can be committed again.
 pub(crate) fn delete_old_marks(names: &Names, unfinished: &[TransactionId], limit: u64) -> String {
     let except = match unfinished {
         [] => String::new(),
@@ -123,7 +123,7 @@ pub(crate) fn delete_old_marks(names: &Names, unfinished: &[TransactionId], limi
     )
 }
 
-/// Deletes the marks of these transactions, at least one.
+/// Deletes the marks of these transactions. The list must not be empty.
 pub(crate) fn delete_marks(names: &Names, transactions: &[TransactionId]) -> String {
     format!(
         "delete from {TABLE} where participant = '{}' and commits > 0 and transaction in ({})",

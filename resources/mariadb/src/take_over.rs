@@ -12,7 +12,7 @@ use crate::database::{Database, TIMEOUT, unavailable};
 use crate::failure::code;
 use crate::names::LOCKS;
 
-/// There is no connection with this number.
+/// There is no connection with this id.
 const NO_CONNECTION: u16 = 1094;
 
 impl Database {
@@ -43,7 +43,7 @@ impl Database {
         Ok(())
     }
 
-    /// Kills one connection, or all of the participant, and waits until the server has rolled back their transactions.
+    /// Kills one connection, or all of the participant's connections, and waits until the server has rolled back their transactions.
     async fn end_connections(&self, only: Option<u32>) -> Result<(), ResourceError> {
         let mut connection = self.target.connect().await.map_err(unavailable)?;
         // Finds the connections by their locks, because the server releases a lock only after the rollback.
@@ -67,7 +67,8 @@ impl Database {
                 wait_until_closed(&mut connection, &ended).await?;
                 // A failed disconnect does not matter.
                 let _ = connection.disconnect().await;
-                // Waits for the second step, because the ended connections may have prepared XA branches.
+                // Waits for the second step of the detach (see the `closing` module), because the ended connections may have prepared XA
+                // branches.
                 sleep(SECOND_STEP).await;
                 return Ok(());
             }
@@ -96,8 +97,8 @@ impl Database {
     }
 }
 
-/// Waits until the server has closed these connections, which it does after it has released their locks. Returns after a timeout, because
-/// after a restart of the server other connections may have the same numbers.
+/// Waits until the server has closed these connections, which it does after it has released their locks. A timeout is not an error, because
+/// after a restart of the server other connections may reuse the ids.
 async fn wait_until_closed(connection: &mut Conn, ended: &[u32]) -> Result<(), ResourceError> {
     if ended.is_empty() {
         return Ok(());

@@ -13,7 +13,7 @@ use unanimo_participant::{Durable, Preparation, ResourceError, TransactionId};
 
 use crate::branches::Branch;
 use crate::closing::{CLOSE_TIMEOUT, SECOND_STEP, list_open};
-use crate::database::{Database, answer, in_time, unavailable};
+use crate::database::{Database, answer, unavailable, with_timeout};
 use crate::failure::{BoxError, Failure};
 use crate::names::{Incarnation, Redo};
 use crate::session::{RELEASE_GUARD, SET_GUARD, Session};
@@ -81,15 +81,15 @@ impl Database {
         let own = self.own(transaction);
         let mark = table::insert_mark(&self.names, transaction);
         let prepare = format!("{RELEASE_GUARD}; {mark}; xa end {own}; xa prepare {own}");
-        if let Err(failure) = in_time(session.run(&prepare)).await? {
+        if let Err(failure) = with_timeout(session.run(&prepare)).await? {
             let reason = failure.into_reason()?;
             self.roll_back_open(transaction, session).await?;
             call.finish(None);
             return Ok(Preparation::No { reason });
         }
         call.finish(Some(Branch::Promised(Some(session))));
-        // Called after `finish`, when this connection can be closed. An operation that already waits for a connection did not find one to
-        // close.
+        // Called after `finish`, which makes this connection closable. An operation may already be waiting for a connection because it
+        // found no prepared branch's connection to close.
         self.free_a_connection().await;
         let redo = Redo::Prepared(self.names.incarnation).to_bytes();
         Ok(Preparation::Yes { redo })
@@ -116,7 +116,7 @@ impl Database {
         Ok(Durable::Already)
     }
 
-    /// Releases all locks and changes of the branch. `prepared_by` counts only if the server does not list the branch.
+    /// Releases all locks and changes of the branch. `prepared_by` is used only if the server does not list the branch.
     pub(crate) async fn abort(
         &self,
         transaction: TransactionId,
@@ -128,7 +128,7 @@ impl Database {
             call.finish(None);
             return Ok(());
         }
-        // Without an entry the server has neither locks nor changes of the branch. So most aborts need no call.
+        // A branch without an entry in memory has neither locks nor changes at the server, so most aborts need no round trip.
         if !self.branches.is_known(transaction) {
             return Ok(());
         }
@@ -173,7 +173,7 @@ impl Database {
     ) -> Result<(), ResourceError> {
         let own = self.own(transaction);
         // Fails if a deadlock has ended the branch.
-        let _ = in_time(session.run(&format!("xa end {own}"))).await;
+        let _ = with_timeout(session.run(&format!("xa end {own}"))).await;
         self.roll_back(session, &format!("xa rollback {own}")).await
     }
 
@@ -182,7 +182,7 @@ impl Database {
         let Some(session) = self.branches.take_prepared(transaction) else {
             return false;
         };
-        let ended = in_time(session.run(&format!("xa {verb} {branch}"))).await;
+        let ended = with_timeout(session.run(&format!("xa {verb} {branch}"))).await;
         if matches!(ended, Ok(Ok(()))) {
             session.end();
             return true;
@@ -202,13 +202,13 @@ impl Database {
         loop {
             self.wait_until_freed().await?;
             let session = self.begin_finishing("do 0").await?;
-            match in_time(session.run(&format!("xa {verb} {branch}"))).await? {
+            match with_timeout(session.run(&format!("xa {verb} {branch}"))).await? {
                 Ok(()) | Err(Failure::UnknownBranch) => {}
                 Err(failure) => return Err(failure.into()),
             }
-            // Neither reply proves that the branch has ended, but until then it locks its mark.
+            // Neither reply proves that the branch has ended. A live branch keeps its mark locked, so this probes that lock.
             let mark = table::lock_mark(&self.names, transaction);
-            let is_locked = match in_time(session.rows::<u8>(&mark)).await? {
+            let is_locked = match with_timeout(session.rows::<u8>(&mark)).await? {
                 Ok(_) => false,
                 Err(Failure::Busy(_)) => true,
                 Err(failure) => return Err(failure.into()),
@@ -246,14 +246,14 @@ impl Database {
         let insert = table::insert_placeholder(&self.names);
         let session = self.begin_finishing(&insert).await?;
         let prepare = format!("xa start {branch}; {insert}; xa end {branch}; xa prepare {branch}");
-        if let Err(failure) = in_time(session.run(&prepare)).await? {
+        if let Err(failure) = with_timeout(session.run(&prepare)).await? {
             return Err(unavailable(failure.into_reason()?));
         }
         self.close(|| Some(session)).await;
         Ok(())
     }
 
-    /// Closes the connection of a promised branch if operations need one.
+    /// Closes the connection of a promised branch if the pool for operations is exhausted.
     async fn free_a_connection(&self) {
         if self.operations.is_exhausted() {
             self.close(|| self.branches.take_any_prepared()).await;
@@ -270,8 +270,8 @@ impl Database {
         let deadline = Instant::now() + CLOSE_TIMEOUT;
         while !self.read::<u32>(&list).await?.is_empty() {
             if Instant::now() > deadline {
-                // Stops waiting for these connections, so that other calls do not wait for them, too: after a restart of the server,
-                // other connections may have the same numbers.
+                // Stops waiting for these connections, so that other calls do not wait for them, too: after a restart of the server, other
+                // connections may reuse the ids.
                 self.closing.remove(&closing);
                 return Err(unavailable(format!(
                     "the server has not closed all of the connections {closing:?}"

@@ -1,4 +1,4 @@
-//! Heartbeats, on the connection that holds the liveness lock of this process. The first one begins or joins a generation.
+//! Heartbeats, on the connection that holds the liveness lock of this process. The first heartbeat begins or joins a generation.
 
 use std::collections::BTreeSet;
 
@@ -34,7 +34,7 @@ impl Journal {
         address: &str,
     ) -> Result<SharedState, BoxError> {
         let mut heartbeat = self.heartbeat.lock().await;
-        // The connection is stored again only after a success, so that a failed one is closed.
+        // The connection is put back only after a success, so that a failure closes it.
         let known = heartbeat.take().filter(|_| self.liveness().is_some());
         let (connection, shared_state) = send_heartbeat(known, target, names, address).await?;
         let lock = format!("{}{}", names.processes(), connection.session);

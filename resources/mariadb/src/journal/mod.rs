@@ -5,17 +5,17 @@
 //!
 //! # Generations
 //!
-//! Each process has a *liveness lock*: a named lock (`GET_LOCK`) on a separate connection. The server releases it when the connection
-//! ends. A generation lasts as long as any of its processes holds its lock. After a restart of the server, and on a copy of the data, no
-//! process holds one. So the first process begins the next generation, and promises nothing until the cluster has compared the data with
-//! the positions that it knows (R11). This needs no clock, privilege or binary log. The statement that draws a position checks that its
-//! process still holds the lock.
+//! Each process has a *liveness lock*: a named lock (`GET_LOCK`) on a separate connection. The server releases it when the connection ends.
+//! A generation lasts as long as any of its processes holds its lock. After a restart of the server, and on a copy of the data, no process
+//! holds a liveness lock. So the first process begins the next generation, and promises nothing until the cluster has compared the data
+//! with the positions that it knows (R11). This needs no clock, privilege or binary log. The statement that allocates a position checks
+//! that its process still holds the lock.
 //!
 //! # Positions
 //!
-//! `AUTO_INCREMENT` draws a promise's position just before its commit, without a lock that would delay other promises. So a copy of the
-//! data that has this position also has all commits from before the position was drawn. The position of the data is its highest one.
-//! Therefore the row of an ended promise is not deleted before a higher position is stored.
+//! `AUTO_INCREMENT` allocates a promise's position just before its commit, without a lock that would delay other promises. So a copy of the
+//! data that has this position also has all commits from before the position was allocated. The journal's position is the highest position
+//! stored in it. Therefore the row of an ended promise is not deleted before a higher position is stored.
 //!
 //! - **A crash** loses no position that the cluster has seen, because each was committed first.
 //! - **An older copy** has a lower position than the cluster knows, and is refused. A copy with the latest position may still lack an
@@ -123,7 +123,7 @@ impl Journal {
         }
     }
 
-    /// Records a position that was drawn when `before` was the highest one. Returns an error if it is not higher.
+    /// Records a position that was allocated when `before` was the highest known position. Returns an error if it is not higher.
     pub(crate) fn take(
         &self,
         liveness: &LivenessLock,

@@ -28,8 +28,8 @@ const PROCESSES: &str = "create table if not exists unanimo_processes (
     primary key (participant, session)
 ) engine = InnoDB";
 
-/// A row for each promise, which is kept after its end, and one without a transaction for the position of the last sync. Transaction ids
-/// increase with time, so new rows are appended to the index.
+/// A row for each promise, kept after the promise has ended. An extra row without a transaction stores the position of the last sync.
+/// Transaction ids increase with time, so new rows are appended to the index.
 const PROMISES: &str = "create table if not exists unanimo_promises (
     transaction char(36) character set ascii collate ascii_bin not null,
     participant varchar(129) character set ascii collate ascii_bin not null,
@@ -52,7 +52,7 @@ pub(crate) const ALL: [(&str, &str); 3] = [
 ];
 
 /// Timeout in milliseconds after which a process without a heartbeat counts as dead. It sends one every second.
-const ALIVE: u32 = 5000;
+const LIVENESS_TIMEOUT_MS: u32 = 5000;
 
 /// Reads the participant's row.
 pub(super) fn journal(names: &Names) -> String {
@@ -74,7 +74,7 @@ pub(super) fn create_journal(names: &Names) -> String {
 pub(super) fn processes(names: &Names) -> String {
     let holder = holder(names, "session");
     format!(
-        "select session, address, generation, {holder} is not null, coalesce(time_ms < {ALIVE}, true) from unanimo_processes \
+        "select session, address, generation, {holder} is not null, coalesce(time_ms < {LIVENESS_TIMEOUT_MS}, true) from unanimo_processes \
          left join information_schema.processlist on id = {holder} where {}",
         of_participant(names)
     )
@@ -125,11 +125,11 @@ pub(crate) fn confirm(names: &Names, generation: Generation, identity: Option<Cl
     )
 }
 
-/// Locks a branch for this process. Reads whether the lock was free, and whether this process still holds its liveness lock. Takes the
-/// values of [`locks`].
+/// Locks a branch for this process. Reads whether the lock was free, and whether this process still holds its liveness lock. [`locks`]
+/// returns its parameters.
 pub(crate) const LOCK_BRANCH: &str = "select coalesce(get_lock(?, 0), 0), is_used_lock(?) is not null";
 
-/// The values of [`LOCK_BRANCH`].
+/// The parameters of [`LOCK_BRANCH`].
 pub(crate) fn locks(names: &Names, transaction: TransactionId, liveness: &LivenessLock) -> Params {
     (names.branch_lock(transaction), &liveness.name).into()
 }
@@ -155,7 +155,7 @@ pub(crate) fn refuse(names: &Names, transaction: TransactionId) -> String {
 pub(crate) fn promise(names: &Names, liveness: &LivenessLock, latest_rows: &str) -> String {
     let participant = current_participant(names, liveness, "and (closed_below is null or closed_below <= ?)");
     // If the subquery finds no participant, the insert of a null fails, and nothing is committed. The statement has its own lock timeout,
-    // because that of the service may be zero, and `close` briefly locks the participant's row.
+    // because the service's timeout may be zero, and `close` briefly locks the participant's row.
     format!(
         "set statement {latest_rows}innodb_lock_wait_timeout = 30 for \
          insert into unanimo_promises (transaction, participant, waiting_since, request, record, operation) \
@@ -166,7 +166,7 @@ pub(crate) fn promise(names: &Names, liveness: &LivenessLock, latest_rows: &str)
 /// Follows the commit of a [`promise`]: reads its position, and unlocks the branch.
 pub(crate) const AFTER_PROMISE: &str = "select last_insert_id(), release_lock(?)";
 
-/// The values of [`promise`], and then that of [`AFTER_PROMISE`].
+/// The parameters of [`promise`], followed by the parameter of [`AFTER_PROMISE`].
 pub(crate) fn promise_values(
     names: &Names,
     transaction: TransactionId,
@@ -187,8 +187,8 @@ pub(crate) fn sync(names: &Names, liveness: &LivenessLock) -> String {
     )
 }
 
-/// Fencing check: selects the participant's name only if this process is alive in a confirmed generation. Locks the row, so that no other process begins a
-/// generation or closes transactions before the commit.
+/// Fencing check: selects the participant's name only if this process is alive in a confirmed generation. Locks the row, so that no other
+/// process begins a generation or closes transactions before the commit.
 fn current_participant(names: &Names, liveness: &LivenessLock, also: &str) -> String {
     format!(
         "participant from unanimo_participants where {} and {} {also} lock in share mode",
@@ -229,7 +229,7 @@ pub(crate) fn process_of(names: &Names, connection: u32) -> String {
     format!(
         "select session, address from unanimo_processes join seq_0_to_{} on {work} = {connection} \
          left join information_schema.processlist on id = {liveness} \
-         where {} and {liveness} is not null and coalesce(time_ms < {ALIVE}, true)",
+         where {} and {liveness} is not null and coalesce(time_ms < {LIVENESS_TIMEOUT_MS}, true)",
         crate::names::LOCKS - 1,
         of_participant(names)
     )
@@ -238,7 +238,7 @@ pub(crate) fn process_of(names: &Names, connection: u32) -> String {
 /// Reads the promises that have waited for their decision for at least about this many seconds.
 pub(crate) fn waiting(names: &Names, seconds: u32) -> String {
     format!(
-        // Compares Unix timestamps, because local time repeats an hour when summer time ends.
+        // Compares Unix timestamps, because local time repeats an hour when daylight saving time ends.
         "select transaction from unanimo_promises where {} and waiting_since is not null \
          and unix_timestamp(waiting_since) < unix_timestamp() + 1 - {seconds}; commit",
         of_participant(names)
@@ -254,7 +254,7 @@ pub(crate) const LOCK: &str = "select operation, is_committed from unanimo_promi
 pub(crate) const COMMIT: &str = "update unanimo_promises set waiting_since = null, record = null, operation = null, is_committed = true \
      where participant = ? and transaction = ?";
 
-/// Like [`COMMIT`], for an abort.
+/// Stores the abort of a promise. As with [`COMMIT`], the row stays until its id is closed.
 pub(crate) const CANCEL: &str = "update unanimo_promises set waiting_since = null, record = null, operation = null, is_committed = false \
      where participant = ? and transaction = ?";
 

@@ -11,7 +11,7 @@ use crate::table::bytes_literal;
 
 pub(super) const TABLE: &str = "unanimo_holds";
 
-/// Creates the table. Its times are UTC, because with local time the change to summer time would shorten holds.
+/// Creates the table. Its times are UTC, because with local time the change to daylight saving time would shorten holds.
 pub(super) const CREATE: &str = "create table if not exists unanimo_holds (
     participant varchar(129) character set ascii collate ascii_bin not null,
     hold varchar(64) character set ascii collate ascii_bin not null,
@@ -22,11 +22,11 @@ pub(super) const CREATE: &str = "create table if not exists unanimo_holds (
     key expires (participant, expires)
 ) engine = InnoDB";
 
-/// Rows that [`insert`] changes if the hold is new.
+/// The affected-row count of [`insert`] if the hold is new.
 pub(super) const ADDED: u64 = 1;
 
-/// Adds a hold, or restarts the time of an existing one, but never shortens it. The additional microsecond makes the server
-/// report a changed row even if the expiry stays the same.
+/// Adds a hold, or renews an existing hold without ever shortening it. The additional microsecond makes the server report a changed row
+/// even if the expiry stays the same.
 pub(super) fn insert(names: &Names, hold: &HoldId, operation: &[u8], time: Duration) -> String {
     format!(
         "insert into {TABLE} values ('{}', '{hold}', {}, utc_timestamp(6) + interval {} microsecond, null) \

@@ -16,7 +16,7 @@ use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
 use super::{End, Reservation, Reservations, hold_table, unreadable};
 use crate::check::create_table;
-use crate::database::{BATCH, Database, in_time, unavailable};
+use crate::database::{BATCH, Database, unavailable, with_timeout};
 use crate::failure::{BoxError, Failure};
 use crate::session::{BEGIN, RELEASE_GUARD};
 use crate::sql::Sql;
@@ -55,7 +55,7 @@ impl<R: Reservation> Holds<R> {
     /// Reserves the resources of an operation for at least `time`, up to a year. After that a request that needs the
     /// resources, or a periodic sweep, releases the hold, unless a transaction has promised it. A No creates no hold.
     ///
-    /// The operation has the same format as in a transaction. A repeated call reserves nothing more, but restarts the time.
+    /// The operation has the same format as in a transaction. A repeated call reserves nothing more, but renews the hold.
     ///
     /// # Errors
     ///
@@ -89,7 +89,7 @@ impl<R: Reservation> Holds<R> {
     ///
     /// The hold may still exist, until it expires.
     pub async fn release(&self, hold: &HoldId) -> Result<bool, ResourceError> {
-        let released = self.reservations.give_back(hold, Hold::may_be_released);
+        let released = self.reservations.release_hold(hold, Hold::may_be_released);
         Ok(released.await??)
     }
 
@@ -105,8 +105,8 @@ impl<R: Reservation> Holds<R> {
         let (session, _) = database
             .begin_on::<mysql_async::Row>(&database.holds, BEGIN)
             .await?;
-        let voted = in_time(async {
-            // Locks the hold's row before the service's rows, in the same order as `give_back`, so that the two cannot deadlock.
+        let voted = with_timeout(async {
+            // Locks the hold's row before the service's rows, in the same order as `release_hold`, so that the two cannot deadlock.
             let insert = hold_table::insert(names, hold, bytes, time);
             let vote = match session.change(&insert, Params::Empty).await? {
                 hold_table::ADDED => {
@@ -224,8 +224,8 @@ impl<R: Reservation> Reservations<R> {
         }
     }
 
-    /// Releases expired holds after a refusal. None if expired holds cannot be the reason for it. Otherwise a retry may succeed, because
-    /// this process or another one has released some.
+    /// Releases expired holds after a refusal. None if expired holds cannot have caused the refusal. Otherwise a retry may succeed, because
+    /// this process or another one has released holds.
     pub(super) async fn make_room(&self, reason: &str) -> Option<HoldSearch> {
         if !self.database.has_holds.initialized() || reason.starts_with(BUSY) {
             return None;
@@ -249,14 +249,14 @@ impl<R: Reservation> Reservations<R> {
         };
         let release = |hold: HoldId| {
             let reservations = self.clone();
-            async move { Ok::<bool, ResourceError>(reservations.give_back(&hold, Hold::has_expired).await??) }
+            async move { Ok::<bool, ResourceError>(reservations.release_hold(&hold, Hold::has_expired).await??) }
         };
         let (expired_holds, participant) = (&database.expired_holds, &database.names.participant);
         expired_holds.release(participant, find, release).await
     }
 
     /// Releases a hold in a separate SQL transaction, if `may_end` allows it. Returns false if it does not.
-    async fn give_back(
+    async fn release_hold(
         &self,
         hold: &HoldId,
         may_end: fn(Hold) -> bool,
@@ -264,7 +264,7 @@ impl<R: Reservation> Reservations<R> {
         let database = &self.database;
         let begin = format!("{BEGIN}; {}", hold_table::lock(&database.names, hold));
         let (session, found) = database.begin_on::<Row>(&database.holds, &begin).await?;
-        let ended = in_time(async {
+        let ended = with_timeout(async {
             let found = found.into_iter().next().map(read).transpose();
             let Some((operation, state)) = found.map_err(Failure::of_operation)? else {
                 session.run("commit").await?;
@@ -298,7 +298,7 @@ impl<R: Reservation> Reservations<R> {
     }
 }
 
-/// The id of an expired hold. None if the hold was promised. `give_back` checks this again after it has locked the row.
+/// The id of an expired hold. None if the hold was promised. `release_hold` checks this again after it has locked the row.
 fn expired((hold, transaction): (String, Option<String>)) -> Option<HoldId> {
     let promised_by: Option<TransactionId> = transaction.map(|id| id.parse()).transpose().ok()?;
     let state = Hold {

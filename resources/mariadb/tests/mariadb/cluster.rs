@@ -170,8 +170,8 @@ async fn two_services_sell_what_is_in_stock_and_no_more() {
     let sold = join_all((0..30).map(sold)).await;
     assert_eq!(sold.iter().filter(|sold| **sold).count(), 20);
     assert!(matches!(buy(99, "chair").await, Decision::Abort(_)));
-    // Waits, because the client learns the outcome before the services have committed, and marks are deleted later. A decision that meets a
-    // stalled server leaves a placeholder until the next start, whose `transaction` is its `started_by`.
+    // Waits, because the client learns the outcome before the services have committed, and marks are deleted later. If the server stalls
+    // during a decision, a placeholder mark remains until the next start. Its `transaction` equals its `started_by`.
     let left =
         "select (select count(*) from orders) = 20 and (select free from stock where item = 'lamp') = 0
                 and (select count(*) from sold) = 20

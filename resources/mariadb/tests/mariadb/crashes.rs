@@ -25,7 +25,7 @@ async fn a_killed_server_keeps_its_promises() {
     let error = xa.prepare(transaction(5), take_lamp()).await.unwrap_err();
     assert!(matches!(error, ResourceError::Unavailable { .. }), "{error}");
     server.start_again().unwrap();
-    // Commits in this run, which still has the branches in memory, and then in the next one, which does not.
+    // Commits first in this run, which still has the branches in memory, and then in the next run, which does not.
     commit(&reserving, 1, a.clone()).await;
     commit(&xa, 3, c.clone()).await;
     let (reserving, xa) = (reserved.reserving().await, prepared.xa().await);
@@ -41,7 +41,7 @@ async fn a_killed_server_keeps_its_promises() {
     assert_eq!(prepared.lamps().await, (19, 1));
 }
 
-/// After a restart the server assigns the connection numbers from 1 again.
+/// After a restart the server assigns connection ids from 1 again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_succeeds_although_another_client_has_the_id_of_its_old_connection() {
     let mut server = start_server(&[]);

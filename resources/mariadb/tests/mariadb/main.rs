@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, missing_docs)]
 
-// The test harness starts tests in alphabetical order, so the module with the slowest tests has the first name.
+// The test harness starts tests in alphabetical order, so the module with the slowest tests is named to sort first.
 mod all_rules;
 mod cluster;
 mod crashes;

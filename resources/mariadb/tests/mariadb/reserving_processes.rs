@@ -168,7 +168,7 @@ async fn every_process_knows_what_an_operator_has_committed_by_hand() {
     second.manager.commit(transaction(1), Bytes::new()).await.unwrap();
 }
 
-/// With snapshot isolation, the default from MariaDB 11.6.2 on.
+/// With snapshot isolation, the default since MariaDB 11.6.2.
 #[tokio::test]
 async fn a_promise_succeeds_if_its_operation_has_read_before_other_ids_were_closed() {
     let world = World::new("isolated").await;

@@ -41,7 +41,7 @@ async fn a_server_is_trusted_for_its_certificate() {
         assert!(error.contains(expected), "{host} {settings}: {error}");
     }
 
-    // A changed file of issuers needs no restart.
+    // A changed CA file needs no restart.
     let changed = file("changed.crt");
     let replace = |with: &str| std::fs::copy(file(with), &changed).unwrap();
     replace("strange/ca.crt");

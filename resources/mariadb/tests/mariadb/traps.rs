@@ -61,8 +61,8 @@ async fn a_pool_that_resets_the_preparing_connection_loses_the_commit() {
         .await;
 }
 
-/// A reset takes only the first of the two steps by which the server detaches a branch from a closed connection. So a connection that was
-/// reset stands for a server that stalls between them.
+/// A reset performs only the first of the two steps by which the server detaches a branch from a closed connection. So a reset simulates a
+/// server that stalls between the steps.
 #[tokio::test]
 async fn a_decision_takes_effect_after_a_stall_while_the_server_detaches_the_branch() {
     let decide = async |name: &str, commits: bool| {
