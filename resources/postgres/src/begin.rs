@@ -46,7 +46,7 @@ impl<D: Driver> Database<D> {
         }))
     }
 
-    /// Takes a connection for an operation. None if all are in use.
+    /// Takes a connection for an operation. None if the pool is exhausted.
     async fn connection(&self) -> Result<Option<Lease<D::Connection>>, ResourceError> {
         match self.operations.take(self.operation_timeout).await {
             Ok(lease) => Ok(Some(lease)),
@@ -70,8 +70,8 @@ impl<D: Driver> Database<D> {
             if lease.is_new || lease.is_pooled {
                 let checked = timeout_at(deadline, self.check_timeline(&mut lease.connection)).await;
                 match checked.map_err(|_| self.too_slow())? {
-                    // The server may have closed this connection since the service started. The next attempt uses a new one, which shows
-                    // whether the server is available.
+                    // The server may have closed this connection since the service started. The next attempt opens a new connection, which
+                    // shows whether the server is available.
                     Err(ResourceError::Unavailable { .. }) if lease.is_new && was_idle => continue,
                     checked => checked?,
                 }

@@ -14,7 +14,7 @@ pub(crate) enum Branch<D: Driver> {
     Open(Session<D>),
     /// A call is running on the connection with this `application_name`.
     Working(String),
-    /// Like [`Working`](Self::Working), but the record of the promise is in the shared journal, or is being written.
+    /// A call is running, as in [`Working`](Self::Working), and the record of the promise is in the shared journal, or is being written.
     Recorded(String),
     /// A call was interrupted: it was dropped, panicked, timed out, or lost its connection. The server may still execute the last
     /// statement of the connection with this `application_name`, such as `PREPARE TRANSACTION`.

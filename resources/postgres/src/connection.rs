@@ -99,8 +99,8 @@ impl Connection {
         self.has_looked_up_types.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the connection must not be used again, because it is closed, or because the client would use its own prepared statements,
-    /// which the pooler's next session may lack.
+    /// Whether the connection must be discarded: it is closed, or the client has prepared statements for type lookups that the pooler's
+    /// next session may lack.
     pub(crate) fn is_over(&self) -> bool {
         self.client.is_closed() || self.is_pooled && self.has_looked_up_types.load(Ordering::Relaxed)
     }

@@ -1,5 +1,5 @@
-//! Parses connection strings like libpq, but the default `sslmode` of a remote server is `verify-full`. `tokio-postgres` does most of this,
-//! but lacks the TLS settings for certificates.
+//! Parses connection strings like libpq, but the default `sslmode` of a remote server is `verify-full`. `tokio-postgres` does most of the
+//! parsing, but lacks the TLS settings for certificates.
 
 use std::path::PathBuf;
 
@@ -28,7 +28,7 @@ pub enum UrlError {
 /// The checks of a server's certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trust {
-    /// No checks; the connection may be encrypted.
+    /// Accepts any certificate; the connection may still be encrypted.
     Anyone,
     /// The certificate's issuer.
     Issuer(Roots),
@@ -60,7 +60,7 @@ impl ConnectionString {
             None => split_pairs(text),
         };
         let mut config: Config = rest.parse()?;
-        // `tokio-postgres` takes the name for TLS only from `host`.
+        // `tokio-postgres` takes the TLS server name only from `host`.
         if config.get_hosts().is_empty() {
             for address in config.get_hostaddrs().to_vec() {
                 config.host(address.to_string());

@@ -1,4 +1,4 @@
-//! Connections for the project's other crates, to the database of a service.
+//! Opens connections to a service's database for the project's other crates.
 
 use std::path::PathBuf;
 
@@ -30,7 +30,7 @@ impl Connector {
         let mut target = Target::new(config, None, password_file);
         let driver = TokioPostgres::new(trust.as_ref())?;
         let first = target.connect_first(&driver).await?;
-        target.find_lost_clients(&first).await?;
+        target.enable_dead_client_detection(&first).await?;
         Ok(Self { driver, target })
     }
 

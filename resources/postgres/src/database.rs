@@ -44,7 +44,7 @@ pub(crate) struct Database<D: Driver> {
     /// Connections for the decisions of a service with reservations. With a common pool there would be a deadlock: all operations may
     /// wait for rows that only a decision releases.
     pub(crate) decisions: Pool<D>,
-    /// Connections for holds. Separate, because customers may occupy all of them.
+    /// Connections for holds. A separate pool, so that customers cannot starve transactions of connections.
     pub(crate) holds: Pool<D>,
     /// Set when holds are enabled.
     pub(crate) has_holds: OnceCell<()>,
@@ -201,7 +201,7 @@ impl<D: Driver> Database<D> {
         if self.roll_back_open(transaction).await {
             return Ok(());
         }
-        // Without an entry the server has neither locks nor changes of the branch. So most aborts need no call.
+        // A branch without an entry in memory has neither locks nor changes at the server, so most aborts need no round trip.
         if !self.branches.is_known(transaction) {
             return Ok(());
         }
@@ -304,7 +304,7 @@ pub(crate) async fn refuse<D: Driver>(
     }
 }
 
-/// As [`Session::end_reading`], or an error after [`TIMEOUT`].
+/// Calls [`Session::end_reading`], and returns an error after [`TIMEOUT`].
 pub(crate) async fn end_reading<D: Driver>(
     session: &mut Session<D>,
 ) -> Result<Result<(), Failure>, ResourceError> {

@@ -17,8 +17,8 @@ pub type BoxError = Box<dyn Error + Send + Sync>;
 /// The pending reply to statements. Completes when the server has executed them.
 pub type Answer = Pin<Box<dyn Future<Output = Result<(), BoxError>> + Send>>;
 
-/// A driver of PostgreSQL. The library opens, prepares and rolls back the SQL transaction of an operation on the driver's own connection,
-/// so that a service can use the driver of its choice.
+/// A PostgreSQL driver. The library opens, prepares and rolls back the SQL transaction of an operation on the driver's own connection, so
+/// that a service can use the driver of its choice.
 pub trait Driver: Sized + Send + Sync + 'static {
     /// A connection, which operations receive with an open SQL transaction. Dropping it closes the connection.
     type Connection: Send + 'static;

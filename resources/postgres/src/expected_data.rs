@@ -5,8 +5,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use unanimo_participant::TransactionId;
 
-/// Maximum number of stored commits. Each is kept until its mark is deleted. The newest ones are enough, because an asynchronous standby
-/// lacks only those.
+/// Maximum number of stored commits. Each is kept until its mark is deleted. The newest commits suffice, because an asynchronous standby
+/// can lack only the tail of the log.
 const MAX_COMMITS: usize = 65_536;
 
 /// The expected commits of a server after a failover. The expected promises are in [`Branches`](crate::branches::Branches).

@@ -1,6 +1,6 @@
 //! Detects that a standby has become the primary although it lacks a promise or a commit of this run.
 //!
-//! Only for a participant with a data folder. Without one the cluster compares the journal's position.
+//! Only for a participant with a data folder. Without a data folder the cluster compares the journal's position.
 
 use std::collections::BTreeSet;
 
@@ -18,8 +18,8 @@ const TIMELINE: &str = "select case when pg_is_in_recovery() then '' else left(p
                         pg_is_in_recovery()";
 
 impl<D: Driver> Database<D> {
-    /// Checks the server's data if the timeline has changed. Called before an operation uses a connection that may lead to another server
-    /// than before.
+    /// Checks the server's data if the timeline has changed. Called before an operation uses a connection that may lead to a different
+    /// server.
     pub(crate) async fn check_timeline(&self, connection: &mut D::Connection) -> Result<(), ResourceError> {
         if self.shares_journal {
             return Ok(());
@@ -78,7 +78,7 @@ impl<D: Driver> Database<D> {
         };
         let missing = marks::find_missing(&self.server.names, table, has_ended, &committed);
         let missing = self.server.rows(&missing).await?;
-        // The participant may have deleted marks between the copy of the list and the query.
+        // The participant may have deleted marks after the list was copied and before the query ran.
         let is_lost = |id: &TransactionId| self.expected_data.commits().contains(id);
         let ids = missing.iter().filter_map(|row| column(Some(row), 0).parse().ok());
         let commits = ids.filter(is_lost).count();

@@ -13,7 +13,7 @@ use crate::driver::{BoxError, Cause, Driver};
 pub(crate) enum Failure {
     /// Refused, with the reason for the initiator.
     Refused(String),
-    /// The row behind a promise was removed by hand.
+    /// The row that stores a promise was removed by hand.
     Lost(String),
     /// The connection or the server failed.
     Unavailable(BoxError),
@@ -66,7 +66,7 @@ fn conclude(code: &str) -> Conclusion {
     match code {
         // Lock timeout, deadlock, serialisation failure, statement timeout, an object in use.
         "55P03" | "40P01" | "40001" | "57014" | "55006" => Conclusion::Busy,
-        // Too few connections, slots for prepared transactions, memory, disk space.
+        // A resource is exhausted: connections, slots for prepared transactions, memory or disk space.
         code if code.starts_with("53") => Conclusion::Busy,
         // The server is starting or shutting down, the connection is lost, or the server has become a standby.
         "25006" => Conclusion::Unavailable,

@@ -1,4 +1,4 @@
-//! The participant of a service with a PostgreSQL database in Unanimo transactions.
+//! Lets a service with a PostgreSQL database take part in Unanimo transactions.
 //!
 //! ```no_run
 //! use serde::Deserialize;

@@ -2,7 +2,7 @@
 
 use crate::WrongSetting;
 
-/// The setting that only prepared transactions need.
+/// The setting that limits prepared transactions. A service with reservations does not need it.
 pub(crate) const SLOTS: &str = "max_prepared_transactions";
 
 /// Connections of a process in addition to its pools: one for records, and one for heartbeats.

@@ -40,7 +40,7 @@ pub enum ConnectError {
     /// The connection string is wrong.
     #[error(transparent)]
     Url(#[from] UrlError),
-    /// The certificates of issuers cannot be used.
+    /// The CA certificates cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// The server cannot be reached, or refuses the connection.
@@ -112,7 +112,7 @@ impl<D: Driver> PostgresManager<D> {
         } = check(&first.connection, demand, options.shares_journal).await?;
         // Creates the driver here, so that a connection string that it does not support is reported before the first operation.
         let driver = D::new(trust.as_ref())?;
-        let checks_client = target.find_lost_clients(&first).await?;
+        let checks_client = target.enable_dead_client_detection(&first).await?;
         let for_operations = target.connect(&driver).await?;
         let operations = Pool::new(driver, target.clone(), options.connections);
         operations.add(for_operations);

@@ -56,8 +56,8 @@ pub(crate) fn find(names: &Names, transaction: TransactionId) -> String {
     format!("select 1 from {TABLE} where participant = {participant} and transaction = '{transaction}'")
 }
 
-/// Like [`find`], but also writes the mark again. The wait of the first commit for the synchronous standbys may have been interrupted.
-/// This commit waits for them, and so also for the first one.
+/// Like [`find`], but also writes the mark again. The first commit may have been interrupted while it waited for the synchronous standbys.
+/// This commit waits for them again, which also covers the first commit.
 pub(crate) fn keep(names: &Names, transaction: TransactionId) -> String {
     let participant = literal(&names.owner());
     format!(
@@ -89,8 +89,8 @@ pub(crate) fn find_missing(
     )
 }
 
-/// Deletes some marks of earlier runs. Keeps those of transactions that were unfinished when this run started, because only these can be
-/// committed again.
+/// Deletes a batch of marks of earlier runs. Keeps the marks of transactions that were unfinished when this run started, because only these
+/// can be committed again.
 pub(crate) fn delete_some(names: &Names, unfinished: &[TransactionId], limit: u32) -> String {
     let (participant, incarnation): (_, Incarnation) = (literal(&names.owner()), names.incarnation);
     let unfinished = array(unfinished);
@@ -100,8 +100,8 @@ pub(crate) fn delete_some(names: &Names, unfinished: &[TransactionId], limit: u3
     )
 }
 
-/// Deletes the marks of these transactions, with an asynchronous commit. If a crash undoes it, they are later deleted as marks of an
-/// earlier run.
+/// Deletes the marks of these transactions, with an asynchronous commit. If a crash undoes the commit, the marks are later deleted as marks
+/// of an earlier run.
 pub(crate) fn delete(names: &Names, transactions: &[TransactionId]) -> String {
     let (participant, transactions) = (literal(&names.owner()), array(transactions));
     format!(

@@ -15,8 +15,8 @@ const REDO_FORMAT: u8 = 1;
 pub(crate) struct Incarnation(u32);
 
 impl Incarnation {
-    /// The common value of all processes of a participant without a data folder, because each may end the prepared transactions of the
-    /// others.
+    /// The incarnation that all processes of a participant without a data folder share, because each process may end the prepared
+    /// transactions of the others.
     pub(crate) const SHARED: Self = Self(0);
 
     pub(crate) fn random() -> Self {
@@ -61,7 +61,7 @@ impl Names {
         format!("{}/{}", self.cluster, self.participant)
     }
 
-    /// Beginning of the global identifiers of this participant's prepared transactions.
+    /// Prefix of the global identifiers of this participant's prepared transactions.
     pub(crate) fn prefix(&self) -> String {
         format!("unanimo/{}/", self.owner())
     }
@@ -101,7 +101,7 @@ impl Names {
         format!("{}{}", self.applications(), self.incarnation)
     }
 
-    /// The process with a connection of this name.
+    /// The process that owns the connection with this `application_name`.
     pub(crate) fn process_of(&self, application: &str) -> Option<Incarnation> {
         let process = application
             .strip_prefix(&self.applications())?
@@ -122,14 +122,14 @@ impl Names {
     }
 }
 
-/// FNV-1a with 64 bits, because the hash has to be equal in every version of the program.
+/// 64-bit FNV-1a, because the hash has to be stable across versions of the program.
 fn fnv1a(text: &str) -> u64 {
     text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
     })
 }
 
-/// A string literal of SQL, which does not depend on `standard_conforming_strings`.
+/// An SQL string literal, which does not depend on `standard_conforming_strings`.
 pub(crate) fn literal(text: &str) -> String {
     let quoted = text.replace('\'', "''");
     match text.contains('\\') {
@@ -154,7 +154,7 @@ pub(crate) fn with_literals(statement: &str, parameters: &[&str]) -> String {
     text
 }
 
-/// A quoted identifier of SQL.
+/// A quoted SQL identifier.
 pub(crate) fn identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }

@@ -25,10 +25,12 @@ pub struct PostgresOptions {
     /// Whether the participant has no data folder ([`without_folder`](ParticipantOptions::without_folder)). If so, its journal is in the
     /// database, and several processes may serve it.
     pub shares_journal: bool,
-    /// Maximum connections for operations. An interactive transaction occupies one from its first operation to its vote. Default 16.
+    /// Maximum connections for operations. An interactive transaction occupies a connection from its first operation to its vote. Default
+    /// 16.
     pub connections: usize,
-    /// Maximum connections for commits, aborts and recovery, which operations never use. The server combines the forced writes of several
-    /// connections. A service with reservations has the same number of additional connections, to confirm and cancel them. Default 8.
+    /// Maximum connections for commits, aborts and recovery, which operations never use. The server's group commit combines the forced
+    /// writes of several connections. A service with reservations has the same number of additional connections, to confirm and cancel
+    /// them. Default 8.
     pub finishing_connections: usize,
     /// Lock timeout of an operation's statements. After it the vote is No, and a retry may succeed. Default 500 ms. It should be short,
     /// because no database detects a deadlock between two services.
@@ -43,7 +45,7 @@ pub struct PostgresOptions {
     /// in the connection string may change, because only the role that has prepared a transaction, or a superuser, can end it. Default
     /// none.
     pub role: Option<String>,
-    /// A file with the password, read for each new connection, so that a changed one needs no restart. Default none.
+    /// A file with the password, read for each new connection, so that password rotation needs no restart. Default none.
     pub password_file: Option<PathBuf>,
     /// Interval between sweeps for interrupted calls, lost promises and expired holds. Default 10 s.
     pub sweep_pause: Duration,

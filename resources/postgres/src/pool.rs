@@ -1,4 +1,4 @@
-//! A bounded set of connections.
+//! A bounded connection pool.
 //!
 //! Only [`Lease::give_back`] returns a connection to the pool. A lease that is dropped closes its connection, and the server rolls back.
 //! Otherwise the next user could get a connection with an open SQL transaction.
@@ -30,7 +30,7 @@ pub(crate) struct Lease<C> {
     pub(crate) was_idle: bool,
     /// Whether a pooler may run each of its transactions in another session of the server.
     pub(crate) is_pooled: bool,
-    /// The role of its sessions, if it is not the default one of the user.
+    /// The role of its sessions, if it is not the user's default role.
     pub(crate) role: Option<String>,
     /// The `application_name`, if the session has the settings for branches.
     pub(crate) application: Option<String>,

@@ -110,7 +110,7 @@ impl Server {
 
     /// All prepared transactions of this participant.
     pub(crate) async fn prepared(&self) -> Result<Vec<PreparedTransaction>, ResourceError> {
-        // Not with `LIKE`, because an underscore in a name would be a wildcard.
+        // Avoids `LIKE`, because an underscore in a name would be a wildcard.
         let list = format!(
             "select gid, greatest(extract(epoch from now() - prepared), 0) from pg_prepared_xacts \
              where database = current_database() and starts_with(gid, {})",
@@ -141,8 +141,8 @@ impl Server {
             "starts_with(application_name, {all}) and not starts_with(application_name, {own}){}",
             match self.pool.is_pooled() {
                 false => String::new(),
-                // Behind a pooler, an idle session keeps the name of its last client, but may already serve another one. Only the
-                // names of open branches have this length.
+                // Behind a pooler, an idle session keeps the name of its last client, but may already serve another client. So this matches
+                // only the names of open branches, which alone have this length.
                 true => format!(" and length(application_name) = {}", self.names.session(0).len()),
             }
         ))
@@ -157,7 +157,7 @@ impl Server {
 
     async fn end_connections(&self, which: &str) -> Result<(), ResourceError> {
         let from = format!("from pg_stat_activity where datname = current_database() and {which}");
-        // Resets the role, because the configured one has no right to end sessions of the login user.
+        // Resets the role, because the configured role has no privilege to end sessions of the login user.
         let end = format!("begin; set local role none; select pg_terminate_backend(pid) {from}; commit");
         if self.rows(&end).await?.is_empty() {
             return Ok(());
@@ -177,7 +177,7 @@ impl Server {
         Ok(())
     }
 
-    /// Deletes some marks of earlier runs. True if there may be more.
+    /// Deletes a batch of marks of earlier runs. True if there may be more.
     pub(crate) async fn delete_marks(&self, unfinished: &[TransactionId]) -> Result<bool, ResourceError> {
         const BATCH: u32 = 10_000;
         let delete = marks::delete_some(&self.names, unfinished, BATCH);
@@ -253,11 +253,11 @@ impl Server {
             Err(NoConnection::Busy) => return Err(unavailable("all connections for commits are in use")),
             Err(NoConnection::Failed(error)) => return Err(unavailable(error)),
         };
-        // A pooler's setting was checked at the start.
+        // Behind a pooler these settings are not changed: the start has checked the statement timeout.
         if lease.is_new && !lease.is_pooled {
             // If the statement timeout interrupted a commit that waits for a synchronous standby, the server would report success. The
-            // isolation level is set because that of the database user is meant for operations: above `read committed` the server would
-            // refuse concurrent records of two processes.
+            // database user's default isolation level is meant for operations, so it is overridden: above `read committed`, two processes
+            // that write records concurrently would get serialisation failures.
             let set = "set statement_timeout = 0; set default_transaction_isolation = 'read committed'";
             let set = lease.connection.connection.rows(set);
             timeout(TIMEOUT, set)

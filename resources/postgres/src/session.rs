@@ -23,7 +23,7 @@ pub(crate) struct Session<D: Driver> {
     pub(crate) application: String,
 }
 
-/// The result of the request for a vote.
+/// The result of a vote request.
 pub(crate) enum PromiseResult {
     /// The server keeps the transaction prepared.
     Yes,
@@ -77,7 +77,7 @@ impl<D: Driver> Session<D> {
                 settings.to_sql(Scope::Transaction, &application)
             );
         } else if lease.application.is_none() {
-            // Before the transaction, because its rollback would undo the settings.
+            // Applied before the transaction begins, because a rollback would undo the settings.
             let set = settings.to_sql(Scope::Session, &application);
             let set = D::run(&mut lease.connection, &set).await;
             set.map_err(Failure::of::<D>)?;
@@ -90,7 +90,8 @@ impl<D: Driver> Session<D> {
                 let lock = tables::LOCK.with::<D>(&mut lease, &[&key, &own]).await;
                 lock.map_err(Failure::of::<D>)?
             }
-            // Not a `select`, which would take a snapshot, after which the operation could not choose its isolation level.
+            // Uses `set local`, because a `select` would take a snapshot, and the operation could then no longer choose its isolation
+            // level.
             None => format!("set local {SETTING} = '{own}'"),
         };
         let answer = D::send(&mut lease.connection, &format!("{begin}; {note}")).await;
@@ -158,8 +159,8 @@ impl<D: Driver> Session<D> {
         Ok(true)
     }
 
-    /// Writes the mark, and prepares the transaction for `incarnation`. `request` is its hash, for a participant without a data
-    /// folder.
+    /// Writes the mark, and prepares the transaction for `incarnation`. `request` is the hash of the request, for a participant without a
+    /// data folder.
     pub(crate) async fn prepare(
         &mut self,
         names: &Names,

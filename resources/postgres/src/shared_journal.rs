@@ -26,10 +26,10 @@ use crate::session::{PrepareResult, Session};
 const DELETE_BATCH: u32 = 10_000;
 
 /// Retry interval for writing the record of a promise.
-const RETRY_EVERY: Duration = Duration::from_millis(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Age at which a promise counts as orphaned, because a healthy cluster decides earlier.
-pub(crate) const UNDECIDED: Duration = Duration::from_secs(2);
+pub(crate) const ORPHAN_AGE: Duration = Duration::from_secs(2);
 
 /// How long a lookup waits for the server to end the session of a dead process.
 const SESSION_END: Duration = Duration::from_millis(500);
@@ -91,7 +91,7 @@ impl<D: Driver> SharedJournal for Database<D> {
                 self.server.rows(&delete).await?;
             }
             let prepared = self.server.prepared().await?.into_iter();
-            let old = prepared.filter(|one| one.incarnation == Incarnation::SHARED && one.age > UNDECIDED);
+            let old = prepared.filter(|one| one.incarnation == Incarnation::SHARED && one.age > ORPHAN_AGE);
             self.recorded(old.map(|one| one.transaction).collect()).await
         })
     }
@@ -222,7 +222,7 @@ impl<D: Driver> Database<D> {
             // is kept.
             Err(refused) => no(refused, session, call).await?,
         };
-        // The replaced record may be that of a Yes whose prepared transaction was rolled back by hand. Without a record, its Commit would be
+        // The replaced record may belong to a Yes whose prepared transaction was rolled back by hand. Without a record, its Commit would be
         // refused as a violation, and not reported as a lost promise.
         if !has_replaced {
             self.forget_record(transaction, witness.position).await?;
@@ -242,11 +242,11 @@ impl<D: Driver> Database<D> {
             if !matches!(recorded, RecordResult::Unconfirmed) || Instant::now() > deadline {
                 return recorded;
             }
-            sleep(RETRY_EVERY).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 
-    /// Reads the state of a transaction. `also` is a further query about it, with rows of the same kinds.
+    /// Reads the state of a transaction. `also` is an additional query about the transaction, whose rows have the same format.
     pub(crate) async fn find_in_journal(
         &self,
         transaction: TransactionId,
@@ -327,7 +327,7 @@ impl<D: Driver> Database<D> {
         Ok((!is_replaced).then(|| column(Some(row), 0).to_owned()))
     }
 
-    /// Rolls back this process's work for a transaction, but no promise.
+    /// Rolls back this process's unpromised work for a transaction. A promise is left intact.
     pub(crate) async fn release(&self, transaction: TransactionId) -> Result<(), ResourceError> {
         if self.roll_back_open(transaction).await {
             return Ok(());
@@ -353,8 +353,8 @@ impl<D: Driver> Database<D> {
         Ok(())
     }
 
-    /// Deletes the record of a promise that was not made, or was rolled back. Only the record at this position, because the branch is
-    /// unlocked, and another process may have promised it since.
+    /// Deletes the record of a promise that was not made, or was rolled back. Deletes only the record at this position, because the branch
+    /// is unlocked, and another process may have promised it since.
     async fn forget_record(
         &self,
         transaction: TransactionId,

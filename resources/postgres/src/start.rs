@@ -9,7 +9,7 @@ use crate::driver::Driver;
 use crate::reservation::table;
 
 impl<D: Driver> Database<D> {
-    /// Switches to prepared transactions. Idempotent.
+    /// Makes the participant store its promises as prepared transactions. Idempotent.
     pub(crate) async fn start_preparing(&self) -> Result<(), ResourceError> {
         let started = self.promises.get_or_try_init(|| async {
             if let Some(setting) = &self.too_few_slots {
@@ -27,7 +27,7 @@ impl<D: Driver> Database<D> {
         started.await.map(drop)
     }
 
-    /// Switches to reservations. Idempotent.
+    /// Makes the participant store its promises as reservations. Idempotent.
     pub(crate) async fn start_reserving(&self) -> Result<(), ResourceError> {
         let started = self.promises.get_or_try_init(|| async {
             let demand = self.demand.reserving(self.decisions.size);

@@ -67,7 +67,7 @@ impl<D: Driver> Database<D> {
     async fn sweep_reservations(&self) -> Result<(), ResourceError> {
         let (before, known) = (self.branches.promised(), self.branches.known());
         let open = self.reservations().await?;
-        // With a shared journal no process keeps its promises in memory, so each of them would look ended.
+        // With a shared journal no process keeps its promises in memory, so every reservation would look as if it had ended.
         let own = open
             .iter()
             .filter(|one| one.is_of_this_start && !self.shares_journal);

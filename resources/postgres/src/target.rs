@@ -15,15 +15,15 @@ use crate::driver::{BoxError, Cause, Driver};
 use crate::names::identifier;
 use crate::sql::{Sql, TokioPostgres};
 
-/// Default timeouts, which the connection string can change. Those of the operating system are minutes to hours.
+/// Default timeouts, which the connection string can change. The operating system's defaults are minutes to hours.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Idle time before the first TCP keepalive probe of a connection, and the interval of the probes. They detect a server whose machine or
 /// network has failed. Without them a commit would try one dead connection of the pool after another, each until
 /// [`UNACKNOWLEDGED_TIMEOUT`].
-const PROBE_AFTER: Duration = Duration::from_secs(10);
-const PROBE_EVERY: Duration = Duration::from_secs(5);
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A startup option that the server turns into a session setting, whereas a pooler refuses or ignores it. This shows whether the
 /// connection leads through a pooler.
@@ -71,7 +71,7 @@ pub enum ConnectionError {
 #[derive(Clone)]
 pub(crate) struct Target {
     config: Config,
-    /// The role that prepares and ends all transactions, if it is not the default one of the user.
+    /// The role that prepares and ends all transactions, if it is not the user's default role.
     pub(crate) role: Option<String>,
     /// Read for each connection, so that a changed password needs no restart.
     password_file: Option<PathBuf>,
@@ -88,10 +88,10 @@ impl Target {
             config.tcp_user_timeout(UNACKNOWLEDGED_TIMEOUT);
         }
         if config.get_keepalives_idle() == Config::new().get_keepalives_idle() {
-            config.keepalives_idle(PROBE_AFTER);
+            config.keepalives_idle(KEEPALIVE_IDLE);
         }
         if config.get_keepalives_interval().is_none() {
-            config.keepalives_interval(PROBE_EVERY);
+            config.keepalives_interval(KEEPALIVE_INTERVAL);
         }
         Self {
             config,
@@ -110,8 +110,8 @@ impl Target {
             Ok(mut sql) => {
                 if reaches_server::<TokioPostgres>(&mut sql).await? {
                     if has_several_hosts(&config) {
-                        // Keeps the option for later connections. If one of the hosts is a pooler, it usually refuses them, and the
-                        // client tries the next host.
+                        // Keeps the option for later connections. If one of the hosts is a pooler, it usually refuses a connection with
+                        // this option, and the client tries the next host.
                         self.config = config;
                     }
                     self.set_role::<TokioPostgres>(&mut sql).await?;
@@ -128,7 +128,7 @@ impl Target {
         self.connect(driver).await
     }
 
-    /// Whether a pooler has refused the option in `config`. `error` is only that of the last host, so this tries the hosts one by one.
+    /// Whether a pooler has refused the option in `config`. `error` covers only the last host, so this tries the hosts one by one.
     async fn leads_to_pooler(
         &self,
         driver: &TokioPostgres,
@@ -161,9 +161,12 @@ impl Target {
     /// Makes the server detect within seconds that a client, its machine or its network has failed. With the default settings, an open
     /// transaction would keep its locks for hours. Applies to later connections, but not through a pooler, which has its own settings.
     /// Returns whether the server supports [`CLIENT_CHECK`].
-    pub(crate) async fn find_lost_clients(&mut self, first: &Sql) -> Result<bool, ConnectionError> {
+    pub(crate) async fn enable_dead_client_detection(
+        &mut self,
+        first: &Sql,
+    ) -> Result<bool, ConnectionError> {
         let (name, value) = CLIENT_CHECK;
-        // Only for this statement, because a pooler would leave the setting to its other clients.
+        // Set only for this statement, because behind a pooler the setting would leak to other clients.
         let set = format!("select set_config('{name}', '{value}', true)");
         let checks_client = match first.connection.rows(&set).await {
             Ok(_) => true,
@@ -184,7 +187,7 @@ impl Target {
 
     pub(crate) async fn connect<D: Driver>(&self, driver: &D) -> Result<D::Connection, ConnectionError> {
         let mut connection = self.open(driver, &self.config).await?;
-        // Not through a pooler, because its other clients would get the role as well. `check_pooler` returns an error if a role is
+        // Skipped behind a pooler, because the role would leak to its other clients. `check_pooler` returns an error if a role is
         // configured.
         if !self.is_pooled {
             if has_several_hosts(&self.config) && !reaches_server::<D>(&mut connection).await? {
@@ -267,7 +270,7 @@ mod tests {
         let own = "host=db keepalives_idle=60 keepalives_interval=20";
         let seconds = Duration::from_secs;
         for (text, idle, interval) in [
-            ("host=db", PROBE_AFTER, PROBE_EVERY),
+            ("host=db", KEEPALIVE_IDLE, KEEPALIVE_INTERVAL),
             (own, seconds(60), seconds(20)),
         ] {
             let config = Target::new(text.parse().unwrap(), None, None).config;

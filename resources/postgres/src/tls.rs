@@ -68,12 +68,12 @@ impl Tls {
         })
     }
 
-    /// TLS for a new connection. Reads a file of issuers again, so that a changed one needs no restart.
+    /// TLS for a new connection. Rereads the CA file, so that certificate rotation needs no restart.
     pub(crate) async fn connector(&self) -> Result<MakeRustlsConnect, Box<dyn StdError + Send + Sync>> {
         match &self.trust {
             Trust::Issuer(Roots::File(_)) | Trust::IssuerAndName(Roots::File(_)) => {
                 let trust = self.trust.clone();
-                // On another thread, because the disk may stall.
+                // Runs on a blocking thread, because the disk may stall.
                 Ok(tokio::task::spawn_blocking(move || connector(&trust)).await??)
             }
             Trust::Anyone | Trust::Issuer(Roots::System) | Trust::IssuerAndName(Roots::System) => {
@@ -139,7 +139,7 @@ fn verifier(roots: &Roots, provider: &Arc<CryptoProvider>) -> Result<Arc<WebPkiS
     Ok(WebPkiServerVerifier::builder_with_provider(store.into(), Arc::clone(provider)).build()?)
 }
 
-/// The checks in addition to the possession of the private key.
+/// What is verified besides the server's possession of the private key.
 enum Check {
     Nothing,
     Issuer(Arc<WebPkiServerVerifier>),

@@ -19,7 +19,7 @@ use records::Records;
 
 /// Interval at which a process deletes records of ended promises that crashed processes have left. Long, because the statement reads the
 /// whole table.
-const CLEAN_UP_EVERY: Duration = Duration::from_secs(30);
+const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The state of the journal in this process.
 #[derive(Default)]
@@ -63,7 +63,7 @@ impl Journal {
         let mut state = self.state();
         let is_due = state
             .cleaned_up
-            .is_none_or(|last| last.elapsed() >= CLEAN_UP_EVERY);
+            .is_none_or(|last| last.elapsed() >= CLEAN_UP_INTERVAL);
         if is_due {
             state.cleaned_up = Some(Instant::now());
         }

@@ -18,13 +18,13 @@ use crate::server::Server;
 /// Maximum records in a batch.
 const MAX_BATCH: usize = 256;
 
-/// Linger: how long a record waits for the records of other branches. A batch costs the server little more than a single record. The
-/// actual time is up to three milliseconds, because tokio's timers have a resolution of one.
+/// Linger: how long a record waits for the records of other branches. A batch costs the server little more than a single record. The actual
+/// time is up to three milliseconds, because tokio's timers have a resolution of one millisecond.
 const LINGER: Duration = Duration::from_millis(2);
 
-/// Minimum number of other branches without a record for which a record lingers. With fewer, the wait would cost more than the batch
-/// saves.
-const LINGERS_FROM: usize = 5;
+/// A record lingers only if at least this many other branches are about to write theirs (like PostgreSQL's `commit_siblings`). With fewer,
+/// the wait would cost more than the batch saves.
+const LINGER_MIN_SIBLINGS: usize = 5;
 
 #[derive(Default)]
 pub(super) struct Records {
@@ -48,7 +48,7 @@ struct QueuedRecord {
 #[derive(Clone, Debug)]
 pub(crate) enum RecordResult {
     At(Witness),
-    /// As `At`, and it has replaced an earlier record of the transaction.
+    /// The record was written at this position, and has replaced an earlier record of the transaction.
     Replaced(Witness),
     /// The record's transaction is closed.
     Closed,
@@ -111,12 +111,12 @@ impl Records {
         }
     }
 
-    /// The end of the next batch's linger. None if the batch need not wait: few other branches had no record when its oldest record was
-    /// queued, or as many records have been queued since then.
+    /// The end of the next batch's linger. None if the batch need not wait: too few other branches were running when its oldest record was
+    /// queued, or as many records as it expected have arrived since then.
     fn lingers_until(&self) -> Option<Instant> {
         let queue = self.queue();
         let oldest = queue.first()?;
-        let waits = oldest.others >= LINGERS_FROM && queue.len() <= oldest.others;
+        let waits = oldest.others >= LINGER_MIN_SIBLINGS && queue.len() <= oldest.others;
         waits.then(|| oldest.since + LINGER)
     }
 
@@ -223,16 +223,16 @@ mod tests {
             others,
         };
         let records = Records::default();
-        for number in 0..=LINGERS_FROM {
+        for number in 0..=LINGER_MIN_SIBLINGS {
             // Branches that begin during the linger do not extend it.
-            records.push(queued(number, LINGERS_FROM + number));
-            let is_last = number == LINGERS_FROM;
+            records.push(queued(number, LINGER_MIN_SIBLINGS + number));
+            let is_last = number == LINGER_MIN_SIBLINGS;
             assert_eq!(records.lingers_until(), (!is_last).then_some(since + LINGER));
             let notified = records.complete.notified().now_or_never();
             assert_eq!(notified.is_some(), is_last);
         }
         let few = Records::default();
-        few.push(queued(0, LINGERS_FROM - 1));
+        few.push(queued(0, LINGER_MIN_SIBLINGS - 1));
         assert_eq!(few.lingers_until(), None);
     }
 }

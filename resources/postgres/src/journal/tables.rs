@@ -1,4 +1,4 @@
-//! The tables of a participant's journal. The table of [marks](crate::marks) belongs to it as well.
+//! The tables of a participant's journal. The table of [marks](crate::marks) is also part of the journal.
 
 use std::sync::LazyLock;
 
@@ -51,10 +51,10 @@ pub(crate) const ALL: [(&str, &str); 3] = [
 ];
 
 /// After this time without a heartbeat a process counts as dead.
-const ALIVE: &str = "interval '5 seconds'";
+const LIVENESS_TIMEOUT: &str = "interval '5 seconds'";
 
 /// Waits until all earlier commits are durable, on disk and on synchronous standbys. The row lock is written to the WAL, so the commit
-/// waits for its position there.
+/// waits until the WAL is flushed up to that record.
 ///
 /// The row belongs to no participant and never changes. Its locks are shared, so they delay neither a heartbeat nor another call. A
 /// logical message in the WAL would have the same effect, but Debezium and other consumers of the WAL would receive it, too.
@@ -73,7 +73,7 @@ pub(crate) fn heartbeat(names: &Names, address: &str) -> String {
          select 'journal', generation, position, server_run, {RUN}, is_confirmed, cluster_identity, closed_below \
          from unanimo_participants where participant = {participant}; \
          select distinct 'process', address from unanimo_processes \
-         where participant = {participant} and seen > now() - {ALIVE} order by address"
+         where participant = {participant} and seen > now() - {LIVENESS_TIMEOUT} order by address"
     )
 }
 
@@ -134,7 +134,7 @@ pub(super) static RECORD_PROMISES: LazyLock<String> = LazyLock::new(|| {
     )
 });
 
-/// Increments the position, so that it is higher than that of all earlier commits. Then waits until it is durable, without a lock on the
+/// Increments the position, so that it exceeds the positions of all earlier commits. Then waits until it is durable, without a lock on the
 /// participant's row.
 pub(crate) fn sync(names: &Names, generation: u64) -> String {
     let is_current = is_current(&literal(&names.owner()), &generation.to_string());
@@ -189,7 +189,7 @@ pub(crate) fn address_of(names: &Names, process: &str) -> String {
     format!(
         "select address, exists (select from unanimo_processes later where later.participant = {participant} \
          and later.address = holder.address and later.seen > holder.seen) from unanimo_processes holder \
-         where participant = {participant} and process = {process} and seen > now() - {ALIVE}"
+         where participant = {participant} and process = {process} and seen > now() - {LIVENESS_TIMEOUT}"
     )
 }
 
@@ -201,8 +201,9 @@ pub(crate) fn recorded(names: &Names, transactions: &[TransactionId]) -> String 
     )
 }
 
-/// Reads the global identifiers of prepared transactions without a record. Processes inquire only about recorded ones, so these would stay
-/// in doubt. Normally there are none: a record is committed before `PREPARE TRANSACTION`, and deleted after the transaction's end.
+/// Reads the global identifiers of prepared transactions without a record. Processes inquire only about recorded transactions, so an
+/// unrecorded transaction would stay in doubt. Normally there are none: a record is committed before `PREPARE TRANSACTION`, and deleted
+/// after the transaction's end.
 pub(crate) fn unrecorded(names: &Names) -> String {
     let (participant, prefix) = (literal(&names.owner()), literal(&names.prefix()));
     format!(
@@ -218,7 +219,7 @@ pub(crate) fn delete_committed(names: &Names) -> String {
     delete_ended(names, "unanimo_marks", "true")
 }
 
-/// Deletes the records of promises that have ended according to `table`, which keeps the end of each transaction for a whole retention
+/// Deletes the records of promises that have ended according to `table`, which keeps the outcome of each transaction for a whole retention
 /// window. The `limit` makes the server look up each promise by its key. Without it the server might join the tables by a scan.
 pub(crate) fn delete_ended(names: &Names, table: &str, has_ended: &str) -> String {
     let participant = literal(&names.owner());
@@ -266,7 +267,7 @@ pub(crate) fn close(names: &Names, below: TransactionId) -> String {
     )
 }
 
-/// Deletes at most `limit` rows of transactions below the watermark from a table, except those of prepared transactions.
+/// Deletes from a table at most `limit` rows of transactions below the watermark. Keeps the rows of prepared transactions.
 pub(crate) fn delete_closed(names: &Names, table: &str, below: TransactionId, limit: u32) -> String {
     let (participant, prefix) = (literal(&names.owner()), literal(&names.prefix()));
     format!(

@@ -111,7 +111,7 @@ impl Replication {
         let time = i64::try_from(time.unwrap_or_default().as_micros())?;
         let mut status = BytesMut::new();
         status.put_u8(b'r');
-        // Written, flushed and applied.
+        // Reports the same position as written, flushed and applied.
         for _ in 0..3 {
             status.put_u64(self.position);
         }

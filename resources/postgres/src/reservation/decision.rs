@@ -115,7 +115,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
     }
 }
 
-/// The error is not final: a later version of the service may read the operation.
+/// The failure for a stored operation that cannot be parsed. It is not final: a later version of the service may parse the operation.
 pub(super) fn unreadable(error: BoxError) -> Failure {
     Failure::Refused(format!("cannot read the operation that was reserved: {error}"))
 }
@@ -223,7 +223,7 @@ pub(super) async fn run<D: Driver>(
     session: &mut Session<D>,
     statements: &str,
 ) -> Result<Vec<String>, Failure> {
-    // Resets the role first, because the service may have set one that has no rights for these tables.
+    // Resets the role first, because the service may have set a role without privileges on these tables.
     let statements = format!("{}; {statements}", session.own_role());
     let running = D::run(session.connection(), &statements);
     let Ok(answered) = timeout(TIMEOUT, running).await else {

@@ -42,8 +42,8 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
     /// Reserves the resources of an operation for at least `time`, up to a year. After that a request that needs the
     /// resources, or a periodic sweep, releases the hold, unless a transaction has promised it. A No creates no hold.
     ///
-    /// The operation has the same format as in a transaction. A repeated call reserves nothing more, but restarts the time, unless
-    /// that would shorten the hold.
+    /// The operation has the same format as in a transaction. A repeated call reserves nothing more, but renews the hold. Renewal never
+    /// shortens it.
     ///
     /// # Errors
     ///
@@ -77,7 +77,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
     ///
     /// The hold may still exist, until it expires.
     pub async fn release(&self, hold: &HoldId) -> Result<bool, ResourceError> {
-        let released = self.reservations.give_back(hold, Hold::may_be_released);
+        let released = self.reservations.release_hold(hold, Hold::may_be_released);
         Ok(released.await??)
     }
 
@@ -91,8 +91,8 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
         let Reservations { database, service } = &self.reservations;
         let names = &database.server.names;
         let mut session = database.begin_on(&database.holds, hold.stand_in()).await?;
-        let voted = in_time(async {
-            // Locks the hold's row before the service's rows, in the same order as `give_back`, so that the two cannot deadlock.
+        let voted = with_timeout(async {
+            // Locks the hold's row before the service's rows, in the same order as `release_hold`, so that the two cannot deadlock.
             let added = run(&mut session, &hold_table::insert(names, hold, bytes, time)).await?;
             let vote = if added == ["t"] {
                 let reserved = service.reserve(session.connection(), operation).await;
@@ -199,8 +199,8 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         }
     }
 
-    /// Releases expired holds after a refusal. None if expired holds cannot be the reason for it. Otherwise a retry may succeed, because
-    /// this process or another one may have released some.
+    /// Releases expired holds after a refusal. None if expired holds cannot have caused the refusal. Otherwise a retry may succeed, because
+    /// this process or another one may have released holds.
     pub(super) async fn make_room(&self, reason: &str) -> Option<HoldSearch> {
         if !self.database.has_holds.initialized() || reason.starts_with(BUSY) {
             return None;
@@ -220,21 +220,21 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         };
         let release = |hold: HoldId| {
             let reservations = self.clone();
-            async move { Ok::<bool, ResourceError>(reservations.give_back(&hold, Hold::has_expired).await??) }
+            async move { Ok::<bool, ResourceError>(reservations.release_hold(&hold, Hold::has_expired).await??) }
         };
         let participant = &server.names.participant;
         expired_holds.release(participant, find, release).await
     }
 
     /// Releases a hold in a separate SQL transaction, if `may_end` allows it. Returns false if it does not.
-    async fn give_back(
+    async fn release_hold(
         &self,
         hold: &HoldId,
         may_end: fn(Hold) -> bool,
     ) -> Result<Result<bool, Failure>, ResourceError> {
         let (database, names) = (&self.database, &self.database.server.names);
         let mut session = database.begin_on(&database.holds, hold.stand_in()).await?;
-        let ended = in_time(async {
+        let ended = with_timeout(async {
             let found = run(&mut session, &hold_table::lock(names, hold)).await?;
             let Some((operation, state)) = read(&found).map_err(Failure::of::<D>)? else {
                 run(&mut session, "commit").await?;
@@ -266,7 +266,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
     }
 }
 
-/// The id of an expired hold. None if the hold was promised. `give_back` checks this again after it has locked the row.
+/// The id of an expired hold. None if the hold was promised. `release_hold` checks this again after it has locked the row.
 fn expired(row: &SimpleQueryRow) -> Option<HoldId> {
     let state = Hold {
         promised_by: read_transaction(column(Some(row), 1)).ok()?,
@@ -298,7 +298,7 @@ fn read(row: &[String]) -> Result<Option<(Vec<u8>, Hold)>, BoxError> {
 }
 
 /// The result of a service's method for a hold, or an error after a timeout.
-async fn in_time<T>(
+async fn with_timeout<T>(
     work: impl Future<Output = Result<T, Failure>>,
 ) -> Result<Result<T, Failure>, ResourceError> {
     let worked = timeout(TIMEOUT, work).await;

@@ -15,7 +15,7 @@ use crate::database::Database;
 use crate::driver::Driver;
 use crate::failure::Failure;
 use crate::journal::tables;
-use crate::shared_journal::{UNDECIDED, no};
+use crate::shared_journal::{ORPHAN_AGE, no};
 
 pub(super) struct ReservationJournal<D: Driver>(pub(super) Arc<Database<D>>);
 
@@ -67,7 +67,7 @@ impl<D: Driver> SharedJournal for ReservationJournal<D> {
                 database.server.rows(&delete).await?;
             }
             let waiting = database.reservations().await?.into_iter();
-            let old = waiting.filter(|one| one.age > UNDECIDED);
+            let old = waiting.filter(|one| one.age > ORPHAN_AGE);
             database.recorded(old.map(|one| one.transaction).collect()).await
         })
     }

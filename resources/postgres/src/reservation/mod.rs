@@ -296,7 +296,7 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
             // record.
             return database.roll_back_promise(transaction).await;
         }
-        // Without an entry the server has neither locks nor changes of the branch. So most aborts need no call.
+        // A branch without an entry in memory has neither locks nor changes at the server, so most aborts need no round trip.
         if !database.branches.is_known(transaction) {
             return Ok(());
         }

@@ -61,7 +61,7 @@ pub(super) fn lock(names: &Names, transaction: TransactionId) -> String {
     )
 }
 
-/// Turns the reservation into a mark, and commits. A repeated commit writes the mark again, so that it waits until the first one is
+/// Turns the reservation into a mark, and commits. A repeated commit writes the mark again, so that it waits until the first commit is
 /// durable.
 pub(super) fn confirm(names: &Names, transaction: TransactionId) -> String {
     format!("{}; {}", leave_mark(names, transaction), commit())
@@ -85,7 +85,7 @@ pub(super) fn cancel(names: &Names, transaction: TransactionId, shares_journal: 
         true => format!("delete from unanimo_promises where {own}; "),
         false => String::new(),
     };
-    // Writes the mark only as a check: that fails if the service has ended the SQL transaction, or has continued after an error.
+    // Writes the mark only as a guard: the write fails if the service has ended the SQL transaction, or has continued after an error.
     format!(
         "{}; delete from {TABLE} where {own}; {record}{}",
         leave_mark(names, transaction),
@@ -100,8 +100,8 @@ fn leave_mark(names: &Names, transaction: TransactionId) -> String {
     )
 }
 
-/// Returns a row if the reservation waits for its decision, and writes the reservation again. The wait of the first commit for the
-/// synchronous standbys may have been interrupted. This commit waits for them, and so also for the first one.
+/// Returns a row if the reservation waits for its decision, and writes the reservation again. The first commit may have been interrupted
+/// while it waited for the synchronous standbys. This commit waits for them again, which also covers the first commit.
 pub(super) fn keep(names: &Names, transaction: TransactionId) -> String {
     format!(
         "update {TABLE} set reserved_by = reserved_by where {} and operation is not null and {TO_DISK} is not null \
@@ -110,7 +110,7 @@ pub(super) fn keep(names: &Names, transaction: TransactionId) -> String {
     )
 }
 
-/// Reads the state of a transaction, in rows of the same kinds as the journal's query.
+/// Reads the state of a transaction, in the same row format as the journal's query.
 pub(super) fn find(names: &Names, transaction: TransactionId) -> String {
     format!(
         "select case when operation is null then 'mark' else 'prepared' end, request from {TABLE} where {}",
@@ -132,8 +132,8 @@ pub(super) fn waiting(names: &Names) -> String {
     )
 }
 
-/// Deletes some marks of earlier runs. Keeps those of transactions that were unfinished when this run started, because only these can be
-/// committed again.
+/// Deletes a batch of marks of earlier runs. Keeps the marks of transactions that were unfinished when this run started, because only these
+/// can be committed again.
 pub(super) fn delete_old_marks(names: &Names, unfinished: &[TransactionId], limit: usize) -> String {
     let (participant, start, unfinished) = (literal(&names.owner()), names.incarnation, array(unfinished));
     format!(
@@ -142,8 +142,8 @@ pub(super) fn delete_old_marks(names: &Names, unfinished: &[TransactionId], limi
     )
 }
 
-/// Deletes the marks of these transactions, with an asynchronous commit. If a crash undoes it, they are later deleted as marks of an
-/// earlier run.
+/// Deletes the marks of these transactions, with an asynchronous commit. If a crash undoes the commit, the marks are later deleted as marks
+/// of an earlier run.
 pub(super) fn delete_marks(names: &Names, transactions: &[TransactionId]) -> String {
     let (participant, transactions) = (literal(&names.owner()), array(transactions));
     format!(
@@ -157,7 +157,7 @@ pub(super) fn delete_applied(names: &Names) -> String {
     delete_ended(names, TABLE, "operation is null")
 }
 
-/// Deletes some marks and records of closed transactions, but not the records of promises in doubt.
+/// Deletes a batch of marks and records of closed transactions, but not the records of promises in doubt.
 pub(super) fn delete_closed(names: &Names, below: TransactionId, limit: usize) -> [String; 2] {
     let participant = literal(&names.owner());
     let waits = format!(

@@ -51,7 +51,7 @@ async fn call_with(
     Status::from_header_map(reply.headers()).map_or(Ok(()), Err)
 }
 
-/// Dates each heartbeat an hour ahead, so that a late one does not make a process count as dead.
+/// Sets each heartbeat's timestamp an hour ahead, so that a late heartbeat does not make a process count as dead.
 async fn keep_alive(world: &World) {
     let trigger = "create or replace function keep_alive() returns trigger language plpgsql as \
                    $$ begin new.seen = now() + interval '1 hour'; return new; end $$; \

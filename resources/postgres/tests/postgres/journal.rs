@@ -415,7 +415,7 @@ async fn a_process_sends_heartbeats_while_all_connections_for_commits_wait() {
     assert!(!committing.is_finished());
 }
 
-/// A reader such as Debezium would look for a topic for each message.
+/// A WAL consumer such as Debezium would look up a topic for each logical message.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_journal_has_no_messages_for_readers_of_the_log() {
     let settings = [("max_prepared_transactions", "400"), ("wal_level", "logical")];

@@ -1,11 +1,13 @@
 //! Tests on real PostgreSQL servers.
 //!
 //! The first modules run with every driver: they test how the library handles connections, statements, failures, interruptions and open
-//! transactions of the service's driver. The other modules run once: they test the library's own connections and its pools.
+//! transactions of the service's driver. The other modules run only with `tokio-postgres`: they test the library's own connections and its
+//! pools.
 
 #![allow(clippy::unwrap_used, missing_docs)]
 
-// Run with every driver. The test harness starts tests in alphabetical order, so the module with the slowest tests has the first name.
+// These modules run with every driver. The test harness starts tests in alphabetical order, so the module with the slowest tests is named
+// to sort first.
 mod all_rules;
 mod cluster;
 mod guards;
@@ -17,7 +19,7 @@ mod pooler;
 mod reservations;
 mod tls;
 
-// Run once.
+// These modules run only with `tokio-postgres`.
 mod all_rules_reserving;
 mod crashes;
 mod documented;

@@ -113,8 +113,8 @@ async fn a_dropped_statement_that_fails_leaves_the_record_of_another_process_alo
     }
 }
 
-/// Makes three promises, and lists the open ones. Simulates that a process has crashed between the commit of the first promise and the
-/// deletion of its record, and that the record of the second one is lost.
+/// Makes three promises, and lists the open ones. Simulates a crash between the commit of the first promise and the deletion of its record,
+/// and the loss of the second promise's record.
 async fn list_open_promises(
     world: &World,
     service: &impl ResourceManager,

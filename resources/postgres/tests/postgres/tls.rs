@@ -72,7 +72,7 @@ async fn a_server_is_trusted_for_its_certificate() {
     // Connects with the driver for operations, because it may have its own rules for certificates.
     let connect = async |host: &str, trust: Trust| {
         let url = format!("{}&sslmode=require", world.url.replace("127.0.0.1", host));
-        // Fails on a system without certificates of issuers, because no server is trusted there.
+        // Fails on a system without CA certificates, because no server is trusted there.
         let Ok(driver) = Driver::new(Some(&trust)) else {
             return false;
         };
@@ -91,7 +91,7 @@ async fn a_server_is_trusted_for_its_certificate() {
         assert_eq!(connect(host, trust.clone()).await, is_trusted, "{host} {trust:?}");
     }
 
-    // A changed file of issuers needs no restart.
+    // A changed CA file needs no restart.
     let changed = folder.join("changed.crt");
     let replace = |with: &str| std::fs::copy(folder.join(with), &changed).unwrap();
     replace("strange/ca.crt");
