@@ -1,4 +1,4 @@
-//! The participant of a service that uses sqlx 0.8 with PostgreSQL in Unanimo transactions.
+//! Lets a service that uses sqlx 0.8 with PostgreSQL take part in Unanimo transactions.
 //!
 //! ```no_run
 //! use serde::Deserialize;

@@ -4,7 +4,7 @@
 
 use unanimo_postgres_sqlx08 as adapter;
 
-// The test harness starts tests in alphabetical order, so the module with the slowest tests has the first name.
+// The test harness starts tests in alphabetical order, so the module with the slowest tests is named to sort first.
 #[path = "../../../postgres/tests/postgres/all_rules.rs"]
 mod all_rules;
 #[path = "../../../postgres/tests/postgres/cluster.rs"]
