@@ -13,7 +13,7 @@ const SHOWN_CHARACTERS: usize = 300;
 
 /// A host and a port, written `host:port`, with an IPv6 address in brackets.
 ///
-/// The parser ignores `http://`, a final slash and surrounding spaces, which are often copied along. Addresses are compared as
+/// The parser ignores `http://`, a final slash and surrounding spaces, which often come with a pasted address. Addresses are compared as
 /// text, without name resolution.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address {
@@ -72,7 +72,7 @@ impl Address {
         self.host.eq_ignore_ascii_case("localhost") || self.ip().is_some_and(|ip| ip.is_loopback())
     }
 
-    /// This port at another host, given without brackets.
+    /// The address with the same port and another host, which is given without brackets.
     pub fn at(&self, host: &str) -> Result<Self, AddressError> {
         let port = self.port;
         let host = checked_host(host).map_err(|problem| AddressError::new(host, problem))?;

@@ -199,7 +199,7 @@ fn refuse(phase: Phase, violation: Violation) -> Transition {
     (phase, smallvec![BranchEffect::Refuse(violation)])
 }
 
-/// Ends the branch with a tombstone, followed by the effects `then`, which need not wait until the tombstone is durable (R4).
+/// Ends the branch with a tombstone. The effects `then` follow without waiting for the tombstone to be durable (R4).
 fn finish_aborted(transaction: TransactionId, reason: &str, then: BranchEffects) -> Transition {
     let record = Record::Aborted {
         transaction,
@@ -215,7 +215,7 @@ fn finish_aborted(transaction: TransactionId, reason: &str, then: BranchEffects)
     )
 }
 
-/// Has the resource manager release its holds, after the effects `then`.
+/// Emits the effects `then`, followed by a request to the resource manager to release its holds.
 fn release_holds(redo: Bytes, reason: &str, mut then: BranchEffects) -> Transition {
     then.push(BranchEffect::Abort { redo: redo.clone() });
     let reason = reason.to_owned();
@@ -244,7 +244,7 @@ fn prepare(transaction: TransactionId, phase: Phase, request: PrepareRequest, no
                 smallvec![BranchEffect::Vote(no(NEVER_SAW))],
             ),
         },
-        // A Prepare with an operation, or whose hash is not that of its members, belongs to another request than the joined work.
+        // A Prepare belongs to another request than the joined work if it has an operation, or if its hash is not the hash of its members.
         Phase::Joining { .. } | Phase::Joined { .. } if !join::is_for_joined_work(&request) => {
             other_request(phase)
         }
@@ -318,7 +318,7 @@ fn resolved(transaction: TransactionId, phase: Phase, resolution: Resolution, no
         }
         (Phase::Preparing(request), Resolution::Yes { redo }) => {
             if now >= request.deadline {
-                // No Yes was sent, so the branch may still abort, which is cheaper than holding until the decision.
+                // No Yes was sent, so the branch may still abort, which is cheaper than keeping the holds until the decision.
                 return release_holds(redo, TOO_LATE, smallvec![BranchEffect::Vote(no(TOO_LATE))]);
             }
             promise(transaction, request, redo, now)

@@ -7,7 +7,7 @@ use crate::mutants::{self, Mutant};
 pub enum EarlierCall {
     /// None: this is the first call with a new id.
     None,
-    /// Only calls with which participants joined: this is the first commit, and its id is not new.
+    /// Only the application's calls that joined participants: this is the first commit call, but its id is not new.
     Join,
     /// A call with the same idempotency key. The id is new.
     SameKey,
@@ -15,14 +15,14 @@ pub enum EarlierCall {
     SameId,
 }
 
-/// The refusal of a call's last attempt, if it is the answer. Such an attempt has started nothing.
+/// How the cluster refused the last attempt of a call. A refused attempt has started nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LastRefusal {
     /// A retry gets the same refusal.
     Permanent,
     /// The id is older than the retention window.
     Expired,
-    /// Until the timeout, the id was too far ahead of the cluster's clocks.
+    /// The id was too far ahead of the cluster's clocks until the call timed out.
     Premature,
 }
 
@@ -31,14 +31,14 @@ pub enum LastRefusal {
 pub enum CallEnd {
     /// The call was refused, and has started nothing.
     Refused,
-    /// No attempt has started anything, and no earlier call can have.
+    /// Neither an attempt of this call nor an earlier call has started the transaction.
     NotStarted,
     /// Nothing more will happen under the id. An earlier call or attempt may have committed it.
     Expired,
     /// The transaction may have committed, or may still commit.
     Unknown,
-    /// The transaction is aborted. No missing answer proves that: only the planted bug M21 concludes it, here and not in each caller, so
-    /// that the client and the simulator have the same bug.
+    /// The transaction is aborted. A missing answer never proves an abort: only the planted bug M21 returns this variant. The bug is
+    /// planted here so that the client and the simulator share it.
     Aborted,
 }
 
@@ -46,7 +46,7 @@ impl CallEnd {
     /// The conclusion if the call ends now. `may_have_started` is true if any of its attempts may have started the transaction.
     pub fn of(earlier: EarlierCall, may_have_started: bool, refusal: Option<LastRefusal>) -> Self {
         match refusal {
-            // Only a wrong clock makes a new id too old, and no earlier call can have used it.
+            // A new id is too old only if a clock is wrong. No earlier call can have used the id.
             Some(LastRefusal::Expired)
                 if !may_have_started && matches!(earlier, EarlierCall::None | EarlierCall::SameKey) =>
             {

@@ -62,12 +62,12 @@ pub trait Node {
 pub enum Freshness {
     /// Other nodes may have applied more.
     Applied,
-    /// A read barrier since the request's arrival has confirmed that this node leads and has applied everything before.
+    /// A read barrier after the request's arrival has confirmed that this node leads and has applied all earlier entries.
     Confirmed,
 }
 
-/// Whether all members are registered. `false` if this node's table lacks one, and a read barrier has to confirm that: initiators treat the
-/// refusal as final.
+/// Whether all members are registered. `false` means that a member is missing from a table that may be stale. Initiators treat the refusal
+/// as final, so a read barrier has to come first.
 fn are_registered<N: Node>(node: &N, members: &Members, table: Freshness) -> Result<bool, N::Error> {
     for participant in members {
         if !node.table().is_registered(participant)? {

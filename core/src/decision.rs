@@ -1,4 +1,4 @@
-//! Decisions, reasons of aborts, and messages without an effect.
+//! Decisions, abort reasons, and the reasons for which a message is ignored or refused.
 
 use std::fmt;
 
@@ -72,7 +72,7 @@ impl AbortReason {
                 reason.starts_with(BUSY) || reason == "busy" || crate::refusal::is_transient(reason)
             }
             Self::DeadlinePassed { .. } => true,
-            // The abort was wanted, or its cause is unknown.
+            // The abort was requested, or its cause is unknown.
             Self::Requested | Self::Presumed => false,
         }
     }
@@ -104,11 +104,11 @@ pub enum IgnoreReason {
     LateVote,
     /// A vote or acknowledgement of a participant that is not a member.
     NotAMember,
-    /// A timer that fired after the phase it was for.
+    /// A timer that fired after its phase had ended.
     LateTimer,
     /// A repeated or unexpected acknowledgement.
     RepeatedAcknowledgement,
-    /// A request to abort while a decision is proposed. The decision answers it.
+    /// A request to abort while a decision is being proposed. The caller gets that decision.
     AlreadyDeciding,
     /// A repeated decision.
     RepeatedDecision,

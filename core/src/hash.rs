@@ -48,7 +48,7 @@ impl RequestHash {
     }
 }
 
-/// Adds a field with its length, so that different lists of fields never give the same bytes.
+/// Adds a length-prefixed field, so that different lists of fields never give the same bytes.
 fn update_with_length(hasher: &mut Sha256, field: &[u8]) {
     hasher.update((field.len() as u64).to_be_bytes());
     hasher.update(field);
@@ -93,7 +93,7 @@ mod tests {
         RequestHash::of_members(&names.map(|name| ParticipantId::new(name).unwrap()).collect())
     }
 
-    /// Requests that differ from this one in one part, for each part at each position.
+    /// All requests that differ from this request by a single edit.
     fn neighbours(branches: &Branches) -> impl Iterator<Item = Branches> {
         let mut neighbours = Vec::new();
         let mut changed = |change: &dyn Fn(&mut Branches)| {
@@ -115,7 +115,7 @@ mod tests {
                 changed(&|all| _ = all.get_mut(name).unwrap().remove(at));
             }
             for other in branches.keys() {
-                // Two operations exchanged; and the last byte of one moved to the beginning of the other.
+                // Swaps two operations, or moves the last byte of one to the start of the other.
                 changed(&|all| {
                     let theirs = all.insert(other.clone(), operation.clone()).unwrap();
                     all.insert(name.clone(), theirs);

@@ -1,7 +1,7 @@
 //! Holds: what a service reserves for a customer before there is a transaction, such as the goods in a cart.
 //!
-//! A hold expires after a time, and then its service may release it. A transaction takes holds over by promising them: from then on only
-//! its decision ends them, however late (R3). After an abort the customer still has them.
+//! A hold has a time to live, after which its service may release it. A transaction takes over holds by promising them. A promised hold
+//! does not expire: only the transaction's decision ends it (R3). After an abort the customer keeps the holds.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -219,7 +219,7 @@ fn check_name(what: &'static str, name: &str) -> Result<(), IdError> {
     }
 }
 
-/// The beginning of a text, for error messages: received texts may be megabytes long.
+/// Truncates a text for an error message, because received texts may be megabytes long.
 fn shortened(text: &str) -> String {
     let kept: String = text.chars().take(MAX_NAME_BYTES + 16).collect();
     if kept.len() < text.len() {
@@ -229,7 +229,7 @@ fn shortened(text: &str) -> String {
     }
 }
 
-/// One run of a participant, from a start to the next. Durable at each start before any message is sent (R11).
+/// One run of a participant, from one start to the next. Each start makes its generation durable before it sends any message (R11).
 ///
 /// The high half counts the starts, so a later generation is greater. The low half is random, so that runs on copies of the same
 /// data differ.
@@ -264,8 +264,8 @@ impl fmt::Display for Generation {
     }
 }
 
-/// The position of a record in a participant's journal. Positions only rise, so a participant has lost records if its journal, at a start,
-/// ends below the position of an earlier vote (R11).
+/// The position of a record in a participant's journal. Positions only increase, so a journal that at startup ends before the position of
+/// an earlier vote has lost records (R11).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position(pub u64);
 

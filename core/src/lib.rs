@@ -21,8 +21,7 @@
 //! Management System*, 1986), with the decision in a replicated register as in Gray and Lamport, *Consensus on
 //! Transaction Commit*, 2006.
 //!
-//! Out of scope: timers and retries, which are the drivers' work, and isolation between transactions, which is the resource
-//! managers'.
+//! Out of scope: the drivers implement timers and retries, and the resource managers isolate transactions from each other.
 
 pub mod access;
 mod address;

@@ -7,8 +7,8 @@
 #[cfg(feature = "mutants")]
 use std::sync::OnceLock;
 
-/// A planted bug. For the numbers see `jepsen-style-tests/README.md`. Mutants with
-/// an F are for the full-stack simulation: see `full-stack/README.md`.
+/// A planted bug. `jepsen-style-tests/README.md` lists the M mutants. The F mutants are for the full-stack simulation: see
+/// `full-stack/README.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[allow(missing_docs, reason = "`breaks` says what each is")]
 pub enum Mutant {
@@ -72,7 +72,7 @@ static PLANTED: OnceLock<Mutant> = OnceLock::new();
 /// The environment variable that selects the bug of a process, such as `M4`.
 pub const CHOICE: &str = "UNANIMO_MUTANT";
 
-/// The beginning of the warning of a program with planted bugs. No other program contains this text.
+/// The prefix of the warning that a program with planted bugs prints. No other program contains this text.
 #[cfg(feature = "mutants")]
 pub const MARKER: &str = "unanimo was built with planted bugs";
 

@@ -1,11 +1,11 @@
-//! The text behind the names of participants, clusters, clients and operators, optimised for comparison.
+//! The string type of the names of participants, clusters, clients and operators, optimised for comparison.
 
 use std::sync::Arc;
 
 /// Length of the inline prefix. Most names fit, and 16 bytes are compared as one number.
 const INLINE: usize = 16;
 
-/// A name that is compared in the order of its text.
+/// A name, ordered lexicographically.
 ///
 /// Hot path: every step of a transaction looks up its members in lists and maps. Comparing inline prefixes avoids a cache miss
 /// for each name.
@@ -39,7 +39,7 @@ impl Name {
         }
     }
 
-    /// The prefix as a number with the order of the text.
+    /// The prefix as an integer that sorts like the text.
     fn as_number(&self) -> u128 {
         u128::from_be_bytes(self.beginning)
     }

@@ -1,4 +1,4 @@
-//! Policies of a participant, beside those of a single [`Branch`](crate::Branch).
+//! Policies of a participant that are not specific to one [`Branch`](crate::Branch).
 
 mod backoff;
 mod evidence;

@@ -38,11 +38,11 @@ impl PromiseReports {
             .any(|state| *state == Some(PromiseState::Committed))
     }
 
-    /// Whether none of these members has committed. `inquired` are those that have inquired about the transaction.
+    /// Whether the reports prove that none of `members` has committed. `inquired` are the members that have inquired about the transaction.
     pub fn exclude_commit(&self, members: &Members, inquired: &Members) -> bool {
         members.iter().all(|member| match self.0.get(member) {
             Some(Some(state)) => *state == PromiseState::InDoubt,
-            // In earlier versions a participant is one process, which has not committed if it inquires.
+            // A participant of an earlier version is a single process, so its inquiry proves that it has not committed.
             Some(None) => inquired.contains(member),
             // Another process of the participant may have committed, which only the vote shows.
             None => false,

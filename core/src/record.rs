@@ -18,7 +18,7 @@ pub struct Prepared {
     pub request_hash: RequestHash,
     /// Opaque redo data, with which the resource manager commits or aborts, also after a restart.
     pub redo: Bytes,
-    /// End of the voting phase by this participant's clock. Its passing has no effect on a promise (R3).
+    /// End of the voting phase by this participant's clock. A promise outlasts this deadline (R3).
     pub deadline: Timestamp,
     /// Start of the in-doubt time, by this participant's clock.
     pub prepared_at: Timestamp,
@@ -86,13 +86,13 @@ impl Record {
 pub struct Contradiction {
     /// The transaction.
     pub transaction: TransactionId,
-    /// The state by the earlier records.
+    /// The state of the branch according to the earlier records.
     pub known: &'static str,
     /// The contradicting record.
     pub found: &'static str,
 }
 
-/// The end of a participant's journal for its registration (R11): its position before the first start that the cluster has not
+/// The journal position with which a participant registers (R11): the end of the journal before the first start that the cluster has not
 /// confirmed.
 ///
 /// Records of unconfirmed starts must not count: they could fill the positions of lost promises, and make a truncated journal look

@@ -1,6 +1,6 @@
-//! The content of files with passwords and keys.
+//! Normalizes the content of password and key files.
 
-/// The text of such a file without what editors add: a byte order mark, and white space at the end.
+/// Strips what editors add to a secret file: a byte order mark, and trailing white space.
 pub fn trim_secret(text: &str) -> &str {
     text.trim_start_matches('\u{feff}').trim_ascii_end()
 }

@@ -7,9 +7,9 @@
 //! relies on the order in which leaders propose: an acknowledgement after its decision, forgetting after the watermark has passed
 //! the transaction, and binding or releasing a key only if the table allows it.
 //!
-//! A replay over *later* entries could change the table in two cases, but replicas never do that. If two requests bound one key
-//! concurrently and the first transaction was then forgotten, the replay would bind the key to the refused one. And it would restore a
-//! revocation that an operator has undone, or that the limit refused.
+//! Replicas never replay an entry over the effects of *later* entries, which could change the table in two cases. If two requests bound one
+//! key concurrently and the first transaction was then forgotten, the replay would bind the key to the refused request. The replay would
+//! also restore a revocation that an operator has undone, or that the limit refused.
 
 mod absorb;
 mod audit;
@@ -162,9 +162,9 @@ fn raise_witness<V: View>(
     participant: &ParticipantId,
     witness: Witness,
 ) -> Result<Option<Change>, V::Error> {
-    // Only for the registered generation. A later one has yet to register, and a raised position would make that registration look
-    // outdated. An earlier one was superseded by a registration, which proved that no decided promise is missing; but an abort may still
-    // name a lost vote, whose position would make the next registration look outdated.
+    // Only the registered generation raises the position. A later generation has yet to register, and a raised position would make its
+    // registration look outdated. An earlier generation was superseded by a registration, which proved that no decided promise is missing.
+    // But an abort may still carry the witness of a lost vote, which would make the next registration look outdated.
     let known = view.witness(participant)?;
     let known = known.filter(|known| witness.generation == known.generation);
     let highest = known.map(|known| known.highest(witness));
@@ -227,8 +227,8 @@ fn acknowledge<V: View>(
             });
         }
     }
-    // Once the decision is forgotten, an older copy of the participant's data could not get it again, so its registration must be refused
-    // (R7).
+    // The cluster cannot redeliver a decision that it has forgotten, so it must refuse the registration of an older copy of the
+    // participant's data (R7).
     for (participant, witness) in witnesses.iter().filter(|(who, _)| acknowledged.contains(*who)) {
         changes.extend(raise_witness(view, participant, *witness)?);
     }
@@ -316,13 +316,12 @@ fn register<V: View>(
         ));
     };
     let refused = match new.witness.generation.cmp(&known.witness.generation) {
-        // Each start raises the generation, and the journal must reach at least to the position of every known vote. Otherwise records are
-        // missing.
+        // Each start raises the generation, and the journal must extend to the position of every known vote. Otherwise records are missing.
         Ordering::Less => true,
         Ordering::Greater => new.witness.position < known.witness.position,
-        // A repeated registration, or one of another process that shares the journal. Any other registration from another address comes from
-        // a second copy of the data. One with a shorter journal comes from a copy that has restarted as often, or is late and would restore
-        // earlier addresses of a shared journal.
+        // Accepts a retry, or the registration of another process that shares the journal. Any other registration from another address
+        // comes from a second copy of the data. A registration with a shorter journal either comes from a copy with the same number of
+        // starts, or is delayed and would restore earlier addresses of a shared journal.
         Ordering::Equal => {
             let is_late = new.witness.position < known.witness.position;
             let is_shared = matches!(new.addresses, Addresses::Shared(_));

@@ -1,4 +1,4 @@
-//! Wall-clock time, which decides when things happen, never what happens (R8).
+//! Wall-clock time. It may trigger actions, but safety never depends on it (R8).
 
 use std::fmt;
 use std::time::Duration;

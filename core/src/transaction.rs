@@ -218,10 +218,10 @@ impl Transaction {
         }
     }
 
-    /// Defers the decision after a No until all other members have voted, or until the deadline. Only for a transaction that a lost cluster
-    /// may have decided: its abort has to be [proven](crate::coordinator::check_decision), and a member without a vote may have promised.
-    /// If one member has committed, the decision is Commit. This Commit also waits for all votes, because a read-only
-    /// member must not receive it.
+    /// Defers the decision after a No until all other members have voted, or until the deadline. Use this only for a transaction that a
+    /// lost cluster may have decided: its abort has to be [proven](crate::coordinator::check_decision), and a member without a vote may
+    /// have promised. If one member has committed, the decision is Commit. That Commit also waits for all votes, because a read-only member
+    /// must not receive it.
     pub fn await_all_votes(&mut self) {
         self.reports = Some(PromiseReports::default());
     }
@@ -265,8 +265,8 @@ impl Transaction {
         }
     }
 
-    /// The record of the acknowledgements so far. The driver proposes it when it leaves the remaining deliveries to a later run, which then
-    /// skips these members. None if every member, or no member, still has to acknowledge.
+    /// The command that records the acknowledgements so far. The driver proposes it when it defers the remaining deliveries to a later run,
+    /// which then skips the members that have acknowledged. None if no member has acknowledged, or all have.
     pub fn acknowledged_so_far(&self) -> Option<Command> {
         let TransactionPhase::Completing { unacknowledged, .. } = &self.phase else {
             return None;
@@ -457,9 +457,9 @@ impl Transaction {
 
     fn adopt_record(&mut self, record: DecisionRecord) -> Vec<TransactionEffect> {
         if !record.is_for(self.request_hash) {
-            // The id belongs to another request, so this one can never commit. No Abort is delivered, because it names only the id
-            // and would reach members that promised for the other request. Members that promised for this one inquire with its
-            // hash.
+            // The id belongs to another request, so this request can never commit. The leader delivers no Abort, because an Abort names
+            // only the id and would reach members that promised for the other request. Members that promised for this request get their
+            // Abort by an inquiry, which carries the request hash.
             self.phase = TransactionPhase::Ended {
                 decision: record.decision_for(self.request_hash),
             };

@@ -60,7 +60,7 @@ pub enum Verdict {
 pub struct Tally {
     members: Members,
     votes: BTreeMap<ParticipantId, Option<Vote>>,
-    /// Numbers of missing votes and of Nos, so that a vote does not cost a scan of all votes.
+    /// Counts of missing votes and of No votes, so that counting a vote needs no scan.
     missing: usize,
     refused: usize,
 }
@@ -153,7 +153,7 @@ impl Tally {
     pub fn bound(&self) -> Members {
         let bound = |vote: &Option<Vote>| matches!(vote, None | Some(Vote::Yes));
         if self.votes.values().all(bound) {
-            // The shared list, which is compared by pointer.
+            // Returns the shared list, which has a fast path for comparisons by pointer.
             return self.members.clone();
         }
         self.votes

@@ -5,8 +5,8 @@
 //! at any moment. In every state R1-R7, R9, R11 and atomicity hold, and a key has one transaction. In every final state no branch is in
 //! doubt, nothing is held, and every member knows each decision. A scope also fails if it never reaches its expected outcomes.
 //!
-//! Left out are interactive transactions, a request that is repeated under its key with a new id, Raft, and durations: cluster time makes
-//! one step, and a branch in doubt may inquire at any moment.
+//! The model leaves out interactive transactions, a request that is repeated under its key with a new id, Raft, and durations: cluster time
+//! makes one step, and a branch in doubt may inquire at any moment.
 //!
 //! Without optimisation the scopes are narrower, so that they take seconds. `cargo test -p unanimo-core --release --test model` explores
 //! the wide ones and prints how many states there are. `UNANIMO_MODEL_THREADS` and `UNANIMO_MODEL` (part of a scope's name) choose threads

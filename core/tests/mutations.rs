@@ -1,5 +1,5 @@
-//! `mutations.toml` lists changes that must turn tests red. This test checks that the files, functions and tests in it exist,
-//! so that renames update the list.
+//! `mutations.toml` lists code changes that must make tests fail. This test checks that the files, functions and tests in the list exist,
+//! so that a rename cannot leave it stale.
 
 #![allow(clippy::unwrap_used)]
 

@@ -236,7 +236,7 @@ fn a_registration_with_missing_records_or_from_a_copy_is_refused() {
     }
 }
 
-/// Unlike a participant with a journal of its own, they may change their addresses within a generation.
+/// Processes that share a journal may change their addresses within a generation, unlike a participant with its own journal.
 #[test]
 fn processes_with_a_shared_journal_replace_their_addresses_in_the_order_of_its_positions() {
     let one = |address, known| register(1, address, known);
@@ -828,9 +828,9 @@ fn closing_below(number: u8) -> Horizon {
     }
 }
 
-/// Logs that a leader may write: without acknowledgements of undecided transactions, without forgetting open or recent ones, and
-/// without binding keys that are already bound or releasing keys whose binding still counts. (Replayed after a later decision, such an
-/// acknowledgement would count.) Revocations are not undone, because a replay would repeat them.
+/// Logs that a correct leader may write. They never acknowledge an undecided transaction, because a replay after a later decision would
+/// count the acknowledgement. They never forget an open or recent transaction, bind a bound key, or release a key whose binding is still
+/// valid. They never undo a revocation, because a replay would restore it.
 fn logs() -> impl Strategy<Value = Vec<Command>> {
     let level = prop_oneof![
         Just(None),

@@ -88,7 +88,7 @@ calls! {
 }
 
 impl Call {
-    /// The call with this path of a request, such as `/unanimo.v1.Coordinator/Submit`.
+    /// The call for a request path, such as `/unanimo.v1.Coordinator/Submit`.
     ///
     /// None for a method that this version lacks, and for a method of another service on a participant's port. Only the server can
     /// distinguish the two: a coordinator answers both with `UNIMPLEMENTED`.

@@ -10,7 +10,7 @@ use crate::ParticipantId;
 pub enum Access {
     /// Never.
     Never,
-    /// Only with the names in the role: a participant or a node only for itself, a client only with the participants that it may use.
+    /// Only for the names in the caller's role: a participant or a node for itself, a client for the participants that it may use.
     Own,
     /// Always.
     Always,
@@ -31,7 +31,7 @@ pub struct Forbidden {
 pub enum Server {
     /// Any coordinator node.
     Node,
-    /// This participant. Votes and acknowledgements of others under its name do not count.
+    /// The named participant. Another server must not vote or acknowledge under its name.
     Participant(ParticipantId),
 }
 

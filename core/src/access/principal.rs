@@ -20,8 +20,8 @@ const SHOWN_CHARACTERS: usize = 300;
 /// `spiffe://demo/operator/alice`, `spiffe://demo/client/billing`.
 ///
 /// The URI of a restricted client also lists the participants that it may use: `spiffe://demo/client/billing/may-use/bank-north`. SPIFFE
-/// allows only one URI in a certificate. Every tool shows the restriction, every authority can issue it, and a version that does not know
-/// the syntax refuses the certificate instead of ignoring the restriction.
+/// allows only one URI in a certificate. Every tool shows the restriction, every certificate authority can issue it, and a version that
+/// does not know the syntax refuses the certificate instead of ignoring the restriction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Principal {
     cluster: ClusterId,

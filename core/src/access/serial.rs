@@ -1,4 +1,4 @@
-//! Serial numbers of certificates in one spelling, because tools print them differently.
+//! Certificate serial numbers in a canonical form, because tools print them differently.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -22,7 +22,7 @@ pub struct SerialError {
     text: String,
 }
 
-/// Normalizes to whole bytes without leading zero bytes, in capital letters. Some tools write colons and small letters.
+/// Normalizes to whole bytes without leading zero bytes, in upper case. Some tools write colons and lower case.
 impl FromStr for SerialNumber {
     type Err = SerialError;
 

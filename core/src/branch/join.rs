@@ -22,7 +22,7 @@ fn refused(reason: &str) -> JoinAnswer {
     }
 }
 
-/// Releases work for which no Yes was sent, after the effects `then`.
+/// Emits the effects `then`, and releases work for which no Yes was sent.
 fn release(transaction: TransactionId, work: Work, reason: &str, then: BranchEffects) -> Transition {
     match work {
         Work::Read => finish_aborted(transaction, reason, then),

@@ -51,7 +51,7 @@ pub struct PrepareRequest {
 }
 
 impl PrepareRequest {
-    /// The promise that answers this request.
+    /// Converts this request into the content of its Prepared record.
     pub fn into_promise(self, redo: Bytes, now: Timestamp) -> Prepared {
         Prepared {
             cluster: self.cluster,
@@ -154,8 +154,8 @@ pub enum BranchEffect {
     /// Pass the operation to the resource manager and, if that takes holds, request its vote; continue with
     /// [`BranchInput::Resolved`].
     Prepare(Operation),
-    /// Pass an operation of an interactive transaction without holds to the resource manager, whose vote is requested later;
-    /// continue with [`BranchInput::Resolved`].
+    /// Pass an operation of an interactive transaction that has no holds yet to the resource manager; continue with
+    /// [`BranchInput::Resolved`]. The vote is requested later.
     Join(Operation),
     /// As `Join`, for a further operation of a transaction that has holds.
     Extend {

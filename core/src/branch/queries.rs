@@ -46,7 +46,7 @@ impl Branch {
         }
     }
 
-    /// Deadline of joined work, which the branch then aborts.
+    /// The deadline at which the branch aborts its joined work.
     pub fn join_deadline(&self) -> Option<Timestamp> {
         match &self.phase {
             Phase::Joining { request, .. } => Some(request.deadline),

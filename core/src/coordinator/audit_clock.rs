@@ -13,13 +13,13 @@ const SKEW: Duration = Duration::from_secs(60);
 /// unsuitable, because it lags long after an outage.
 #[derive(Clone, Debug, Default)]
 pub struct AuditClock {
-    /// The latest dated entries, some of which may not be recorded yet.
+    /// The latest entries that got a timestamp. Some may not be recorded yet.
     dated: VecDeque<AuditId>,
 }
 
 impl AuditClock {
-    /// The time of an entry: now, or just after the entries before it. A retry gets the same time, so the trail has the entry only once.
-    /// `recorded` has the ids of the trail.
+    /// The timestamp of an entry: `now`, or just after the preceding entries. A retry gets the same timestamp, so the trail deduplicates
+    /// it. `recorded` has the ids of the entries in the trail.
     pub fn date(&mut self, entry: AuditId, now: Timestamp, recorded: &BTreeSet<AuditId>) -> Timestamp {
         let known = || recorded.iter().chain(&self.dated);
         let is_same = |known: &&AuditId| (known.outcome, known.number) == (entry.outcome, entry.number);
@@ -27,7 +27,7 @@ impl AuditClock {
             return earlier.time;
         }
         let next = known().map(|known| known.time.after(Duration::from_millis(1)));
-        // An entry from a clock that was far ahead does not move later entries.
+        // Ignores timestamps from a clock that was far ahead, so that they do not shift all later entries.
         let next = next.filter(|next| *next <= now.after(SKEW)).max();
         let time = next.map_or(now, |next| next.max(now));
         if self.dated.len() == AUDIT_TRAIL_LENGTH {

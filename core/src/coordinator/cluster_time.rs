@@ -2,7 +2,7 @@
 //!
 //! The table holds the time. The leader advances it, never past the clocks of a majority, and at most 1/[`CATCH_UP`] faster than its own
 //! monotonic clock. So clocks that jump forward close nothing early. Without a leader the time stands still, which only extends the
-//! retention of records. [`retained_for`] extends the retention window by what cluster time gains while it catches up.
+//! retention of records. [`retained_for`] extends the retention window to compensate for the faster rate during catch-up.
 
 use std::time::Duration;
 
@@ -18,13 +18,13 @@ pub struct WallClocks {
     pub own: Timestamp,
     /// The clocks of other voters.
     pub others: Vec<Timestamp>,
-    /// The number of voters, with the silent ones.
+    /// The number of voters, including those that did not answer.
     pub voters: usize,
 }
 
 impl WallClocks {
-    /// The lower and the upper median; none without a majority. Of two clocks one may be wrong, so the earlier one closes transactions, and
-    /// the later one limits how far ids may be ahead.
+    /// The lower and the upper median; none without a majority. If two clocks disagree, either may be wrong. So the lower median closes
+    /// transactions, and the upper median limits how far ids may be ahead.
     fn medians(&self) -> Option<(Timestamp, Timestamp)> {
         let mut clocks = self.others.clone();
         clocks.push(self.own);
@@ -104,10 +104,10 @@ impl ClusterClock {
         Some(Horizon { time, watermark })
     }
 
-    /// The first cluster time: that of the clocks, because no transaction can be closed early yet.
+    /// The initial cluster time, taken from the wall clocks. The jump is safe, because no transaction can be closed early yet.
     ///
-    /// The first proposal of a leader that loses its quorum for a moment may still be recorded later. So its next proposals advance from
-    /// the first one: if they took the time of the clocks again, a jump of the clocks in between could move the cluster time.
+    /// If a leader briefly loses its quorum, its first proposal may still be committed later. So its next proposals advance from the first
+    /// proposed time. Reading the wall clocks again would let a clock jump move cluster time.
     fn first_time(&mut self, low: Timestamp, window: Duration, now: Duration) -> Timestamp {
         match self.first {
             Some((time, since)) => next_time(time, low, now.saturating_sub(since), window),
@@ -125,13 +125,13 @@ impl ClusterClock {
     }
 }
 
-/// The next cluster time: ahead by little more than `elapsed`, at most by the longest step, and not past the majority's clocks.
+/// The next cluster time. It advances by slightly more than `elapsed`, capped by the maximum step and by the majority's clocks.
 fn next_time(known: Timestamp, low: Timestamp, elapsed: Duration, window: Duration) -> Timestamp {
     let step = (elapsed + elapsed / CATCH_UP).min(longest_time_step(window));
     low.min(known.after(step)).max(known)
 }
 
-/// Refuses a transaction without a record that is closed, or so far ahead that it could not be forgotten in time.
+/// Refuses a transaction without a record if its id is closed, or so far ahead that its record would outlast the retention window.
 pub fn check_age(
     transaction: TransactionId,
     horizon: Horizon,
@@ -231,7 +231,7 @@ mod tests {
         };
         assert_eq!(first(3, 500_000, SECOND), Some(at(500_000)));
         assert_eq!(first(3, 900_000, SECOND * 2), Some(at(501_015)));
-        // In another term the earlier proposal is recorded and known, or lost permanently.
+        // By a later term, the earlier proposal is either applied or permanently lost.
         assert_eq!(first(4, 900_000, SECOND * 2), Some(at(900_000)));
     }
 

@@ -88,8 +88,8 @@ pub enum CommitStep {
     Answer(Decision),
     /// Call [`commit`] again after a read barrier.
     ReadBarrier,
-    /// Join the active transaction, or start it. While another request is active under the id, either request may win the id: call
-    /// [`commit`] again after the active one has ended.
+    /// Join the active transaction, or start it. If another request is active under the id, either request may be the one that is decided:
+    /// call [`commit`] again after the active transaction has ended.
     JoinOrStart,
 }
 
@@ -110,7 +110,7 @@ pub fn commit<N: Node>(
             node.majority_time()
         })?;
     }
-    // Checked after the record: a retry gets its decision, also under lower limits.
+    // Checked after the record lookup, so that a retry gets its decision even if the limits were lowered.
     request.check(node.limits()).map_err(Refusal::from)?;
     if are_registered(node, request.members(), freshness)? {
         Ok(CommitStep::JoinOrStart)
@@ -235,12 +235,12 @@ pub enum AbortVotingStep {
     ReadBarrier,
     /// Request the abort from the active transaction, and answer with its decision. If it has all votes, it ignores the request.
     AbortActive,
-    /// Refuse: the votes of its members decide.
+    /// Refuse: no leader runs the transaction, so the votes of its members decide it.
     NotActive,
 }
 
-/// Aborts a transaction that waits for votes. One that no leader runs is not aborted: if all its members have promised, it commits at their
-/// first inquiry (R6).
+/// Aborts a transaction that waits for votes. A transaction that no leader runs is not aborted: if all its members have promised, it
+/// commits at their first inquiry (R6).
 ///
 /// # Errors
 ///
@@ -252,7 +252,7 @@ pub fn abort_voting<N: Node>(
     freshness: Freshness,
 ) -> Result<AbortVotingStep, N::Error> {
     let may_be_committed = may_have_lost(node, transaction)?;
-    // Read before the record: a transaction that ends in between has one.
+    // Read before the record: a transaction that ends between the two reads has a record.
     let is_active = node.is_active(transaction);
     Ok(match outcome(node, transaction, freshness)? {
         OutcomeStep::Answer(decision) => AbortVotingStep::Answer(decision),

@@ -1,12 +1,12 @@
-//! Rate limit for failures in the audit trail. The failures above it are counted.
+//! Rate limit for failed commands in the audit trail. Failures above the limit are only counted.
 
 use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const FAILURES_PER_MINUTE: u32 = 10;
 
-/// Limits how many failed commands of operators a node records, because a caller without the role could otherwise fill log and
-/// audit trail.
+/// Limits how many failed operator commands a node records, because an unauthorized caller could otherwise flood the log and the audit
+/// trail.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FailureQuota {
     /// The beginning of the current minute.

@@ -21,7 +21,8 @@ pub enum KeyStep {
     Bind {
         /// The binding.
         binding: Binding,
-        /// Whether the transaction is yet to be started. The node must admit it before the proposal: a refused request binds no key.
+        /// Whether the request starts a new transaction. If so, admission control must precede the proposal, so that a refused request
+        /// binds no key.
         starts: bool,
     },
 }
@@ -42,7 +43,7 @@ pub fn bind_key<N: Node>(
         others: BTreeSet::new(),
     };
     if let Lookup::Bound(known) = look_up(node.table(), key, &binding)? {
-        // A deposed leader may lack the binding of a caller without TLS, and would answer with that of another client.
+        // A deposed leader's stale table may lack the binding of a caller without TLS, so the lookup may have found another client's.
         let is_certain = known.request_hash == request_hash || known.owner.is_none() || client.is_some();
         return Ok(match freshness {
             Freshness::Applied if !is_certain => KeyStep::ReadBarrier,
@@ -60,7 +61,8 @@ pub fn bind_key<N: Node>(
     Ok(KeyStep::Bind { binding, starts })
 }
 
-/// The answer to a request whose key has this binding. None means the outcome of the bound transaction.
+/// The answer to a request whose key has this binding. None if the request matches the binding, and so gets the outcome of the bound
+/// transaction.
 pub fn resolve_key<N: Node>(
     node: &N,
     binding: &Binding,
@@ -82,8 +84,8 @@ pub fn resolve_key<N: Node>(
         }
         .into());
     }
-    // The cluster released the key when it forgot this transaction, and another request took it. So this transaction may have had an
-    // effect.
+    // The cluster may have released the key when it forgot this transaction, before another request bound it. So this transaction may have
+    // had an effect.
     let record = record.filter(|record| record.is_for(asked));
     let expired = || Refusal::Expired {
         transaction,

@@ -10,7 +10,7 @@ use crate::{AbortReason, Decision, Members, ParticipantId, RequestHash, Transact
 pub enum InquiryStep {
     /// Answer with this decision.
     Answer(Decision),
-    /// Call [`inquire`] again after a read barrier: an old leader must not adopt what a newer one runs or has decided.
+    /// Call [`inquire`] again after a read barrier: a deposed leader must not adopt a transaction that its successor runs or has decided.
     ReadBarrier,
     /// The transaction is active: the branch inquires again later.
     Undecided,
@@ -44,13 +44,13 @@ pub fn known_decision<N: Node>(
     if may_have_lost(node, transaction)? {
         return Err(Refusal::Lost { transaction }.into());
     }
-    // The cluster keeps a commit until every member has acknowledged it, and this member has not (R7). So any decision was an abort, and a
-    // closed transaction gets no other.
+    // The cluster keeps a commit until every member has acknowledged it, and this member has not (R7). So the transaction was aborted or
+    // never decided, and a closed transaction cannot commit.
     Ok(Some(Decision::Abort(AbortReason::Presumed)))
 }
 
-/// Refuses a participant whose [data is lost](crate::table::Registration::of_lost). The cluster may have forgotten commits that a copy of
-/// the data still has as promises, and would answer with Abort, because it has no record.
+/// Refuses a participant whose [data is lost](crate::table::Registration::of_lost). A copy of its data may still be in doubt about commits
+/// that the cluster has forgotten. Without a record, the cluster would wrongly answer Abort.
 ///
 /// Call this after looking up the decisions: the cluster forgets them only after the removal of the participant.
 pub fn check_inquirer<N: Node>(node: &N, inquirer: &ParticipantId) -> Result<(), N::Error> {

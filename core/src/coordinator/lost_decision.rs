@@ -1,13 +1,13 @@
-//! Transactions that a lost cluster may have decided, at the cluster that replaces it.
+//! Decides transactions that a lost cluster may have decided before this cluster replaced it.
 //!
-//! A cluster that was restored from a backup lacks the later decisions. Members may have applied them, and initiators know them, so for
-//! these transactions a missing record proves nothing, and an abort because of missing votes could contradict a commit. Their members still
-//! decide most of them (R6):
+//! A cluster that was restored from a backup lacks the decisions made after the backup. Members may have applied those decisions, and
+//! initiators may have received them. So a missing record proves nothing, and an abort for missing votes could contradict a commit. The
+//! members' votes still decide most of these transactions (R6):
 //!
 //! | The members | Decision |
 //! |---|---|
 //! | all have promised or committed | Commit: no member has aborted |
-//! | one has committed | Commit: a No is that of a member that only read |
+//! | one has committed | Commit: a No can only come from a read-only member |
 //! | one votes No, and the others that may have promised are in doubt | Abort: no member has committed |
 //! | anything else, such as a silent member | none, until the members report more or an operator decides |
 //!
@@ -23,14 +23,14 @@ use super::{Node, Refusal};
 use crate::table::{Proposal, View as _};
 use crate::{AbortReason, Decision, Members, PromiseReports, RequestHash, Timestamp, TransactionId};
 
-/// Whether the lost cluster that this one replaces may have decided a transaction without a record here.
+/// Whether a transaction without a record may have been decided by the lost cluster that this cluster replaces.
 pub fn may_have_lost<N: Node>(node: &N, transaction: TransactionId) -> Result<bool, N::Error> {
     let settings = node.table().settings()?;
     Ok(settings.is_some_and(|settings| settings.may_have_lost(transaction)))
 }
 
-/// Checks a decision before a leader proposes it. `reports` come with the votes behind the decision, and `inquired` are the members that
-/// have inquired about the transaction.
+/// Checks a decision before a leader proposes it. `reports` are the members' reports from their votes, and `inquired` returns the members
+/// that have inquired about the transaction.
 ///
 /// # Errors
 ///
@@ -49,7 +49,7 @@ pub fn check_decision<N: Node>(
     if !may_have_lost(node, transaction)? {
         return Ok(());
     }
-    // The unacknowledged members are all that may have promised.
+    // `unacknowledged` contains every member that may have promised.
     if is_refused && reports.exclude_commit(&proposal.unacknowledged, &inquired()) {
         return Ok(());
     }
@@ -76,7 +76,7 @@ pub struct InquiredRequest {
 pub enum ResolveStep {
     /// Answer with the recorded decision.
     Answer(Decision),
-    /// Refuse: no lost cluster may have decided the transaction, so its members decide.
+    /// Refuse: no lost cluster can have decided the transaction, so the votes of its members decide it.
     NotLost,
     /// Refuse: no member waits for the decision.
     NotInDoubt,
@@ -86,8 +86,8 @@ pub enum ResolveStep {
     Decide(Proposal),
 }
 
-/// Handles an operator's decision for a transaction that the lost cluster may have decided. `requests` are those under its id about which
-/// members have inquired.
+/// Handles an operator's decision for a transaction that the lost cluster may have decided. `requests` are the requests under its id about
+/// which members have inquired.
 ///
 /// Call this after a read barrier.
 ///
@@ -116,7 +116,7 @@ pub fn resolve<N: Node>(
         [] => return Ok(ResolveStep::NotInDoubt),
         [request] => request.request_hash,
         _ if decision.is_commit() => return Ok(ResolveStep::SeveralRequests),
-        // An abort holds for all requests under the id.
+        // An abort applies to all requests under the id.
         _ => RequestHash::NONE,
     };
     let all = |members: fn(&InquiredRequest) -> &Members| -> Members {

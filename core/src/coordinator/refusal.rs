@@ -21,12 +21,12 @@ pub enum Refusal {
         transaction: TransactionId,
         /// How far the id is ahead of a majority's clocks.
         ahead: Duration,
-        /// How far it may be.
+        /// The maximum by which an id may be ahead.
         tolerance: Duration,
     },
     /// The leader has yet to read the clocks of a majority. Nothing was started; a retry succeeds soon.
     TimeUnknown,
-    /// The id or the key belongs to another request. This one has no effect under it, and never will (R12).
+    /// The id or the key belongs to another request. This request has no effect, now or later (R12).
     Mismatch {
         /// The transaction of the other request.
         transaction: TransactionId,
@@ -42,7 +42,7 @@ pub enum Refusal {
     },
     /// The request is malformed or exceeds a limit. Nothing was started (R14).
     NotAllowed(RequestError),
-    /// The transaction is older than this cluster, and the lost cluster that this one replaces may have decided it otherwise.
+    /// The transaction is older than this cluster, and the lost predecessor may have decided it differently.
     Lost {
         /// The transaction.
         transaction: TransactionId,

@@ -218,7 +218,7 @@ fn an_undecided_transaction_is_adopted_after_a_read_barrier_and_a_closed_one_was
     let presumed = InquiryStep::Answer(Decision::Abort(AbortReason::Presumed));
     assert_eq!(inquire(&node, Freshness::Applied), Ok(presumed));
 
-    // The cluster replaces one that lost its data, and with it perhaps this decision.
+    // The cluster replaces a lost cluster, which may have decided this transaction.
     let lost = ClusterIdentity::from_u128(1);
     node.table.apply(&Command::Configure(Setting::Level {
         level: Level::HIGHEST,

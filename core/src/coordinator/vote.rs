@@ -1,4 +1,4 @@
-//! Which votes count: those of the registered generation (R11).
+//! Fencing of votes: only a participant's registered generation may vote (R11).
 
 use crate::table::{View, Witness};
 use crate::{Generation, ParticipantId};

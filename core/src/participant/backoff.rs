@@ -35,8 +35,8 @@ impl Backoff {
         pause
     }
 
-    /// Resets the backoff if the caller was idle for longer than the maximum delay: a retry would have been due sooner, so the failed work
-    /// has completed in another way. Returns whether it was reset.
+    /// Resets the backoff if the caller was idle for longer than the maximum delay. A retry would have been due by then, so the failed work
+    /// must have completed in another way. Returns whether the backoff was reset.
     pub fn reset_if_idle(&mut self, idle: Duration) -> bool {
         let is_over = idle > self.longest;
         if is_over {

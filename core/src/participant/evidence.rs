@@ -5,8 +5,8 @@ use crate::{Generation, Position, Vote};
 
 /// The witness of a vote: a Yes comes with the position of its Prepared record.
 ///
-/// `start` has the generation, and the end of the journal before this start. If the position of the promise is not in memory, that end
-/// replaces it: it is a valid lower bound.
+/// `start` has the generation, and the end of the journal before this start. If the position of the Prepared record is not in memory, the
+/// witness uses `start.position`, which is a valid lower bound.
 pub fn vote_witness(vote: &Vote, promised_at: Option<Position>, start: Witness) -> Option<Witness> {
     match vote {
         Vote::Yes => Some(Witness {
@@ -17,7 +17,8 @@ pub fn vote_witness(vote: &Vote, promised_at: Option<Position>, start: Witness) 
     }
 }
 
-/// The witness of an acknowledged Commit: how far the journal is durable, which every later generation has to reach.
+/// The witness of an acknowledged Commit: the durable end of the journal. Every later generation has to register with at least this
+/// position.
 ///
 /// None until the Registered record of this start is durable: without that record, the next start would register with an earlier position,
 /// the end of the journal before this start. The participant must not acknowledge the Commit yet, because the cluster may forget an

@@ -1,4 +1,4 @@
-//! When branches in doubt inquire, and with which backoff (R5).
+//! Schedules the inquiries of branches in doubt, with backoff (R5).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,8 +12,8 @@ pub const MAX_INQUIRIES: usize = 1024;
 /// First backoff after a round of inquiries without a decision. A healthy cluster decides with one quorum write.
 pub const FIRST_INQUIRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// Minimum of the first backoff after a refused inquiry.
-const SHORTEST_REFUSED: Duration = Duration::from_millis(100);
+/// Lower bound of the initial backoff after a refused inquiry.
+const MIN_REFUSAL_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The branches in doubt, and when each is due for an inquiry.
 ///
@@ -35,7 +35,7 @@ struct PendingInquiry {
 }
 
 impl InquirySchedule {
-    /// An empty schedule, in which a branch inquires after this time in doubt.
+    /// An empty schedule. A branch first inquires after `inquiry_after` in doubt.
     pub const fn new(inquiry_after: Duration) -> Self {
         Self {
             inquiry_after,
@@ -80,7 +80,7 @@ impl InquirySchedule {
         let Some(pending) = self.branches.get_mut(&transaction) else {
             return false;
         };
-        let first = self.inquiry_after.max(SHORTEST_REFUSED);
+        let first = self.inquiry_after.max(MIN_REFUSAL_BACKOFF);
         let pause = first.saturating_mul(2_u32.saturating_pow(pending.refusals));
         pending.due = now.saturating_add(pause.min(longest));
         pending.refusals += 1;
@@ -113,10 +113,10 @@ impl InquirySchedule {
     }
 }
 
-/// The branch that a Commit for this transaction addresses: its own.
+/// The branch to which a Commit for this transaction applies: the transaction's own branch.
 ///
-/// The function exists for the planted bug M15, which needs the branches in doubt. Few runs have two requests under one id, so a participant
-/// that only failed to compare their hashes would hardly ever commit a wrong branch.
+/// The function exists for the planted bug M15, which commits another branch in doubt instead. A mutant that only skipped the comparison of
+/// request hashes would hardly ever commit a wrong branch, because few runs have two requests under one id.
 pub fn commit_target(
     transaction: TransactionId,
     in_doubt: impl FnOnce() -> Vec<TransactionId>,

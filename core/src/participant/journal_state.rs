@@ -1,4 +1,4 @@
-//! The participant's own state in its journal, without its branches.
+//! The state of a participant that its journal records, other than branches: generation, cluster identity and watermark.
 
 use super::Watermark;
 use crate::table::ClusterIdentity;
@@ -14,8 +14,8 @@ pub struct DurableWatermark {
 }
 
 impl DurableWatermark {
-    /// The position before which the journal may be released, if a branch needs it from `needed` on. The Closed record stays: it
-    /// repeats the facts of released Started and Registered records.
+    /// The position before which the journal may be released. `needed` is the first record that a branch needs. The Closed record is
+    /// retained, because it repeats the facts of released Started and Registered records.
     pub fn release_before(self, needed: Option<Position>) -> Position {
         needed.map_or(self.position, |needed| needed.min(self.position))
     }

@@ -9,12 +9,12 @@ use crate::{Timestamp, TransactionId};
 /// its message may be late.
 const MARGIN: Duration = Duration::from_secs(10);
 
-/// The read-only branches that stay in memory, so that a new leader that requests a vote again gets the same one (R6). No record on disk
-/// has them.
+/// The read-only branches that stay in memory, so that a new leader that repeats a Prepare gets the same vote (R6). These branches have no
+/// journal record.
 #[derive(Clone, Debug, Default)]
 pub struct ReadOnlyBranches {
     max: usize,
-    /// With the deadlines of their Prepares, earliest first.
+    /// The branches with the deadlines of their Prepares, earliest first.
     branches: VecDeque<(Timestamp, TransactionId)>,
 }
 
@@ -27,7 +27,8 @@ impl ReadOnlyBranches {
         }
     }
 
-    /// Adds a branch, and returns those to forget: the expired ones, and past the maximum those with the earliest deadlines (R14).
+    /// Adds a branch, and returns the evicted branches: all that have expired and, above the limit, those with the earliest deadlines
+    /// (R14).
     pub fn insert(
         &mut self,
         transaction: TransactionId,
@@ -56,7 +57,7 @@ mod tests {
         let mut branches = ReadOnlyBranches::new(2);
         assert_eq!(branches.insert(transaction(1), second(20), second(1)), []);
         assert_eq!(branches.insert(transaction(2), second(10), second(1)), []);
-        // The earliest deadline goes first, not the earliest arrival.
+        // Eviction is by deadline, not by order of arrival.
         assert_eq!(
             branches.insert(transaction(3), second(30), second(1)),
             [transaction(2)]

@@ -19,7 +19,7 @@ pub struct Recovery {
 pub struct RecoveredBranch {
     /// The branch.
     pub branch: Branch,
-    /// Position of its last record: of a branch in doubt, that of its promise.
+    /// Position of the branch's last record, which is the Prepared record if the branch is in doubt.
     pub position: Position,
 }
 
@@ -74,7 +74,7 @@ impl Recovery {
 }
 
 impl RecoveredBranch {
-    /// The redo data with which the resource manager takes its holds again before any traffic, if the branch is in doubt (R3).
+    /// If the branch is in doubt, the redo data from which the resource manager restores its holds before the participant serves (R3).
     pub fn redo_to_restore(&self) -> Option<&Bytes> {
         let promise = self.branch.in_doubt()?;
         (!mutants::is_on(Mutant::M19)).then_some(&promise.redo)

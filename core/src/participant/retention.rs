@@ -1,61 +1,62 @@
-//! Which part of a participant's journal is needed (R7).
+//! Tracks which journal records a participant still needs, so that the older ones can be released (R7).
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::{Position, TransactionId};
 
-/// Maximum extents in the index; past it the index merges the two smallest neighbours. Every bookmark contains all extents, and its size
-/// must not grow with the retention window. The price: about a hundredth of the window is released late.
+/// Maximum extents in the index. Above the limit, the index merges the smallest pair of adjacent extents. Every bookmark contains all
+/// extents, and its size must not grow with the retention window. Merging delays the release of records by about 1% of the window.
 pub const MAX_EXTENTS: usize = 256;
 
-/// Maximum open promises that a bookmark names, oldest first. More are open only while many branches are in flight: a start then
-/// reads the journal from the first omitted promise on.
+/// Maximum Prepared records that a bookmark lists, oldest first. Only a large number of branches in flight exceeds the limit. Replay then
+/// reads the journal from the first omitted record on.
 const MAX_BOOKMARK_PROMISES: usize = 1024;
 
 /// The index of needed journal records: enough to retain every prepared branch, and to rebuild a lost branch table.
 ///
-/// A Prepared record is needed until the end of its branch is durable and stored in the branch table. The record of an end is needed
-/// until its transaction is closed. Everything before the first needed record can be released.
+/// An *end record* is the Committed or Aborted record of a branch. A Prepared record is needed until the branch's end record is durable and
+/// its outcome is in the branch table. An end record is needed until its transaction is closed. Everything before the first needed record
+/// can be released.
 #[derive(Clone, Debug, Default)]
 pub struct RetentionIndex {
-    /// Maximum ends of branches in one extent, which is released as a whole.
+    /// Maximum end records per extent. Extents are released whole.
     ends_per_extent: u64,
-    /// Prepared records of branches whose end is not stored.
+    /// Prepared records of branches whose outcome is not in the branch table yet.
     promises: BTreeMap<TransactionId, Position>,
-    /// Durable ends of branches, oldest first.
+    /// The extents of durable end records, oldest first.
     ends: VecDeque<Extent>,
-    /// The last of these ends.
+    /// The latest durable end record.
     last_end: Option<(Position, TransactionId)>,
 }
 
-/// An extent of the journal, with the branches that ended in it.
+/// A range of the journal, with a summary of its Committed and Aborted records (end records).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Extent {
-    /// Position of the first end.
+    /// Position of the first end record.
     pub first: Position,
-    /// Number of ends.
+    /// Number of end records.
     pub count: u64,
-    /// The highest transaction among them.
+    /// The highest transaction id in these records.
     pub highest: TransactionId,
 }
 
-/// The index as of the last end of a branch.
+/// A snapshot of the index as of the latest Committed or Aborted record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CoveredPart {
-    /// Position of the last end.
+    /// Position of that record.
     pub position: Position,
-    /// Its transaction.
+    /// The transaction of that record.
     pub transaction: TransactionId,
-    /// A start has to read the journal from here on.
+    /// The position from which replay reads every record.
     pub read_from: Position,
-    /// Open promises before that position.
+    /// The Prepared records before `read_from` that replay still needs.
     pub promises: Vec<Position>,
     /// Extents that are not released.
     pub ends: Vec<Extent>,
 }
 
 impl RetentionIndex {
-    /// An empty index. Larger extents make the index smaller, and release the journal later.
+    /// An empty index. With larger extents the index is smaller, and the journal is released later.
     pub fn new(ends_per_extent: u64) -> Self {
         Self {
             ends_per_extent,
@@ -63,7 +64,7 @@ impl RetentionIndex {
         }
     }
 
-    /// The index as of this last end. Its open promises are missing: replay reads their records and adds them.
+    /// Restores the index from a bookmark, without its Prepared records: replay reads and adds them.
     pub fn resume(
         ends_per_extent: u64,
         ends: impl IntoIterator<Item = Extent>,
@@ -77,12 +78,12 @@ impl RetentionIndex {
         }
     }
 
-    /// A Prepared record is appended.
+    /// Adds a Prepared record that was appended to the journal.
     pub fn prepared(&mut self, position: Position, transaction: TransactionId) {
         self.promises.insert(transaction, position);
     }
 
-    /// The end of a branch is durable. Ends arrive in journal order.
+    /// Adds a durable Committed or Aborted record. Must be called in journal order.
     pub fn ended(&mut self, position: Position, transaction: TransactionId) {
         self.last_end = Some((position, transaction));
         match self.ends.back_mut() {
@@ -101,12 +102,12 @@ impl RetentionIndex {
         }
     }
 
-    /// The branch table has the end of this branch.
+    /// Drops the branch's Prepared record from the index, once the branch table has its outcome.
     pub fn stored(&mut self, transaction: TransactionId) {
         self.promises.remove(&transaction);
     }
 
-    /// The first record that is needed once everything below the durable watermark is closed; none if no record is.
+    /// The first record that is still needed under the durable watermark `below`; none if no record is needed.
     pub fn first_needed(&mut self, below: TransactionId) -> Option<Position> {
         while self.ends.front().is_some_and(|extent| extent.highest < below) {
             self.ends.pop_front();
@@ -115,7 +116,8 @@ impl RetentionIndex {
         self.promises.values().copied().chain(ends).min()
     }
 
-    /// The index as of the last end, for a bookmark. None before any branch has ended. The branch table must have that end.
+    /// A snapshot of the index for a bookmark; none before any branch has ended. The branch table must already have the outcome in the
+    /// latest end record.
     pub fn covered_part(&self) -> Option<CoveredPart> {
         let (position, transaction) = self.last_end?;
         let earlier = self.promises.values().filter(|promise| **promise < position);
@@ -145,7 +147,7 @@ impl RetentionIndex {
         }
     }
 
-    /// The number of open promises and of extents.
+    /// The numbers of Prepared records and of extents in the index.
     pub fn sizes(&self) -> (usize, usize) {
         (self.promises.len(), self.ends.len())
     }
@@ -166,7 +168,7 @@ mod tests {
     fn an_end_is_needed_until_its_id_is_closed() {
         let mut index = RetentionIndex::new(ENDS_PER_EXTENT);
         assert_eq!(index.first_needed(transaction(1)), None);
-        // The highest id of the first extent stands in its middle.
+        // The highest id of the first extent is in its middle.
         let extent = ENDS_PER_EXTENT;
         for n in 0..2 * extent {
             let id = if n == extent / 2 { 10 * extent } else { n };
@@ -203,12 +205,12 @@ mod tests {
         assert!(index.covered_part().is_none());
         let open = MAX_BOOKMARK_PROMISES as u64 + 5;
         for n in 1..=open {
-            // The later a promise, the lower its id.
+            // Later Prepared records have lower ids.
             index.prepared(Position(n), transaction(10_000 - n));
         }
         index.ended(Position(open + 1), transaction(10_000 - 1));
         index.stored(transaction(10_000 - 1));
-        // A start reads everything after the last end anyway.
+        // Replay reads everything after the latest end record anyway.
         index.prepared(Position(open + 2), transaction(1));
         let part = index.covered_part().unwrap();
         let named = (2..open - 3).map(Position).collect::<Vec<_>>();

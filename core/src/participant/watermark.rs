@@ -71,16 +71,16 @@ impl Watermark {
         self.0 > Some(transaction)
     }
 
-    /// Whether an id lies too far ahead. A record of it would keep its part of the journal until the watermark gets there, and its
-    /// promise would never be decided, because coordinators check ids more strictly.
+    /// Whether an id is too far ahead. A record with this id would pin its part of the journal until the watermark passes the id. A branch
+    /// that promised would never get a decision, because coordinators check ids more strictly.
     pub fn is_far_ahead(self, transaction: TransactionId, now: Timestamp) -> bool {
-        // The clock may be a day behind (R8); the watermark's time has certainly passed.
+        // The local clock may be a day behind (R8), but the watermark's timestamp is certainly in the past.
         let now = self.0.map_or(now, |below| now.max(below.timestamp()));
         transaction.timestamp() > now.after(MAX_AHEAD)
     }
 
-    /// Decides about an input for a branch that the participant does not know. `durable` reads the watermark below which the participant
-    /// may have forgotten branches, and is called only if that matters.
+    /// Decides how to handle an input for an unknown branch. `durable` reads the watermark below which the participant may have forgotten
+    /// branches, and is called only when needed.
     pub fn admit(
         self,
         transaction: TransactionId,
@@ -92,7 +92,7 @@ impl Watermark {
         match (self.age(transaction, now), input) {
             (Age::Closed, BranchInput::Prepare(_) | BranchInput::Join(_)) => Admission::Expired,
             (Age::FarAhead, BranchInput::Prepare(_) | BranchInput::Join(_)) => Admission::Premature,
-            // No tombstone is needed: the participant refuses a Prepare that the Abort has overtaken, because of its id.
+            // No tombstone is needed: if the Abort has overtaken a Prepare, the participant refuses that Prepare by its id alone.
             (Age::Closed | Age::FarAhead, BranchInput::Abort) => Admission::Acknowledge,
             // A Commit implies a promise, and a promise is kept until its end is recorded (R1, R3). So a branch that is unknown and closed
             // was committed and forgotten. If the participant learnt the decision from an inquiry, the coordinator repeats the Commit until

@@ -7,7 +7,7 @@ use super::Command;
 const MAX_TRANSACTIONS: usize = 32;
 
 impl Command {
-    /// Merges the following command `next` into this one. False if that is impossible; then nothing is changed.
+    /// Merges the following command `next` into this one. Returns false, and changes nothing, if the commands cannot be merged.
     ///
     /// Only acknowledgements by the same members in the same generations can be merged. They are frequent: every committed transaction has
     /// one.

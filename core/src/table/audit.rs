@@ -7,7 +7,7 @@ const CALLER_BYTES: usize = 128;
 const COMMAND_BYTES: usize = 384;
 const FAILURE_BYTES: usize = 768;
 
-/// The outcome of a command. Each outcome has a share of the trail, so refused commands cannot displace those that had an effect.
+/// The outcome of a command. The trail has a quota per outcome, so refused commands cannot evict successful ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum CommandOutcome {
     /// The command was carried out.
@@ -16,7 +16,7 @@ pub enum CommandOutcome {
     Failed,
 }
 
-/// Identifies an entry. The order is that of the trail.
+/// Identifies an entry. Ids sort in the order of the trail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AuditId {
     /// The outcome of the command.
@@ -45,7 +45,7 @@ pub struct AuditEntry {
 }
 
 impl AuditEntry {
-    /// This entry with texts of bounded length, each on one line.
+    /// Truncates the texts of this entry, and keeps each on one line.
     #[must_use]
     pub fn bounded(self) -> Self {
         Self {
@@ -74,7 +74,7 @@ impl AuditEntry {
     }
 }
 
-/// Arguments come from callers, who must not be able to forge lines in a log or on a terminal.
+/// Prevents log injection: arguments come from callers, who must not be able to forge lines in a log or on a terminal.
 fn bounded(text: &str, limit: usize) -> String {
     const CUT: char = '…';
     let mut kept = String::new();

@@ -1,6 +1,6 @@
 //! The audit trail: the latest commands of operators.
 //!
-//! The trail is the set of the newest entries. The order in which replicas apply them, and repetitions, do not matter.
+//! The trail is the set of the newest entries, so adding an entry is idempotent and commutative.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ pub const AUDIT_TRAIL_LENGTH: usize = 1000;
 pub(super) fn add(known: &BTreeSet<AuditId>, entry: &AuditEntry) -> Vec<Change> {
     let id = entry.id();
     let oldest = known.first().filter(|_| known.len() >= AUDIT_TRAIL_LENGTH);
-    // An entry that was displaced must not come back when the log is replayed.
+    // Replaying the log must not restore an evicted entry.
     if known.contains(&id) || oldest.is_some_and(|oldest| id < *oldest) {
         return Vec::new();
     }
@@ -48,7 +48,7 @@ mod tests {
         let length = AUDIT_TRAIL_LENGTH as u64;
         let mut table = DecisionTable::new();
         table.apply(&Command::Audit(entry(7, None)));
-        // The oldest comes last, and every tenth twice.
+        // Adds the entries newest first, and every tenth entry twice.
         for time in (0..length + 5).rev() {
             for _ in 0..=u64::from(time % 10 == 0) {
                 table.apply(&Command::Audit(entry(time, Some("refused"))));

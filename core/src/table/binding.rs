@@ -1,8 +1,8 @@
 //! Bindings of idempotency keys to transactions (R12).
 //!
-//! A key belongs to the client that uses it first, and an equal key of another client is a separate key. A key that was bound without TLS,
-//! or below [`Level::OWNERSHIP`], has no owner and stands for its transaction whichever client uses it. A caller without TLS has no name,
-//! and finds the binding of its request whatever the owner is. So a client may repeat a request while its processes change to TLS or back.
+//! Keys are scoped to clients: equal keys of two clients are separate keys. A key that was bound without TLS, or below
+//! [`Level::OWNERSHIP`], has no owner and refers to the same transaction for every client. A caller without TLS is anonymous, and finds the
+//! binding of its request regardless of the owner. So a client may retry a request while its processes migrate to TLS or back.
 //!
 //! The first client's binding is in the shared slot of its key, which lists the other clients. The shared slot stays occupied while one of
 //! their bindings is in use. So a lookup finds all bindings without a scan, which could wait for the disk.

@@ -29,7 +29,7 @@ pub struct Proposal {
 }
 
 impl Proposal {
-    /// The record if this decision wins.
+    /// The record that the table stores if the transaction has no earlier decision.
     pub fn record(&self) -> DecisionRecord {
         DecisionRecord {
             decision: self.decision.clone(),
@@ -53,7 +53,7 @@ pub enum Command {
         transactions: Vec<TransactionId>,
         /// The members that have acknowledged all of them.
         participants: Members,
-        /// The ends of their journals at that time, which include the records of the decisions. Some members may not report them.
+        /// The ends of the members' journals when they acknowledged, after the records of the decisions. A member may omit its position.
         witnesses: BTreeMap<ParticipantId, Witness>,
     },
     /// Register a participant.
@@ -121,11 +121,11 @@ pub enum CommandResult {
     Acknowledged,
     /// The horizon has reached at least the proposed one.
     Advanced,
-    /// The table has forgotten the transactions that it may forget.
+    /// The table has forgotten those of the transactions that were eligible.
     Forgotten,
     /// The binding of the key: the proposed or an earlier one.
     Bound(Binding),
-    /// The table has released the keys that it may release.
+    /// The table has released those of the keys that were eligible.
     Released,
     /// The participant is registered.
     Registered,
@@ -138,7 +138,7 @@ pub enum CommandResult {
     Configured(Option<Settings>),
     /// The participant is not registered.
     Unregistered,
-    /// The entry is in the audit trail, or was displaced by later ones.
+    /// The entry is in the audit trail, or was evicted by later entries.
     Audited,
     /// The certificate is revoked, has expired, or is accepted again.
     Revoked,

@@ -46,14 +46,14 @@ impl FromStr for ClusterIdentity {
     }
 }
 
-/// A malformed identity. An operator types only that of a lost cluster, which `unanimo status` does not show.
+/// A malformed identity. Operators only enter the identity of a lost cluster, which `unanimo status` does not show.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{text:?} is no cluster identity: use the 32 hexadecimal digits from the errors of its participants")]
 pub struct IdentityError {
     text: String,
 }
 
-/// The identities of lost clusters that a cluster replaces, the latest first. Once it is full, the earliest is dropped.
+/// The identities of the lost clusters that a cluster replaces, latest first. A full list drops its oldest entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Predecessors([Option<ClusterIdentity>; 4]);
 

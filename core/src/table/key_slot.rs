@@ -23,7 +23,7 @@ pub struct Binding {
 pub struct KeySlot {
     /// The key.
     pub key: IdempotencyKey,
-    /// None in the shared slot, which the first client that uses the key takes.
+    /// The client of the slot. None for the key's shared slot, which the first client to use the key occupies.
     pub client: Option<ClientId>,
 }
 
@@ -35,7 +35,7 @@ impl From<IdempotencyKey> for KeySlot {
 }
 
 impl KeySlot {
-    /// The slot of a client that does not have the shared one.
+    /// A client's own slot, used if another client occupies the shared slot.
     pub(super) fn of(key: &IdempotencyKey, client: &ClientId) -> Self {
         let (key, client) = (key.clone(), Some(client.clone()));
         Self { key, client }

@@ -44,7 +44,7 @@ impl DecisionRecord {
         self.unacknowledged.is_empty()
     }
 
-    /// Whether every member has to acknowledge the decision. An abort need not reach a member: one that has promised inquires.
+    /// Whether every member has to acknowledge the decision. An abort need not be delivered, because a member in doubt inquires.
     pub fn needs_acknowledgements(&self) -> bool {
         self.decision.is_commit()
     }
@@ -52,8 +52,8 @@ impl DecisionRecord {
     /// Whether the record may be forgotten (R7): the id is closed, so nothing is decided under it again, and a whole retention
     /// window has passed since it was recorded, independent of the timestamp in the id.
     ///
-    /// The cluster answers an inquiry about a closed transaction without a record with Abort. So it keeps a commit until every member has
-    /// acknowledged it, but not an abort.
+    /// The cluster answers an inquiry about a closed transaction without a record with Abort (presumed abort). So it must keep a commit
+    /// until every member has acknowledged it, but may forget an unacknowledged abort.
     pub fn may_be_forgotten(
         &self,
         transaction: TransactionId,
@@ -66,8 +66,8 @@ impl DecisionRecord {
     }
 }
 
-/// Evidence of a participant's journal. A participant that registers with less runs on an old copy of its data, and the cluster refuses it
-/// (R11).
+/// The high-water mark of a participant's journal. A participant that registers with a lower witness runs on an old copy of its data, and
+/// the cluster refuses it (R11).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Witness {
     /// The generation of the registration or vote.

@@ -28,7 +28,8 @@ pub enum Addresses {
     None,
     /// The address of the process with the participant's journal.
     One(String),
-    /// The addresses of equal processes that share the participant's journal, for example in a database. From [`Level::SHARED_JOURNAL`] on.
+    /// The addresses of equivalent processes that share the participant's journal, for example in a database. From
+    /// [`Level::SHARED_JOURNAL`] on.
     ///
     /// The generation and the positions belong to the journal, not to a process. So all processes register the same generation, and any of
     /// them registers the whole set when it changes. Each change takes a new position, like a promise. So a late registration is outdated

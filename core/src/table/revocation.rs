@@ -30,8 +30,8 @@ pub fn revoked_until(expires: Option<Timestamp>, now: Timestamp) -> Timestamp {
     expires.unwrap_or(latest).min(latest).after(DAY)
 }
 
-/// Whether an operator's certificate may revoke another one. Each can fill only half of the places that the others have left, so
-/// a leaked certificate cannot prevent its own revocation.
+/// Whether an operator's certificate may revoke another certificate. Each certificate may use only half of the capacity that the others
+/// have left, so a leaked certificate cannot fill the list to prevent its own revocation.
 pub fn may_revoke(revoked: &BTreeMap<SerialNumber, Revocation>, by: Option<&SerialNumber>) -> bool {
     let own = revoked.values().filter(|known| known.by.as_ref() == by);
     revoked.len() + own.count() < MAX_REVOKED

@@ -53,8 +53,8 @@ pub struct Settings {
     pub predecessors: Predecessors,
     /// The retention window of decisions and their idempotency keys.
     pub window: Duration,
-    /// Cluster time when the cluster formed or reached [`Level::SETTINGS`], or the first one after a restore; the epoch until then. The
-    /// retention of earlier records counts from here.
+    /// Cluster time when the cluster formed or reached [`Level::SETTINGS`], or the first cluster time after a restore. Until it is set,
+    /// this is the epoch. The retention of earlier records counts from here.
     pub since: Timestamp,
 }
 
@@ -65,7 +65,7 @@ impl Settings {
         now >= recorded.after(retained_for(self.window)) || mutants::is_on(Mutant::M31)
     }
 
-    /// Whether the lost cluster that this one replaces may have decided a transaction without a record here.
+    /// Whether a transaction without a record may have been decided by the lost cluster that this cluster replaces.
     ///
     /// The only evidence is the timestamp in the id. So this misses a transaction whose initiator's clock was ahead by more than the time
     /// from the loss to the first start of this cluster.
@@ -82,8 +82,8 @@ impl Settings {
         self.since != Timestamp::default()
     }
 
-    /// The horizon from which the leader advances. A restored cluster starts with the time of the clocks, like a new one, because the lost
-    /// one may have run for long after the backup, and after the restore.
+    /// The horizon from which the leader advances. Like a new cluster, a restored cluster takes its time from the wall clocks, because the
+    /// lost cluster may have run long after the backup, and even after the restore.
     pub(crate) fn counted_from(&self, known: Horizon) -> Horizon {
         match self.has_time() {
             true => known,
@@ -94,8 +94,8 @@ impl Settings {
         }
     }
 
-    /// The next horizon after `known`. A cluster that replaces a lost one closes no transaction for a whole retention window: a closed one
-    /// gets no decision, and members of the lost cluster's transactions need one.
+    /// Limits the horizon that follows `known`. A cluster that replaces a lost cluster closes no transaction for a whole retention window:
+    /// a closed transaction cannot be decided, and members of the lost cluster's transactions still need decisions.
     pub(crate) fn limit(&self, next: Horizon, known: Horizon) -> Horizon {
         let closes = self.has_time() && next.time >= self.since.after(retained_for(self.window));
         match self.predecessors.is_empty() || closes {
@@ -165,7 +165,7 @@ impl Setting {
                     ..known
                 })
             }
-            // Leaders propose these only once there are settings.
+            // Leaders propose these changes only after the cluster has settings.
             (Self::Window(_) | Self::Predecessor(_), None) => None,
         }
     }
@@ -181,13 +181,13 @@ pub fn time_step(window: Duration) -> Duration {
     (window / 100).clamp(SECOND, SECOND * 10)
 }
 
-/// Maximum step of cluster time. Records between two steps count from the first of them.
+/// Maximum step of cluster time. A record gets the time of the preceding step.
 pub fn longest_time_step(window: Duration) -> Duration {
     time_step(window) * 2
 }
 
-/// The retention window in cluster time, extended so that it lasts for the whole window by every clock: cluster time may run fast,
-/// and records between two steps count from the first of them.
+/// The retention window in cluster time, with a margin so that records last for the whole window by every clock: cluster time may run fast,
+/// and a record gets the time of the preceding step.
 ///
 /// [`apply`](super::apply) depends on the result, so a change of this formula needs a new [`Level`].
 pub fn retained_for(window: Duration) -> Duration {

@@ -27,7 +27,7 @@ pub(crate) struct RunningTransaction {
     pub(crate) transaction: Transaction,
     /// The members (as bits) that get their operations with the Prepare.
     with_operation: u8,
-    /// Other requests under the id. They wait until one of them is decided (R12).
+    /// Other requests under the same id, which wait until the transaction is decided (R12).
     rivals: BTreeSet<u8>,
 }
 
@@ -342,7 +342,7 @@ impl State {
         }
     }
 
-    /// The table has a decision: this one, or an earlier one of the transaction.
+    /// Handles the recorded decision: the proposed one, or an earlier decision of the transaction.
     fn decided(&mut self, model: &Protocol, transaction: u8, proposal: &Proposal, record: &DecisionRecord) {
         let request = model.names.number_of_request(record.request_hash);
         let outcome = Outcome {

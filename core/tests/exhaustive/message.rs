@@ -41,7 +41,7 @@ pub(crate) enum Message {
         vote: MemberVote,
         witness: Option<Witness>,
     },
-    /// Replaces a vote if the transaction is closed at the member.
+    /// Sent instead of a vote if the transaction is closed at the member.
     Expired,
     Acknowledged {
         witness: Option<Witness>,

@@ -1,10 +1,10 @@
 //! A model of the protocol for exhaustive exploration: every order of every step that a scope allows.
 //!
 //! [`State`] contains the real state machines of `unanimo-core`, and a driver without time and IO. A sent message stays in flight, so it
-//! may be late, lost or repeated. Records are durable only after a sync, and a crash loses any suffix of the others. Two nodes may believe
-//! that they lead.
+//! may be late, lost or repeated. Records are durable only after a sync, and a crash loses any suffix of the unsynced records. Two nodes
+//! may believe that they lead.
 //!
-//! What no single state shows, such as a second effect, is recorded in [`rule::Facts`] by the step that causes it.
+//! Violations that no single state shows, such as a duplicate effect, are recorded in [`rule::Facts`] by the step that causes them.
 
 mod coordinator;
 mod message;
@@ -202,7 +202,7 @@ impl Protocol {
             }
         }
         if state.faults.lost_processes > 0 {
-            // Only the first member loses processes, so that there are fewer states.
+            // Only the first member loses processes, which limits the state space.
             let (member, keep) = (0, 0..=state.member(0).tail.len());
             actions.extend(keep.map(|keep| Action::LoseProcess { member, keep }));
         }

@@ -68,7 +68,7 @@ pub(crate) struct Member {
     /// Pending Prepares, with their requests.
     callers: BTreeMap<u8, BTreeSet<(u8, u8)>>,
     /// Pending deliveries of decisions.
-    tellers: BTreeMap<u8, BTreeSet<u8>>,
+    pending_deliveries: BTreeMap<u8, BTreeSet<u8>>,
     /// The transactions with holds. In a `contended` scope there is at most one.
     pub(crate) holds: BTreeSet<u8>,
     pub(crate) work: BTreeSet<(u8, Work)>,
@@ -212,7 +212,7 @@ impl State {
             | Message::Expired
             | Message::Acknowledged { .. } => unreachable!("these go to nodes"),
         };
-        if self.is_turned_away(model, (node, member, transaction), &input) {
+        if self.is_rejected(model, (node, member, transaction), &input) {
             return;
         }
         let aborts = |input: &BranchInput| match input {
@@ -229,8 +229,12 @@ impl State {
     }
 
     fn teller(&mut self, member: u8, transaction: u8, node: u8) {
-        let tellers = self.member_mut(member).tellers.entry(transaction).or_default();
-        tellers.insert(node);
+        let pending_deliveries = self
+            .member_mut(member)
+            .pending_deliveries
+            .entry(transaction)
+            .or_default();
+        pending_deliveries.insert(node);
     }
 
     fn count_prepare(&self, model: &Protocol, member: u8, transaction: u8) {
@@ -245,7 +249,7 @@ impl State {
     }
 
     /// Refuses to start work for a closed id: a missing branch may have been forgotten (R7).
-    fn is_turned_away(
+    fn is_rejected(
         &mut self,
         model: &Protocol,
         (node, member, transaction): (u8, u8, u8),
@@ -273,7 +277,7 @@ impl State {
             Admission::Premature => unreachable!("all ids are of the same time"),
         };
         self.member_mut(member).callers.remove(&transaction);
-        self.member_mut(member).tellers.remove(&transaction);
+        self.member_mut(member).pending_deliveries.remove(&transaction);
         self.send(Envelope {
             node,
             member,
@@ -368,7 +372,7 @@ impl State {
         self.restart(model, member);
     }
 
-    /// A process dies with all that it had in memory, and another one that shares the durable state takes over, in the same generation.
+    /// A process crashes and loses its memory. Another process that shares the durable state takes over, in the same generation.
     pub(crate) fn lose_process(&mut self, model: &Protocol, member: u8, keep: usize) {
         self.lose_memory(model, member, keep);
         self.recover(model, member);
@@ -379,7 +383,7 @@ impl State {
         survivor.disk.push(Record::Registered { generation, identity });
     }
 
-    /// The first `keep` of the records that are not synced survive.
+    /// Drops the volatile state. The first `keep` unsynced records survive.
     fn lose_memory(&mut self, model: &Protocol, member: u8, keep: usize) {
         let crashed = self.member_mut(member);
         if crashed
@@ -673,7 +677,7 @@ impl State {
                     }
                 }
                 BranchEffect::Acknowledge => {
-                    let waiting = changed.tellers.remove(&transaction);
+                    let waiting = changed.pending_deliveries.remove(&transaction);
                     for node in waiting.unwrap_or_default() {
                         self.acknowledge(model, node, member, transaction);
                     }
@@ -683,7 +687,7 @@ impl State {
                     self.inquire(model, member, transaction, node);
                 }
                 BranchEffect::Refuse(_) => {
-                    changed.tellers.remove(&transaction);
+                    changed.pending_deliveries.remove(&transaction);
                     // An old copy lacks its promise, and may get the decision before the cluster refuses the copy.
                     if changed.has_old_copy {
                         continue;

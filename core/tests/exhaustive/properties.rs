@@ -166,7 +166,7 @@ fn known_by_the_cluster(model: &Protocol, state: &State) -> bool {
 /// When no fault and no step is left, no branch is in doubt, no holds are left, and every member knows every decision. Transactions end
 /// without an initiator and without a deadline.
 fn everything_ends(model: &Protocol, state: &State) -> bool {
-    // A refused participant needs an operator, and keeps the others waiting until their deadline.
+    // A refused participant needs an operator, and blocks the other members until their deadline.
     let quiet = state
         .members
         .iter()

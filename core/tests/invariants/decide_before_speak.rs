@@ -1,4 +1,4 @@
-//! R2: no message or reply contains an outcome before the table has it, and all contain the same.
+//! R2: no message or reply contains an outcome before the table has it, and all messages agree on the outcome.
 
 use unanimo_core::{RequestHash, TransactionId};
 

@@ -1,4 +1,4 @@
-//! R9: a repeated message has the same effect and answer as a single one.
+//! R9: messages are idempotent. A duplicate has no further effect, and gets the same answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 

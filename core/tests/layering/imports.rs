@@ -1,8 +1,8 @@
 //! Import cycles between the modules of a crate.
 //!
-//! The rule: the imports between the files and subfolders of a folder form no cycle, with each subfolder as one part. Nor does a subfolder
-//! import from the module that contains it (`mod.rs`, `lib.rs`) if that module uses the subfolder. A single file may, for example the trait
-//! that it implements. So each part can be read, tested and moved without the parts that build on it.
+//! The rule: the imports between the files and subfolders of a folder form no cycle, where each subfolder counts as one part. A subfolder
+//! must not import from its parent module (`mod.rs`, `lib.rs`) if that module uses the subfolder. A single file may import from its parent,
+//! for example the trait that it implements. So each part can be read, tested and moved without the parts that build on it.
 //!
 //! An import is a path into the crate, in a `use` or in other code, but not in a macro's arguments. An item that a module re-exports
 //! counts for the module that defines it. Tests are left out.
@@ -17,7 +17,7 @@ type Path = Vec<String>;
 /// For each part of a folder the parts that it imports.
 type Graph = BTreeMap<String, BTreeSet<String>>;
 
-/// The module that contains a folder's parts, as one of them.
+/// The graph node for the parent module of a folder's parts.
 const CONTAINER: &str = "mod";
 
 /// The cycles in a crate with these sources (path below `src`, and text): the folder, and a shortest cycle through its parts.
@@ -159,7 +159,7 @@ impl Reader<'_> {
         let Some(target) = self.absolute(&path) else {
             return;
         };
-        // A re-export is no dependency.
+        // A re-export is not a dependency.
         if !is_public {
             self.uses.paths.insert(target.clone());
         }
@@ -207,7 +207,7 @@ impl<'ast> Visit<'ast> for Reader<'_> {
     }
 }
 
-/// A shortest cycle for each set of parts that reach each other.
+/// A shortest cycle in each strongly connected component.
 fn cycles_in(graph: &Graph) -> Vec<String> {
     let mut found = Vec::new();
     let mut reported = BTreeSet::new();
@@ -220,7 +220,7 @@ fn cycles_in(graph: &Graph) -> Vec<String> {
     found
 }
 
-/// The shortest way from a part back to itself.
+/// The shortest path from a part back to itself.
 fn shortest(graph: &Graph, start: &str) -> Option<Vec<String>> {
     let mut ways = vec![vec![start.to_owned()]];
     let mut seen = BTreeSet::new();

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 /// The crates of the workspace, each with its allowed dependencies in the workspace.
 const PLACES: [(&str, &[&str]); 25] = [
     ("unanimo-core", &[]),
-    // Without drivers, wire or disk, so that it compiles in seconds.
+    // No dependency on drivers, wire format or disk, so that it compiles in seconds.
     ("unanimo-simulation", &["unanimo-core"]),
     ("unanimo-journal", &[]),
     ("unanimo-table", &[]),
@@ -129,7 +129,7 @@ const PLACES: [(&str, &[&str]); 25] = [
     ),
     // The examples depend on it, so it may only use what they use anyway.
     ("local-processes", &["unanimo-coordinator", "unanimo-core"]),
-    // Without code.
+    // This crate has no code.
     ("workspace-hack", &[]),
 ];
 

@@ -1,4 +1,4 @@
-//! The faults stop: all nodes run, and unfinished work is retried. Then all transactions must end.
+//! The healing phase: the faults stop, all nodes run, and unfinished work is retried. Then all transactions must end.
 
 use unanimo_core::{BranchPhase, TransactionPhase};
 

@@ -28,8 +28,8 @@ const VOTING_TIME: Duration = Duration::from_millis(1000);
 pub(crate) struct RunningTransaction {
     pub(crate) transaction: Transaction,
     operations: BTreeMap<ParticipantId, Operation>,
-    /// Other requests under the same id. They wait for the decision: until then either request may commit, so a mismatch cannot be
-    /// answered (R12).
+    /// Other requests under the same id. They wait for the decision: until then either request may commit, so the leader cannot report a
+    /// mismatch (R12).
     rivals: Vec<RequestHash>,
 }
 
@@ -187,7 +187,7 @@ impl World {
     pub(super) fn table_with(&self, members: &Members) -> DecisionTable {
         let mut table = self.raft.table().clone();
         for participant in members {
-            // Outdated, and so without effect, if the participant has registered.
+            // If the participant has already registered, this registration is outdated and has no effect.
             let registration = Registration {
                 addresses: Addresses::One(participant.to_string()),
                 witness: Witness::default(),
@@ -369,7 +369,7 @@ impl World {
             return;
         }
         match (command, applied) {
-            // Only an initiator's abort of a transaction that the node did not run is proposed without a request.
+            // A proposal lacks a request only if an initiator aborts a transaction that the node did not run.
             (Command::Decide(proposal), CommandResult::Decided(record))
                 if proposal.request_hash == RequestHash::NONE =>
             {

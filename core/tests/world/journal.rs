@@ -1,4 +1,4 @@
-//! A participant's journal: records are durable after a sync, and a crash keeps any prefix of the others.
+//! A participant's journal: records are durable after a sync, and a crash keeps any prefix of the unsynced records.
 
 use unanimo_core::{Position, Record};
 
@@ -16,7 +16,7 @@ impl Journal {
         Position(self.records.len() as u64)
     }
 
-    /// The records after a restart, if no others reach the disk.
+    /// The records that survive a crash in which no unsynced record reaches the disk.
     pub(crate) fn durable(&self) -> &[Record] {
         &self.records[..self.durable]
     }

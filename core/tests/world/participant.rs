@@ -222,7 +222,7 @@ impl World {
         }
     }
 
-    /// Power loss: the disk has the synced records, and perhaps the first `keep` of the others.
+    /// Power loss: the disk keeps the synced records and the first `keep` unsynced records.
     pub(crate) fn crash_participant(&mut self, at: &ParticipantId, keep: usize) {
         let participant = self.participant_mut(at);
         let (kept, lost) = participant.journal.crash(keep);
@@ -249,7 +249,7 @@ impl World {
         });
     }
 
-    /// Recovery: branches from records, holds before traffic, the next generation before any message.
+    /// Recovery: rebuilds branches from records, restores holds before serving, and records the next generation before sending any message.
     pub(crate) fn restart_participant(&mut self, at: &ParticipantId) {
         let records = self.participant(at).journal.durable().to_vec();
         let mut state = JournalState::default();
@@ -476,7 +476,7 @@ impl World {
         self.reply(at, caller.address, id, message);
     }
 
-    /// The witness of an acknowledgement. An unregistered participant acknowledges without it, which spares scripts the registration.
+    /// The witness of an acknowledgement. An unregistered participant acknowledges without a witness, so that scripts need not register it.
     fn reaches(&self, at: &ParticipantId) -> Option<Witness> {
         let participant = self.participant(at);
         let (generation, durable) = (participant.start.generation, participant.journal.durable());

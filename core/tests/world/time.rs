@@ -1,4 +1,4 @@
-//! What depends on elapsed time: cluster time (R8), the watermark at a participant (R7), and when branches in doubt inquire (R5).
+//! Steps that depend on elapsed time: cluster time (R8), the watermark at a participant (R7), and inquiries of branches in doubt (R5).
 
 use std::time::Duration;
 

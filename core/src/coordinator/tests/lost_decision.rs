@@ -332,7 +332,7 @@ fn a_restored_cluster_may_have_lost_all_that_began_before_its_first_start() {
     };
     let first = next(Some(restored)).unwrap();
     assert_eq!((first.time, first.watermark), (started, known.watermark));
-    // The time of a cluster that replaces none does not jump.
+    // Cluster time does not jump in a cluster without a predecessor.
     assert_eq!(next(None).map(|horizon| horizon.time), Some(known.time));
     let running = Settings {
         since: first.time,
