@@ -1,4 +1,4 @@
-//! The command line, for programs that have it as a subcommand.
+//! The simulator's command line, which other programs can embed as a subcommand.
 
 use std::io::{self, Write as _};
 use std::path::PathBuf;

@@ -32,7 +32,7 @@ macro_rules! counted {
 
 counted! {
     /// Faults.
-    Trouble:
+    FaultCounter:
     Crash "crash";
     CrashAtAStep "crash_at_a_step";
     CrashOfAll "crash_of_all";

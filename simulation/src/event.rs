@@ -85,7 +85,7 @@ pub(crate) enum Event<'a> {
         node: Node,
         term: u64,
         last_index: u64,
-        /// Whether it has all committed entries.
+        /// Whether the new leader has all committed entries.
         complete: bool,
     },
     Resigned {
@@ -115,9 +115,9 @@ pub(crate) enum Event<'a> {
         node: Node,
         index: u64,
         entry: &'a Entry,
-        /// Whether no node has applied it before.
+        /// Whether this node is the first to apply the entry.
         first: bool,
-        /// Whether enough disks have it to prevent its loss.
+        /// Whether the entry is on enough disks that it cannot be lost.
         safe: bool,
         applied: Option<&'a CommandResult>,
         /// The previous record in the table.
@@ -148,7 +148,7 @@ pub(crate) enum Event<'a> {
         /// Interval before an unanswered call is repeated.
         attempt: Time,
     },
-    /// A vote reaches a run that collects them.
+    /// A vote reaches a run that is collecting votes.
     VoteReached {
         node: Node,
         /// The member that voted.
@@ -217,7 +217,7 @@ pub(crate) enum Event<'a> {
         at: u8,
         generation: Generation,
     },
-    /// Everything below is closed at this participant, durably.
+    /// The participant has made this watermark durable.
     Closed {
         at: u8,
         below: TransactionId,
@@ -302,7 +302,7 @@ impl Event<'_> {
         }
     }
 
-    /// Whether transcripts omit it: heartbeats and other routine events.
+    /// Whether transcripts omit the event, as they do heartbeats and other routine events.
     pub(crate) fn is_routine(&self) -> bool {
         match self {
             Self::Sent { message, .. } | Self::Delivered { message, .. } | Self::Dropped { message, .. } => {

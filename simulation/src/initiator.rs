@@ -16,7 +16,7 @@ use crate::schedule::{MS, Move, RequestKind, Time, Work};
 use crate::state::{Initiator, Stage};
 use crate::world::{Timer, World};
 
-const LONGEST_PAUSE: Time = 500 * MS;
+const MAX_BACKOFF: Time = 500 * MS;
 /// Timeout of an initiator's retry after the faults, if it has no outcome yet.
 const LAST_TIMEOUT: Time = 60_000 * MS;
 
@@ -181,7 +181,7 @@ impl World {
         match timer {
             Timer::CallTimedOut { call } if self.initiators[place].call == call => {
                 if let Stage::Joining(_) = self.initiators[place].stage {
-                    return self.give_up_joining(place);
+                    return self.abort_joining(place);
                 }
                 self.failed(place, None);
             }
@@ -253,13 +253,13 @@ impl World {
             return;
         };
         let Some((generation, JoinAnswer::Joined)) = answer else {
-            return self.give_up_joining(place);
+            return self.abort_joining(place);
         };
         let (who, _) = moves[which];
         let before = self.initiators[place].joined.insert(who, generation);
         // A participant that has restarted has lost the holds of earlier operations.
         if before.is_some_and(|before| before != generation) {
-            return self.give_up_joining(place);
+            return self.abort_joining(place);
         }
         let next = which + 1;
         self.initiators[place].stage = match (next < moves.len(), *aborts) {
@@ -271,7 +271,7 @@ impl World {
     }
 
     /// An operation has failed, may have failed, or was lost in a restart: the transaction can only be aborted.
-    fn give_up_joining(&mut self, place: usize) {
+    fn abort_joining(&mut self, place: usize) {
         self.initiators[place].stage = Stage::Aborting;
         self.attempt(place);
     }
@@ -283,7 +283,7 @@ impl World {
             return;
         }
         let is_final = why.is_some_and(RefusalReason::is_final);
-        initiator.may_have_started |= !is_final && !why.is_some_and(RefusalReason::is_harmless);
+        initiator.may_have_started |= !is_final && !why.is_some_and(RefusalReason::started_nothing);
         let conclusion = conclusion_from(initiator.earlier, initiator.may_have_started, why);
         // A final refusal ends the call. Only mutant M21 concludes Aborted without an answer.
         if is_final || conclusion == Conclusion::Aborted {
@@ -294,7 +294,7 @@ impl World {
         }
         let initiator = &mut self.initiators[place];
         let pause = initiator.pause;
-        initiator.pause = (pause * 2).min(LONGEST_PAUSE);
+        initiator.pause = (pause * 2).min(MAX_BACKOFF);
         if self.now + pause >= initiator.deadline {
             return self.conclude_own(place, conclusion);
         }
@@ -326,7 +326,7 @@ impl World {
             }
             RequestKind::Interactive { .. } | RequestKind::Abort { .. } | RequestKind::Ask => (None, None),
         };
-        let asked_again = self.initiators[place].does_not_know();
+        let asked_again = self.initiators[place].lacks_outcome();
         match conclusion {
             Conclusion::Unknown => self.watch.sometimes(Sometimes::OutcomeUnknownToItsInitiator),
             Conclusion::NotStarted => self.watch.sometimes(Sometimes::NotStartedReported),
@@ -346,7 +346,7 @@ impl World {
             conclusion: &conclusion,
         });
         self.initiators[place].conclusion = Some(conclusion);
-        // Repeated calls are not repeated again, so that their number is bounded.
+        // The application repeats each call at most once, which bounds the number of calls.
         let is_first = self.initiators[place].earlier != EarlierCall::SameId;
         let mut chance = Chance::of(self.schedule.seed, "lost result", u64::from(work.transaction));
         if self.is_faulty && is_first && chance.permille(self.knobs.lost_results) {
@@ -373,13 +373,13 @@ impl World {
     }
 
     /// Retries a call without an outcome.
-    pub(crate) fn ask_again(&mut self, place: usize) {
-        if self.initiators[place].does_not_know() {
+    pub(crate) fn retry_call(&mut self, place: usize) {
+        if self.initiators[place].lacks_outcome() {
             self.call_again(place, LAST_TIMEOUT);
         }
     }
 
-    /// Makes a call whose id an earlier one has used.
+    /// Makes a call that reuses the id of an earlier call.
     fn call_again(&mut self, place: usize, timeout: Time) {
         let initiator = &mut self.initiators[place];
         initiator.stage = match self.schedule.works[place].want {
@@ -394,7 +394,7 @@ impl World {
         initiator.since = self.now;
         initiator.earlier = EarlierCall::SameId;
         initiator.may_have_started = false;
-        initiator.pause = Initiator::FIRST_PAUSE;
+        initiator.pause = Initiator::INITIAL_BACKOFF;
         initiator.deadline = self.now + timeout;
         self.attempt(place);
     }

@@ -36,7 +36,7 @@ impl Journal {
         self.durable
     }
 
-    /// A sync of all records up to this position has succeeded.
+    /// Records a successful sync up to this position.
     pub(crate) fn synced(&mut self, upto: u64) {
         self.durable = self.durable.max(upto);
     }

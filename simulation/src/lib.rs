@@ -1,11 +1,11 @@
 //! Deterministic simulation of the whole protocol: coordinators, participants, initiators and faults in one process, in
 //! simulated time, reproducible from a seed.
 //!
-//! The state machines are the production ones of `unanimo-core`. Around them are models: a small Raft in place of openraft
-//! (`log`), the drivers of the coordinator and the participant (`coordinator`, `participant`), a journal that loses unsynced
-//! records (`journal`), a resource manager whose money is conserved (`bank`), and initiators that retry (`initiator`). The
-//! state of these nodes is in `state`, and `world` has the event queue and the network. A run has no threads, sockets or real clocks;
-//! time jumps from event to event, so a minute takes some milliseconds.
+//! The state machines are the production ones of `unanimo-core`. Around them are models: a small Raft in place of openraft (`log`), the
+//! drivers of the coordinator and the participant (`coordinator`, `participant`), a journal that loses unsynced records (`journal`), a
+//! resource manager whose money is conserved (`bank`), and initiators that retry (`initiator`). The state of these nodes is in `state`, and
+//! `world` has the event queue and the network. A run has no threads, sockets or real clocks; time jumps from event to event, so a
+//! simulated minute takes a few milliseconds.
 //!
 //! A run is a function of its `schedule`, which is data: it is drawn from a seed or read from a script. A schedule that
 //! violates a rule is shrunk by removing parts of it (`shrink`). The rules R1-R14 are checked after every step (`invariants`);

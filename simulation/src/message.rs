@@ -52,7 +52,7 @@ pub(crate) enum Ask {
     /// A participant registers at its address.
     Register(Command),
     /// A participant is in doubt.
-    Inquire(Rc<Vec<Question>>),
+    Inquire(Rc<Vec<BranchInquiry>>),
 }
 
 impl Ask {
@@ -101,8 +101,8 @@ impl RefusalReason {
         )
     }
 
-    /// Whether this call definitely has started nothing.
-    pub(crate) const fn is_harmless(self) -> bool {
+    /// Whether the refusal proves that this call has started nothing.
+    pub(crate) const fn started_nothing(self) -> bool {
         matches!(self, Self::NoLeader | Self::Overloaded | Self::Premature)
     }
 }
@@ -124,7 +124,7 @@ impl From<Refusal> for RefusalReason {
 
 /// A branch in doubt.
 #[derive(Clone, Debug)]
-pub(crate) struct Question {
+pub(crate) struct BranchInquiry {
     pub(crate) transaction: TransactionId,
     pub(crate) request_hash: RequestHash,
     pub(crate) members: Members,
@@ -142,7 +142,7 @@ pub(crate) enum Reply {
     /// None if the participant cannot take part at present, and has changed nothing.
     Joined(Option<(Generation, JoinAnswer)>),
     Voted(Vote, Option<Witness>),
-    /// The acknowledgement of a Commit has the end of the journal.
+    /// The acknowledgement of a Commit carries the end position of the journal.
     Acknowledged(Option<Witness>),
     /// A Prepare or a decision is refused.
     Refused {
@@ -153,11 +153,11 @@ pub(crate) enum Reply {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Message {
-    /// To a coordinator.
+    /// A call to a coordinator.
     Call { call: u64, ask: Ask },
     /// The reply to a `Call`.
     Answered { call: u64, answer: CoordinatorReply },
-    /// To a branch, from a coordinator or the application.
+    /// A call to a branch, from a coordinator or the application.
     Input {
         transaction: TransactionId,
         /// [`RequestHash::NONE`] for the application's own calls.
@@ -169,14 +169,14 @@ pub(crate) enum Message {
         input: BranchInput,
         watermark: Option<TransactionId>,
     },
-    /// To the caller of a branch. It has the ids of the call.
+    /// A branch's reply to its caller, with the ids of the call.
     Replied {
         transaction: TransactionId,
         request_hash: RequestHash,
         call: u64,
         reply: Reply,
     },
-    /// Between replicas of the log.
+    /// A message between replicas of the log.
     Log(LogMessage),
 }
 

@@ -70,7 +70,7 @@ pub(crate) fn hunt(only: &[String], max_runs: u64, is_json: bool) -> Result<bool
     Ok(all)
 }
 
-/// The run in which an assertion failed, and the line that names its place. A crash without both does not count as a find.
+/// The run in which an assertion failed, and the output line with its location. A crash without both does not count as a detection.
 #[cfg(any(test, feature = "mutants"))]
 fn panic_in(said: &str) -> Option<(u64, String)> {
     let what = said.lines().find(|line| line.contains("panicked at"))?;

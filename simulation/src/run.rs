@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use crate::counters::{Counters, Sometimes, Trouble};
+use crate::counters::{Counters, FaultCounter, Sometimes};
 use crate::schedule::{Fate, MessageKey, Schedule};
 use crate::watch::{BrokenInvariant, Hash, Transcript};
 use crate::world::World;
@@ -12,7 +12,7 @@ use crate::world::World;
 pub(crate) struct Outcome {
     pub(crate) broken: Option<BrokenInvariant>,
     pub(crate) counters: Counters<Sometimes>,
-    pub(crate) faults: Counters<Trouble>,
+    pub(crate) faults: Counters<FaultCounter>,
     pub(crate) simulated_us: u64,
     /// Number of decided transactions.
     pub(crate) transactions: u64,

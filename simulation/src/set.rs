@@ -8,13 +8,13 @@ use std::time::Instant;
 
 use serde_json::json;
 
-use crate::counters::{Counters, Sometimes, Trouble};
+use crate::counters::{Counters, FaultCounter, Sometimes};
 use crate::run::{Outcome, TranscriptFormat, run};
 use crate::schedule::draw;
 use crate::watch::BrokenInvariant;
 
 /// Minimum number of runs for which a counter at zero is an error.
-const ENOUGH: u64 = 1000;
+const MIN_RUNS_FOR_COVERAGE: u64 = 1000;
 
 /// The sum of many runs.
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ pub struct Report {
     pub transactions: u64,
     /// Number of events.
     pub events: u64,
-    faults: Counters<Trouble>,
+    faults: Counters<FaultCounter>,
     counters: Counters<Sometimes>,
     /// The seeds whose runs violated a rule.
     pub violations: Vec<(u64, BrokenInvariant)>,
@@ -77,7 +77,7 @@ impl Report {
 
     /// The counters at zero; empty for too few runs.
     pub fn missing(&self) -> Vec<&'static str> {
-        if self.seeds < ENOUGH {
+        if self.seeds < MIN_RUNS_FOR_COVERAGE {
             return Vec::new();
         }
         let mut missing = self.faults.missing();
@@ -185,16 +185,16 @@ mod tests {
     #[test]
     fn what_never_went_wrong_is_missing_as_what_never_happened_is() {
         let mut report = Report {
-            seeds: ENOUGH,
+            seeds: MIN_RUNS_FOR_COVERAGE,
             ..Report::default()
         };
-        report.faults.count(Trouble::ClockJump);
+        report.faults.count(FaultCounter::ClockJump);
         report.counters.count(Sometimes::Committed);
         let missing = report.missing();
         assert!(missing.contains(&"one_way_cut") && missing.contains(&"aborted"));
         assert!(!missing.contains(&"clock_jump") && !missing.contains(&"committed"));
         assert!(!report.is_valid());
-        report.seeds = ENOUGH - 1;
+        report.seeds = MIN_RUNS_FOR_COVERAGE - 1;
         assert!(report.is_valid(), "too few runs to require every counter");
     }
 }

@@ -12,7 +12,7 @@ use crate::schedule::{Fates, Knobs, Schedule};
 use crate::watch::BrokenInvariant;
 
 /// Maximum number of runs. The result is small enough to read by then.
-const MOST_RUNS: u32 = 4_000;
+const MAX_RUNS: u32 = 4_000;
 
 /// A schedule that violates a rule, while it is being shrunk.
 pub(crate) struct Shrinker {
@@ -50,9 +50,9 @@ impl Shrinker {
             fates: Fates::Listed(listed),
             ..self.schedule.clone()
         };
-        self.take_if_it_breaks(candidate.clone());
+        self.accept_if_failing(candidate.clone());
         candidate.knobs = knobs;
-        self.take_if_it_breaks(candidate);
+        self.accept_if_failing(candidate);
     }
 
     /// The smallest schedule found, the rule that it violates, and the number of runs.
@@ -64,7 +64,7 @@ impl Shrinker {
             self.without_works();
             self.without_fates();
             self.reset_knobs();
-            if self.size() >= before || self.runs >= MOST_RUNS {
+            if self.size() >= before || self.runs >= MAX_RUNS {
                 return (self.schedule, self.broken, self.runs);
             }
         }
@@ -81,8 +81,8 @@ impl Shrinker {
         fates + self.schedule.works.len() + self.schedule.faults.len() + changed.count()
     }
 
-    fn take_if_it_breaks(&mut self, candidate: Schedule) -> bool {
-        if self.runs >= MOST_RUNS {
+    fn accept_if_failing(&mut self, candidate: Schedule) -> bool {
+        if self.runs >= MAX_RUNS {
             return false;
         }
         self.runs += 1;
@@ -104,26 +104,26 @@ impl Shrinker {
         candidate.works.retain(|work| work.at_ms <= end_ms);
         candidate.faults.retain(|fault| fault.at_ms <= end_ms);
         if candidate != self.schedule {
-            self.take_if_it_breaks(candidate);
+            self.accept_if_failing(candidate);
         }
         for part in [2, 4, 8] {
             let mut candidate = self.schedule.clone();
             let until = &mut candidate.knobs.faults_until_ms;
             *until -= *until / part;
-            self.take_if_it_breaks(candidate);
+            self.accept_if_failing(candidate);
         }
     }
 
     fn without_faults(&mut self) {
         let count = self.schedule.faults.len();
-        self.leave_out(count, |schedule, from, to| {
+        self.remove_ranges(count, |schedule, from, to| {
             schedule.faults.drain(from..to);
         });
     }
 
     fn without_works(&mut self) {
         let count = self.schedule.works.len();
-        self.leave_out(count, |schedule, from, to| {
+        self.remove_ranges(count, |schedule, from, to| {
             schedule.works.drain(from..to);
         });
     }
@@ -133,7 +133,7 @@ impl Shrinker {
             return;
         };
         let count = fates.len();
-        self.leave_out(count, |schedule, from, to| {
+        self.remove_ranges(count, |schedule, from, to| {
             if let Fates::Listed(fates) = &mut schedule.fates {
                 let keys: Vec<_> = fates.keys().copied().skip(from).take(to - from).collect();
                 for key in keys {
@@ -144,7 +144,7 @@ impl Shrinker {
     }
 
     /// Removes ranges of a list, with decreasing lengths.
-    fn leave_out(&mut self, mut count: usize, leave: impl Fn(&mut Schedule, usize, usize)) {
+    fn remove_ranges(&mut self, mut count: usize, leave: impl Fn(&mut Schedule, usize, usize)) {
         let mut stretch = count.next_power_of_two();
         while stretch > 0 {
             let mut from = 0;
@@ -152,7 +152,7 @@ impl Shrinker {
                 let to = (from + stretch).min(count);
                 let mut candidate = self.schedule.clone();
                 leave(&mut candidate, from, to);
-                if self.take_if_it_breaks(candidate) {
+                if self.accept_if_failing(candidate) {
                     count -= to - from;
                 } else {
                     from = to;
@@ -171,7 +171,7 @@ impl Shrinker {
             };
             if *knob != usual && name != "faults_until_ms" {
                 *knob = usual;
-                self.take_if_it_breaks(candidate);
+                self.accept_if_failing(candidate);
             }
         }
     }

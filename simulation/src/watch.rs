@@ -4,7 +4,7 @@ use std::fmt::{self, Write as _};
 
 use unanimo_core::TransactionId;
 
-use crate::counters::{Counters, Sometimes, Trouble};
+use crate::counters::{Counters, FaultCounter, Sometimes};
 use crate::event::Event;
 use crate::invariants::{History, Invariants};
 use crate::names::Names;
@@ -58,7 +58,7 @@ pub(crate) struct Watch {
     pub(crate) now: Time,
     pub(crate) names: Names,
     pub(crate) counters: Counters<Sometimes>,
-    pub(crate) faults: Counters<Trouble>,
+    pub(crate) faults: Counters<FaultCounter>,
     pub(crate) history: History,
     pub(crate) transcript: Transcript,
     pub(crate) broken: Option<BrokenInvariant>,
@@ -88,7 +88,7 @@ impl Watch {
             self.counters.count(shown);
         }
         if matches!(event, Event::Crashed { left: Some(left), .. } if left.lost > 0) {
-            self.faults.count(Trouble::CrashesThatLostRecords);
+            self.faults.count(FaultCounter::CrashesThatLostRecords);
         }
         self.history.add(event, self.now);
         if let Some((invariant, what)) = self.invariants.observe(&self.history, event, self.now) {
@@ -134,7 +134,7 @@ impl Watch {
         self.counters.count(what);
     }
 
-    pub(crate) fn fault(&mut self, what: Trouble) {
+    pub(crate) fn fault(&mut self, what: FaultCounter) {
         self.faults.count(what);
     }
 }

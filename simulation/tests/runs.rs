@@ -101,7 +101,7 @@ fn what_a_script_found_once_does_not_come_back() {
     }
 }
 
-/// An artificial failure: a cluster without room for transactions that await acknowledgements never redelivers a lost decision.
+/// An artificial failure: with a limit of zero transactions awaiting acknowledgements, the cluster never redelivers a lost decision.
 #[test]
 fn a_failure_is_shrunk_to_a_script_that_shows_it() {
     let folder = std::env::temp_dir().join(format!("unanimo-shrink-{}", std::process::id()));
@@ -216,8 +216,7 @@ fn a_script_that_is_none_is_refused() {
     assert!(!output.status.success());
 }
 
-/// Scripts named after a planted bug were shrunk from a run with it, and find it. The others are regression tests of fixed
-/// bugs.
+/// A script named after a planted bug was shrunk from a run with that bug, and detects it. The other scripts are regression tests.
 #[cfg(feature = "mutants")]
 #[test]
 fn scripts_find_the_bugs_that_they_are_named_after() {

@@ -5,7 +5,7 @@ use unanimo_core::coordinator::{self, Freshness, InquiryStep};
 
 use super::requests::RequestStep;
 use crate::event::Event;
-use crate::message::{CoordinatorReply, InquiryAnswer, Question};
+use crate::message::{BranchInquiry, CoordinatorReply, InquiryAnswer};
 use crate::node::Node;
 use crate::world::World;
 
@@ -14,11 +14,11 @@ impl World {
     pub(super) fn inquired(
         &mut self,
         place: usize,
-        questions: &[Question],
+        questions: &[BranchInquiry],
         freshness: Freshness,
     ) -> RequestStep {
         let is_ready = self.coordinators[place].driver.ready.is_some();
-        let inquire = |world: &Self, of: &Question| {
+        let inquire = |world: &Self, of: &BranchInquiry| {
             let rules = world.rules(place);
             coordinator::inquire(&rules, of.transaction, of.request_hash, &of.members, freshness)
         };
@@ -44,8 +44,8 @@ impl World {
     }
 
     /// Adopts an undecided transaction. If the node is overloaded, the participant inquires again.
-    fn adopt(&mut self, place: usize, question: &Question) {
-        if self.coordinators[place].driver.ready.is_none() || !self.has_room(place) {
+    fn adopt(&mut self, place: usize, question: &BranchInquiry) {
+        if self.coordinators[place].driver.ready.is_none() || !self.has_capacity(place) {
             return;
         }
         let (transaction, request_hash) = (question.transaction, question.request_hash);

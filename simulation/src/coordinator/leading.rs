@@ -21,7 +21,7 @@ impl World {
         let has_quorum = self.has_quorum(place);
         let node = &mut self.coordinators[place];
         if !has_quorum {
-            self.no_longer_ready(place, "no majority answers");
+            self.clear_readiness(place, "no majority answers");
         } else if node.driver.ready.is_none() && !node.driver.becomes_ready {
             node.driver.becomes_ready = true;
             let term = node.replica.term;
@@ -45,7 +45,7 @@ impl World {
     }
 
     /// Drops all active transactions, which the next leader takes over.
-    pub(crate) fn no_longer_ready(&mut self, place: usize, why: &'static str) {
+    pub(crate) fn clear_readiness(&mut self, place: usize, why: &'static str) {
         let driver = &mut self.coordinators[place].driver;
         driver.becomes_ready = false;
         if driver.ready.take().is_none() {

@@ -84,7 +84,7 @@ impl World {
     }
 
     /// Continues after a proposal or a read barrier.
-    pub(crate) fn go_on(&mut self, place: usize, then: Continuation, passed: LogResult) {
+    pub(crate) fn run_continuation(&mut self, place: usize, then: Continuation, passed: LogResult) {
         match (then, passed) {
             (Continuation::Ready { term }, LogResult::Confirmed) => self.ready(place, term),
             (Continuation::Ready { .. }, _) => self.coordinators[place].driver.becomes_ready = false,

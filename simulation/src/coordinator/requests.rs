@@ -89,7 +89,7 @@ impl World {
                         self.bound(place, &binding, (*transaction, request), freshness)?
                     }
                     KeyStep::ReadBarrier => RequestStep::ReadBarrier,
-                    KeyStep::Bind { starts: true, .. } if !self.has_room(place) => {
+                    KeyStep::Bind { starts: true, .. } if !self.has_capacity(place) => {
                         return Err(RefusalReason::Overloaded);
                     }
                     KeyStep::Bind { binding, starts } => {
@@ -201,7 +201,7 @@ impl World {
                     true => Sometimes::DuplicateJoinedARun,
                     false => Sometimes::RivalRequestWaited,
                 });
-        } else if self.has_room(place) {
+        } else if self.has_capacity(place) {
             let begun = request.start(self.voting_deadline(place));
             self.start_run(place, begun);
         } else {
@@ -211,7 +211,7 @@ impl World {
     }
 
     /// Whether another transaction may start (R14).
-    pub(super) fn has_room(&self, place: usize) -> bool {
+    pub(super) fn has_capacity(&self, place: usize) -> bool {
         self.coordinators[place].in_flight() < self.knobs.in_flight
     }
 

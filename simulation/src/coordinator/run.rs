@@ -20,7 +20,7 @@ use crate::state::{Call, Caller, Continuation, Run, RunId};
 use crate::world::{Timer, World};
 
 /// Base of the exponential backoff of a refused call.
-const FIRST_PAUSE_MS: u64 = 20;
+const INITIAL_BACKOFF_MS: u64 = 20;
 
 impl World {
     /// The voting deadline of a transaction that starts now, by this node's clock.
@@ -170,7 +170,7 @@ impl World {
                 TransactionEffect::Ignored(_) => {}
                 TransactionEffect::Alarm(violation) => self.watch.alarm(node, id, &violation),
             }
-            if self.ends_here(node) {
+            if self.crash_point(node) {
                 return;
             }
         }
@@ -236,13 +236,14 @@ impl World {
         }
         for (member, message) in messages {
             self.send(me, member, message);
-            if self.ends_here(me) {
+            if self.crash_point(me) {
                 return;
             }
         }
     }
 
-    /// Continues with the result of a proposed decision or acknowledgement. If it is unknown, the next leader may know the decision.
+    /// Continues with the result of a proposed decision or acknowledgement. If the result is unknown, the next leader may have the
+    /// decision.
     pub(super) fn run_recorded(&mut self, place: usize, run: RunId, passed: LogResult) {
         let found = self.coordinators[place].driver.run(run);
         let Some(found) = found else { return };
@@ -316,7 +317,7 @@ impl World {
             }
             // A vote that does not count, or a refusal: the call is retried with backoff.
             (Reply::Voted(..) | Reply::Refused { .. }, Some(call)) => {
-                let pause = (FIRST_PAUSE_MS << call.attempts.min(10)).min(self.knobs.pause_max_ms);
+                let pause = (INITIAL_BACKOFF_MS << call.attempts.min(10)).min(self.knobs.pause_max_ms);
                 call.due = call.due.min(self.now + pause * MS);
                 let run = (id, run.number);
                 return self.wait(Node::Coordinator(place as u8), pause * MS, Timer::Retry { run });

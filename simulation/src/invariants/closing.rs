@@ -1,10 +1,9 @@
 //! R7: nothing is closed or forgotten before the retention window has passed; a commit is forgotten only once it is closed, and
 //! on the disk of every member that prepared; no transaction with a closed id is decided or started.
 //!
-//! The window is checked twice. By cluster time, the watermark stays behind by the window and a margin. By simulated time,
-//! which no node knows, it does not pass a cluster time that was read within the last window: transactions with an id from then
-//! or later are open, however the clocks have moved. An id that was behind cluster time when it was generated may be closed
-//! sooner.
+//! The window is checked twice. In cluster time, the watermark lags by the window plus a margin. In simulated time, which no node knows,
+//! the watermark does not pass any cluster time that a leader read within the last window. So transactions with ids from that time on stay
+//! open, however the clocks have moved. An id that was behind cluster time when it was generated may be closed sooner.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +11,7 @@ use std::time::Duration;
 use unanimo_core::table::{Command, CommandResult, Horizon};
 use unanimo_core::{Timestamp, TransactionId};
 
-use super::time::{DRIFT, HASTE, SLACK_MS};
+use super::time::{CATCH_UP_DIVISOR, DRIFT, SLACK_MS};
 use super::{History, Invariant, Verdict};
 use crate::event::{Event, ResourceCall};
 use crate::node::{Node, participant_place};
@@ -89,7 +88,7 @@ impl Invariant for RetentionWindow {
                 }
                 Ok(())
             }
-            // The disk may precede the last watermark.
+            // The replacement disk may be older than the last watermark.
             Event::DiskReplaced {
                 node: Node::Participant(at),
                 ..
@@ -110,7 +109,7 @@ impl Invariant for RetentionWindow {
 }
 
 impl RetentionWindow {
-    /// Checks that a time is closed only after the window has passed since it was read, apart from clock drift.
+    /// Checks that the watermark passes a cluster time only a whole window after a leader read that time, allowing for clock drift.
     fn lets_the_window_pass(&mut self, window: Duration, horizon: &Horizon, now: Time) -> Verdict {
         let window_ms = window.as_millis() as u64;
         let closed = |(time, _): &(Timestamp, Time)| *time < horizon.watermark.timestamp();
@@ -136,7 +135,7 @@ impl RetentionWindow {
 fn keeps_the_window(window: Duration, horizon: &Horizon) -> Verdict {
     let window_ms = window.as_millis() as u64;
     let kept_ms = horizon.time.since(horizon.watermark.timestamp()).as_millis() as u64;
-    if kept_ms >= window_ms + window_ms / HASTE {
+    if kept_ms >= window_ms + window_ms / CATCH_UP_DIVISOR {
         Ok(())
     } else {
         Err(format!("{kept_ms} ms are kept, and the window is {window_ms} ms"))

@@ -1,4 +1,4 @@
-//! R2: no message or reply contains an outcome before it is on the disks of a quorum, and all contain the same.
+//! R2: no message or reply contains an outcome before it is on the disks of a quorum, and all messages agree on the outcome.
 
 use unanimo_core::{BranchInput, RequestHash, TransactionId};
 
@@ -16,8 +16,8 @@ impl Invariant for DecideBeforeSpeak {
     fn observe(&mut self, history: &History, event: &Event<'_>, _: Time) -> Verdict {
         match event {
             Event::Sent { message, .. } => sent(history, message),
-            // The reply goes to the generation that inquired. If that generation runs from an old copy, it may inquire about a branch
-            // that it has acknowledged and lost, and is refused later in any case.
+            // The reply goes to the generation that inquired. A generation that runs from an old copy is exempt: it may inquire about a
+            // branch whose acknowledged outcome the copy lacks, and the cluster refuses it later anyway.
             Event::Delivered {
                 to,
                 message:

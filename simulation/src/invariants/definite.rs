@@ -1,5 +1,6 @@
-//! R13: an initiator's result is true, and "undecided" was true after its query had started. A definitely refused call has not
-//! started its request. If the result is "not started", no earlier call has either. An expired request is closed.
+//! R13: every result that an initiator gets is true, and "undecided" was true at some time after the query started. A call that was
+//! definitely refused has not started its request. After "not started", no earlier call has started it either. An expired request is
+//! closed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,11 +19,11 @@ use crate::schedule::Time;
 enum RequestState {
     /// The request may have been started, or may still be.
     Open,
-    /// The outcome was unknown once, or a call arrived twice: the answer to one copy says nothing about the other.
+    /// An earlier outcome was unknown, or a call arrived twice: the answer to one copy says nothing about the other.
     Uncertain,
     /// The call ended definitely, without having started the request.
     Refused,
-    /// Like `Refused`, and no call before `since`, when this one began, has started the request.
+    /// Like `Refused`, and no call before `since`, the start of this call, has started the request either.
     NotStarted { since: Time },
 }
 
@@ -155,7 +156,7 @@ impl Definite {
             was_closed: false,
         });
         submission.asked_at = now;
-        // A new call, after one that had started nothing.
+        // A new call, after a call that started nothing.
         if !submission.state.may_have_started() {
             submission.state = RequestState::Open;
         }
@@ -168,7 +169,7 @@ impl Definite {
     }
 
     /// The initiators with this request under this id, or under a key that may be bound to it.
-    fn askers_of(
+    fn submitters_of(
         &self,
         transaction: TransactionId,
         request_hash: RequestHash,
@@ -186,7 +187,8 @@ impl Definite {
         })
     }
 
-    /// Checks that some call may have started a committed request: it did not end definitely, and no later one received "not started".
+    /// Checks that some call may have started a committed request: that call was not definitely refused, and no later call received "not
+    /// started".
     fn was_started(&self, history: &History, transaction: TransactionId) -> Verdict {
         let Some(decided) = history.decided.get(&transaction) else {
             return Ok(());
@@ -194,7 +196,9 @@ impl Definite {
         if !decided.record.decision.is_commit() {
             return Ok(());
         }
-        let askers: Vec<_> = self.askers_of(transaction, decided.record.request_hash).collect();
+        let askers: Vec<_> = self
+            .submitters_of(transaction, decided.record.request_hash)
+            .collect();
         let not_started = askers.iter().filter_map(|one| match one.state {
             RequestState::NotStarted { since } => Some(since),
             RequestState::Open | RequestState::Uncertain | RequestState::Refused => None,
@@ -291,7 +295,7 @@ impl Definite {
         }
     }
 
-    /// Whether its id is closed, or another id to which its key may be bound.
+    /// Whether the request's id is closed, or any other id to which its key may be bound.
     fn is_closed(&self, history: &History, initiator: Node, transaction: TransactionId) -> bool {
         if history.is_closed(transaction) {
             return true;

@@ -1,4 +1,4 @@
-//! R9: a repeated message has the effect and the reply of a single one.
+//! R9: messages are idempotent. A duplicate has no further effect, and gets the same reply.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +40,7 @@ impl Invariant for ExactlyOnce {
                 changed: true,
                 ..
             } => Err("the effect happened twice".to_owned()),
-            // The restored disk may lack prepares that the replaced one had.
+            // The restored disk may lack Prepared records that the replaced disk had.
             Event::DiskReplaced {
                 node: Node::Participant(replaced),
                 ..

@@ -33,7 +33,7 @@ pub(crate) struct History {
     pub(crate) promised: BTreeMap<(u8, TransactionId), Prepared>,
     /// The commits on each participant's disk, with their journal positions.
     pub(crate) committed: BTreeMap<(u8, TransactionId), u64>,
-    /// Like `committed`, for each newest disk that an old copy has replaced.
+    /// The `committed` entries of each participant's newest disk, saved while an old copy replaces that disk.
     newest: BTreeMap<u8, BTreeMap<(u8, TransactionId), u64>>,
     /// Like `committed`, over all disks, because a disk that is not in use may be restored.
     pub(crate) ever_committed: BTreeSet<(u8, TransactionId)>,
@@ -45,7 +45,7 @@ pub(crate) struct History {
     pub(crate) time: Timestamp,
     /// The highest watermark that was recorded.
     pub(crate) watermark: Option<TransactionId>,
-    /// The committed index known in each term, and the term of the entry there.
+    /// For each term: the highest index known to be committed, and the term of that entry.
     pub(crate) committed_entries: BTreeMap<u64, (u64, u64)>,
     /// Participants that run from an old copy of their data and have not registered since. Their actions violate no rule,
     /// because the cluster ignores them until then (R11).

@@ -1,4 +1,4 @@
-//! R12: a key is bound to one transaction until that is closed, and its request is not refused until then.
+//! R12: a key stays bound to one transaction until that transaction is closed. Until then, retries of its request are not refused.
 
 use std::collections::BTreeMap;
 

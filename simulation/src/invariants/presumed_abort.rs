@@ -1,5 +1,4 @@
-//! R5: "no record" is never an answer. An inquiry is answered with Abort only if the table has it, or the transaction is
-//! closed.
+//! R5: "no record" is never an answer. An inquiry gets Abort only if the table records the abort, or the transaction is closed.
 
 use unanimo_core::TransactionId;
 

@@ -1,4 +1,4 @@
-//! R13: no initiator receives "unknown participant" for one that had registered before the call. The error is definite, so the
+//! R13: no initiator receives "unknown participant" for a participant that had registered before the call. The error is definite, so the
 //! initiator would not retry.
 
 use std::collections::BTreeSet;

@@ -1,6 +1,6 @@
-//! Tracks which members owe a leader their vote, for R6. A member is excused while the call or the reply is in transit or lost,
-//! its process has restarted since the call, its resource manager is working, or a record is being synced. Otherwise the member
-//! has received the call and could have answered.
+//! Tracks which members could have voted and did not, for R6. A missing vote is excused while the call or the reply is in transit or lost,
+//! the member has restarted since the call, its resource manager is working, or a record is being synced. Otherwise the member has received
+//! the call and could have answered.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use crate::event::Event;
 use crate::message::{Message, RefusalReason, Reply};
 use crate::node::{Node, participant_place};
 
-/// The state of one participant. Its pending calls and work end with its process; its prepares do not.
+/// The state of one participant. Its pending calls and work end with its process; its Prepared records survive.
 #[derive(Debug, Default)]
 struct Member {
     /// Unanswered Prepare calls, by caller.
@@ -20,7 +20,7 @@ struct Member {
     at_work: BTreeSet<TransactionId>,
     /// The position of the record for which each branch waits.
     recording: BTreeMap<TransactionId, u64>,
-    /// The prepares on the disk with which it runs.
+    /// The Prepared records on the disk in use.
     promised: BTreeSet<(TransactionId, RequestHash)>,
     /// The registered generations, each with the log index from which it counts.
     registered: BTreeMap<u64, Generation>,
@@ -148,7 +148,7 @@ impl Silence {
         }
     }
 
-    /// Whether the member has a call of this leader, and nothing prevents a reply.
+    /// Whether the member has an unanswered call from this leader, and nothing prevents a reply.
     pub(super) fn owes(
         &self,
         at: u8,

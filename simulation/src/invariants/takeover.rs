@@ -35,7 +35,7 @@ struct VotingRun {
 struct ExpiredDeadline {
     request_hash: RequestHash,
     has_lasted: bool,
-    /// The missing members that are excused: each was called until the end.
+    /// The members whose missing votes are excused. The leader kept calling each of them until the deadline.
     excused: BTreeSet<u8>,
 }
 

@@ -1,4 +1,4 @@
-//! R8: cluster time hardly runs faster than real time, whatever the clocks show.
+//! R8: cluster time runs at most slightly faster than real time, whatever the wall clocks show.
 
 use unanimo_core::Timestamp;
 use unanimo_core::table::Command;
@@ -12,7 +12,7 @@ pub(super) const SLACK_MS: u64 = 100;
 /// The maximum clock drift is the elapsed time divided by this.
 pub(super) const DRIFT: u64 = 100;
 /// The maximum gain of cluster time is the elapsed time divided by this.
-pub(super) const HASTE: u64 = 64;
+pub(super) const CATCH_UP_DIVISOR: u64 = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct SlowTime {
@@ -43,7 +43,7 @@ impl Invariant for SlowTime {
         let (began, at) = *self.first.get_or_insert(read);
         let passed_ms = (now - at) / 1000;
         let gained_ms = horizon.time.since(began).as_millis() as u64;
-        if gained_ms <= passed_ms + passed_ms / HASTE + passed_ms / DRIFT + SLACK_MS {
+        if gained_ms <= passed_ms + passed_ms / CATCH_UP_DIVISOR + passed_ms / DRIFT + SLACK_MS {
             Ok(())
         } else {
             Err(format!("{gained_ms} ms were recorded in {passed_ms} ms"))

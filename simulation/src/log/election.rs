@@ -64,7 +64,7 @@ impl World {
         replica.save_vote();
         let (term, last) = (replica.term, (replica.last_term(), replica.last_index()));
         self.note_leader_contact(place);
-        if self.ends_here(Self::node(place)) {
+        if self.crash_point(Self::node(place)) {
             return;
         }
         for other in self.others(place) {
@@ -95,13 +95,13 @@ impl World {
         let Role::Leader(leading) = role else { return };
         let node = Self::node(place);
         self.watch.happened(&Event::Resigned { node, term });
-        self.no_longer_ready(place, why);
+        self.clear_readiness(place, why);
         for then in leading.waiting.into_values() {
-            self.go_on(place, then, LogResult::Unknown);
+            self.run_continuation(place, then, LogResult::Unknown);
         }
         for barrier in leading.barriers {
             self.watch.sometimes(Sometimes::StaleLeaderFoundOut);
-            self.go_on(place, barrier.then, LogResult::Unknown);
+            self.run_continuation(place, barrier.then, LogResult::Unknown);
         }
     }
 
@@ -121,7 +121,7 @@ impl World {
         let term = replica.term;
         if granted {
             self.note_leader_contact(place);
-            if self.ends_here(Self::node(place)) {
+            if self.crash_point(Self::node(place)) {
                 return;
             }
         }
@@ -166,7 +166,7 @@ impl World {
         });
         replica.leader = Some(place as u8);
         let term = replica.term;
-        // A vote may arrive after others have led a later term, whose committed entries this node may lack.
+        // A vote may arrive after another node has led a later term, whose committed entries this node may lack.
         let complete = match commits.range(..term).next_back() {
             None => true,
             Some((_, &(index, of_term))) => {
@@ -180,7 +180,7 @@ impl World {
             last_index,
             complete,
         });
-        // A crash ends the role of a leader.
+        // A node that has crashed does not count as a leader.
         let count = self.coordinators.len();
         if (0..count).filter(|place| self.leads(*place)).count() > 1 {
             self.watch.sometimes(Sometimes::TwoLeadersAtOnce);

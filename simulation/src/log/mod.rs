@@ -1,8 +1,8 @@
 //! A small model of a replicated log: Raft as published, with full snapshots and without membership changes.
 //!
-//! The coordinator's commands go through it. A leader's entries may be lost with it or continued by the next one, two nodes may
-//! believe that they lead, replicas lag, and a crash loses unsynced entries. After every step the invariants check that the
-//! model keeps Raft's guarantees; see [`invariants::log`](crate::invariants).
+//! The log carries the coordinator's commands. A failed leader's entries may be lost or committed by its successor, two nodes may believe
+//! that they lead, replicas lag, and a crash loses unsynced entries. After every step the invariants check that the model keeps Raft's
+//! guarantees; see [`invariants::log`](crate::invariants).
 
 mod election;
 mod replication;
@@ -18,9 +18,9 @@ use crate::world::World;
 pub(crate) enum LogResult {
     /// The proposal was applied.
     Applied(CommandResult),
-    /// The barrier: this node still led, and has applied everything before.
+    /// The read barrier has passed: this node was still the leader, and has applied all earlier entries.
     Confirmed,
-    /// This node has lost the leadership, or the proposal timed out. It may still be applied.
+    /// This node has lost the leadership, or the proposal timed out. The proposal may still be applied.
     Unknown,
 }
 

@@ -39,7 +39,7 @@ impl World {
             let timeout = self.knobs.propose_timeout_ms * MS;
             self.wait(node, timeout, Timer::ProposalDue { term, index });
         }
-        if self.ends_here(node) {
+        if self.crash_point(node) {
             return;
         }
         for other in self.others(place) {
@@ -59,7 +59,7 @@ impl World {
         if let Some(then) = leading.waiting.remove(&index) {
             leading.given_up.insert(index);
             self.watch.sometimes(Sometimes::ProposalTimedOut);
-            self.go_on(place, then, LogResult::Unknown);
+            self.run_continuation(place, then, LogResult::Unknown);
         }
     }
 
@@ -87,7 +87,7 @@ impl World {
         if let Some(upto) = replica.syncing.take() {
             replica.durable = replica.durable.max(upto);
         }
-        if self.ends_here(node) {
+        if self.crash_point(node) {
             return;
         }
         self.sync_log(place);
@@ -173,7 +173,7 @@ impl World {
         let replica = &mut self.coordinators[place].replica;
         let commit = replica.commit;
         let Role::Leader(leading) = &mut replica.role else {
-            return self.go_on(place, then, LogResult::Unknown);
+            return self.run_continuation(place, then, LogResult::Unknown);
         };
         leading.round += 1;
         let (round, index) = (leading.round, commit.max(leading.first));
@@ -200,7 +200,7 @@ impl World {
                 return;
             };
             let barrier = leading.barriers.remove(first);
-            self.go_on(place, barrier.then, LogResult::Confirmed);
+            self.run_continuation(place, barrier.then, LogResult::Confirmed);
         }
     }
 
@@ -275,7 +275,7 @@ impl World {
         }
         self.sync_log(place);
         self.schedule_apply(place);
-        if !self.ends_here(Node::Coordinator(place as u8)) {
+        if !self.crash_point(Node::Coordinator(place as u8)) {
             self.confirm_entries(place, round);
         }
     }
@@ -401,7 +401,7 @@ impl World {
                 break;
             }
             self.apply_next(place);
-            self.ends_here(node);
+            self.crash_point(node);
         }
         if self.is_running(node, incarnation) {
             let replica = &mut self.coordinators[place].replica;
@@ -479,7 +479,7 @@ impl World {
                 self.watch.sometimes(Sometimes::TimedOutProposalApplied);
             }
             if let (Some(then), Some(applied)) = (leading.waiting.remove(&index), applied) {
-                self.go_on(place, then, LogResult::Applied(applied));
+                self.run_continuation(place, then, LogResult::Applied(applied));
             }
         }
     }
@@ -519,7 +519,7 @@ impl World {
                     }
                 }
                 Some(_) => {
-                    // Both proposals are of the same leader: a new one applies all earlier decisions before it starts
+                    // Both proposals come from the same leader, because a new leader applies all earlier decisions before it starts
                     // transactions.
                     self.watch.sometimes(Sometimes::SecondDecisionFoundTheFirst);
                     if proposal.decision.is_commit() && !record.decision.is_commit() {

@@ -136,8 +136,8 @@ impl World {
         }
     }
 
-    /// The reply to an input that no branch gets: its transaction is closed or too far ahead, the participant is not registered, or
-    /// there are too many branches.
+    /// The reply to an input that is rejected before it reaches a branch: its transaction is closed or too far ahead, the participant is
+    /// not registered, or there are too many branches.
     fn reply_without_branch(
         &mut self,
         place: usize,

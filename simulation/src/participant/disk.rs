@@ -7,7 +7,7 @@ use crate::node::Node;
 use crate::world::{Timer, World};
 
 impl World {
-    /// Writes the record. The branch gets its next input once a forced record is durable, and immediately after any other.
+    /// Writes the record. The branch waits for a forced record to be durable before its next input; it does not wait for other records.
     pub(super) fn record(&mut self, place: usize, id: TransactionId, record: Record) {
         let (is_promise, is_forced) = (matches!(record, Record::Prepared(..)), record.must_be_durable());
         let position = self.write(place, record, is_forced);
@@ -71,7 +71,7 @@ impl World {
             node.durable.apply(Position(position), record);
             self.watch.happened(&Event::OnDisk { at, position, record });
         }
-        if self.ends_here(me) {
+        if self.crash_point(me) {
             return;
         }
         self.after_sync(place, before);

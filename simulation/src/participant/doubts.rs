@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use unanimo_core::{BranchInput, RequestHash, TransactionId};
 
-use crate::message::{Ask, InquiryAnswer, Question};
+use crate::message::{Ask, BranchInquiry, InquiryAnswer};
 use crate::node::Node;
 use crate::schedule::{MS, Time};
 use crate::world::{Timer, World};
 
 /// Interval of the checks for branches that are due.
-const INQUIRE_EVERY: Time = 50 * MS;
+const INQUIRY_INTERVAL: Time = 50 * MS;
 /// Maximum backoff of a branch whose inquiries are refused.
-const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(5);
+const MAX_REFUSAL_BACKOFF: Duration = Duration::from_secs(5);
 
 impl World {
     /// Inquires about every branch that is due.
@@ -34,14 +34,14 @@ impl World {
                 self.participants[place].inquiry = call;
             }
         }
-        self.wait(Node::Participant(place as u8), INQUIRE_EVERY, Timer::Inquire);
+        self.wait(Node::Participant(place as u8), INQUIRY_INTERVAL, Timer::Inquire);
     }
 
     pub(super) fn question(&mut self, place: usize, transaction: TransactionId) {
         let node = &mut self.participants[place];
         let entry = node.branches.get(&transaction);
         let promise = entry.and_then(|entry| entry.branch.in_doubt());
-        node.questions.extend(promise.map(|promise| Question {
+        node.questions.extend(promise.map(|promise| BranchInquiry {
             transaction,
             request_hash: promise.request_hash,
             members: promise.members.clone(),
@@ -58,7 +58,7 @@ impl World {
             let node = &mut self.participants[place];
             match answer {
                 InquiryAnswer::Undecided => node.in_doubt.adopted(id),
-                InquiryAnswer::Refused(_) => _ = node.in_doubt.refused(id, now, REFUSED_PAUSE_MAX),
+                InquiryAnswer::Refused(_) => _ = node.in_doubt.refused(id, now, MAX_REFUSAL_BACKOFF),
                 InquiryAnswer::Decided(decision) => {
                     node.backoff.reset();
                     let input = BranchInput::Answered {

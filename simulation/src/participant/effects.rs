@@ -31,7 +31,7 @@ impl World {
                 BranchEffect::Ignored(_) => {}
                 answer => self.answer(place, id, &answer),
             }
-            if self.ends_here(node) {
+            if self.crash_point(node) {
                 return;
             }
         }
@@ -152,7 +152,7 @@ impl World {
             changed: balance != before,
             balance,
         });
-        if !self.ends_here(Node::Participant(place as u8)) {
+        if !self.crash_point(Node::Participant(place as u8)) {
             self.step_branch(place, transaction, input, None);
         } else if what == ResourceCall::Commit {
             self.watch.sometimes(Sometimes::CrashedBetweenEffectAndRecord);

@@ -15,7 +15,7 @@ use crate::state::{BranchEntry, Participant};
 use crate::world::{Timer, World};
 
 /// Retry interval of a registration.
-const REGISTER_AGAIN_MS: u64 = 200;
+const REGISTRATION_RETRY_MS: u64 = 200;
 
 impl World {
     pub(crate) fn crash_participant(&mut self, place: usize, keep: u64) {
@@ -71,7 +71,7 @@ impl World {
 
     pub(crate) fn start_participant(&mut self, place: usize) {
         let (at, me) = (place as u8, Node::Participant(place as u8));
-        if self.ends_here(me) {
+        if self.crash_point(me) {
             return;
         }
         let ((incarnation, _), now) = (self.incarnation(me), Duration::from_micros(self.now));
@@ -127,10 +127,10 @@ impl World {
         self.write(place, record, true);
         self.inquire(place);
         self.forget(place);
-        self.ends_here(me);
+        self.crash_point(me);
     }
 
-    /// Called after a sync, with the journal's state before it: the start, the registration or a watermark may be durable.
+    /// Called after a sync, which may have made the start, the registration or a watermark durable. `before` is the state before the sync.
     pub(super) fn after_sync(&mut self, place: usize, before: JournalState) {
         let (at, node) = (place as u8, &mut self.participants[place]);
         let (generation, state) = (node.start.generation, node.durable.state);
@@ -168,7 +168,7 @@ impl World {
             };
             self.call_coordinator(place, Ask::Register(command));
             let me = Node::Participant(place as u8);
-            self.wait(me, REGISTER_AGAIN_MS * MS, Timer::Register);
+            self.wait(me, REGISTRATION_RETRY_MS * MS, Timer::Register);
         }
     }
 
@@ -182,7 +182,7 @@ impl World {
         if is_newest {
             let (generation, identity) = (node.start.generation, None);
             self.write(place, Record::Registered { generation, identity }, true);
-            self.ends_here(me);
+            self.crash_point(me);
             return;
         }
         // The participant runs from an old copy of its data, and stops. An operator restores the newest disk.

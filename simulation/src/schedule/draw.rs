@@ -168,7 +168,7 @@ fn draw_transaction(
             false => at_ms.saturating_sub(apart),
         };
         let moves = match chance.permille(500) {
-            // Clients in plain text differ only in their requests, and no other request has this amount.
+            // Without TLS only the request distinguishes clients, so this request has a unique amount.
             _ if certified < 1_000 => vec![(0, Move::By(-9)), (1, Move::By(9))],
             true => moves.clone(),
             false => draw_moves(knobs.participants, &mut chance),
@@ -309,8 +309,8 @@ fn draw_cut(
     (from, to)
 }
 
-/// A participant that loses its unsynced records in crashes while all messages to it are replayed, and another that is slow: the
-/// first receives repeated Prepares for lost branches while the votes of the other are missing.
+/// Crashes a participant with loss of its unsynced records, replays all messages to it, and slows down a second participant. The first then
+/// receives repeated Prepares for lost branches while the second's votes are missing.
 fn draw_memory_loss(at_ms: u64, knobs: &Knobs, chance: &mut Chance, faults: &mut Vec<Fault>) {
     let forgetful = chance.below(knobs.participants);
     let slow = (forgetful + 1 + chance.below(knobs.participants - 1)) % knobs.participants;
@@ -338,7 +338,7 @@ fn draw_memory_loss(at_ms: u64, knobs: &Knobs, chance: &mut Chance, faults: &mut
     }
 }
 
-/// Replaces a cut between a coordinator and itself, which would have no effect, by one with the next coordinator.
+/// Redirects a cut between a coordinator and itself, which would have no effect, to the next coordinator.
 fn other_than(coordinator: Node, other: Node, knobs: &Knobs) -> Node {
     match other {
         Node::Coordinator(place) if other == coordinator => {
@@ -397,8 +397,8 @@ fn draw_fault_kind(kind: u64, knobs: &Knobs, chance: &mut Chance) -> FaultKind {
             for_ms,
         },
         10 => {
-            // A jump of a day is for participants only: if a majority of coordinators accepted an id of the next day, a new
-            // leader would take over its transaction only then.
+            // Only participants jump by a day: if a majority of coordinators accepted an id of the next day, a new leader could not take
+            // over its transaction until that day.
             let by = match either {
                 Node::Participant(_) => *chance.of_these(&[500, 5_000, 20_000, 86_400_000]),
                 Node::Coordinator(_) | Node::Initiator(_) => *chance.of_these(&[500, 5_000, 20_000]),

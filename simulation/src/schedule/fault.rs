@@ -1,11 +1,11 @@
 //! Faults and their times.
 
-use crate::counters::Trouble;
+use crate::counters::FaultCounter;
 use crate::node::Node;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Fault {
-    /// In milliseconds.
+    /// The time of the fault, in milliseconds.
     pub(crate) at_ms: u64,
     pub(crate) fault_kind: FaultKind,
 }
@@ -46,21 +46,21 @@ pub(crate) enum FaultKind {
 
 impl FaultKind {
     /// Its counter.
-    pub(crate) const fn kind(&self) -> Trouble {
+    pub(crate) const fn kind(&self) -> FaultCounter {
         match self {
-            Self::Crash { after: 0, .. } => Trouble::Crash,
-            Self::Crash { .. } => Trouble::CrashAtAStep,
-            Self::CrashAll { .. } => Trouble::CrashOfAll,
-            Self::FailSync { .. } => Trouble::FailedSync,
-            Self::Cut { .. } => Trouble::OneWayCut,
-            Self::Isolate { .. } => Trouble::Isolation,
-            Self::Slow { .. } => Trouble::SlowNode,
-            Self::Replay { .. } => Trouble::Replay,
-            Self::Jump { .. } => Trouble::ClockJump,
-            Self::Copy { .. } => Trouble::DiskCopied,
-            Self::FallBack { .. } => Trouble::OldDisk,
-            Self::Restart { .. } => Trouble::RestartByOperator,
-            Self::Elect { .. } => Trouble::LeadershipMovedByOperator,
+            Self::Crash { after: 0, .. } => FaultCounter::Crash,
+            Self::Crash { .. } => FaultCounter::CrashAtAStep,
+            Self::CrashAll { .. } => FaultCounter::CrashOfAll,
+            Self::FailSync { .. } => FaultCounter::FailedSync,
+            Self::Cut { .. } => FaultCounter::OneWayCut,
+            Self::Isolate { .. } => FaultCounter::Isolation,
+            Self::Slow { .. } => FaultCounter::SlowNode,
+            Self::Replay { .. } => FaultCounter::Replay,
+            Self::Jump { .. } => FaultCounter::ClockJump,
+            Self::Copy { .. } => FaultCounter::DiskCopied,
+            Self::FallBack { .. } => FaultCounter::OldDisk,
+            Self::Restart { .. } => FaultCounter::RestartByOperator,
+            Self::Elect { .. } => FaultCounter::LeadershipMovedByOperator,
         }
     }
 }

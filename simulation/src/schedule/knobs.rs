@@ -92,7 +92,7 @@ knobs! {
     skew = 0;
     /// Whether the clocks are corrected when the faults stop.
     clocks_put_right = 1;
-    /// Timeout of a leader's proposal. After it, the proposal's fate is unknown to the leader.
+    /// Timeout of a leader's proposal. After a timeout the leader does not know whether the proposal will be applied.
     propose_timeout_ms = 5_000;
     /// Whether several processes share a participant's journal: after a crash another one continues in the same generation.
     shared_journal = 0;

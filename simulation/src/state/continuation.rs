@@ -1,4 +1,4 @@
-//! What continues after a proposal or a read barrier of the log.
+//! Continuations: the work that resumes when a proposal or a read barrier completes.
 
 use unanimo_core::TransactionId;
 

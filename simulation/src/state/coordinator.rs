@@ -25,7 +25,7 @@ impl Coordinator {
         }
     }
 
-    /// Transactions that vote or decide, and keys that are being bound for one (R14).
+    /// The number of transactions in the voting or deciding phase, plus the keys that are being bound for new transactions (R14).
     pub(crate) fn in_flight(&self) -> u64 {
         self.driver.voting() + self.replica.binding()
     }
@@ -65,7 +65,7 @@ pub(crate) struct Run {
     pub(crate) number: u64,
     pub(crate) transaction: Transaction,
     pub(crate) deadline: Time,
-    /// The answer to the transaction's own request. Without one the run counts as in flight.
+    /// The answer to the transaction's own request. The run counts as in flight until it has this answer.
     pub(crate) answer: Option<CoordinatorReply>,
     /// The waiting callers with their requests.
     pub(crate) waiting: Vec<(Caller, RequestHash)>,
@@ -83,7 +83,7 @@ impl Run {
 /// A call to a member, retried until it is answered.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
-    /// To prepare or to deliver.
+    /// The Prepare or Deliver effect that the call carries out.
     pub(crate) effect: TransactionEffect,
     pub(crate) attempts: u32,
     /// Time of the next attempt.

@@ -44,7 +44,7 @@ pub(crate) struct Initiator {
 
 impl Initiator {
     /// Initial backoff of a failed attempt.
-    pub(crate) const FIRST_PAUSE: Time = 20 * MS;
+    pub(crate) const INITIAL_BACKOFF: Time = 20 * MS;
 
     pub(crate) fn new(work: &Work) -> Self {
         Self {
@@ -52,7 +52,7 @@ impl Initiator {
             call: 0,
             node: work.node,
             deadline: 0,
-            pause: Self::FIRST_PAUSE,
+            pause: Self::INITIAL_BACKOFF,
             since: 0,
             earlier: EarlierCall::None,
             may_have_started: false,
@@ -72,8 +72,8 @@ impl Initiator {
         self.conclusion == Some(Conclusion::Committed)
     }
 
-    /// Whether it timed out without an outcome, so that it calls again after the faults.
-    pub(crate) fn does_not_know(&self) -> bool {
+    /// Whether the call timed out without an outcome. The initiator then retries after the faults.
+    pub(crate) fn lacks_outcome(&self) -> bool {
         matches!(
             self.conclusion,
             Some(Conclusion::Unknown | Conclusion::NotStarted)

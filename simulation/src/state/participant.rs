@@ -10,17 +10,17 @@ use unanimo_core::table::Witness;
 use unanimo_core::{Branch, Generation, Position, Record, RequestHash, TransactionId};
 
 use super::disks::Disks;
-use crate::message::{Question, RefusalReason, Reply};
+use crate::message::{BranchInquiry, RefusalReason, Reply};
 use crate::node::Sender;
 use crate::schedule::Knobs;
 
-/// One participant. A crash leaves its disks.
+/// One participant. Its disks survive a crash.
 #[derive(Debug, Default)]
 pub(crate) struct Participant {
     pub(crate) disks: Disks,
     /// Whether the start is durable, so that the participant accepts messages.
     pub(crate) is_serving: bool,
-    /// The generation, and where the journal ended before it, for its registration.
+    /// The generation, and the end of the journal before its start. The participant registers with both.
     pub(crate) start: Witness,
     /// The generation of this process. `start` has an earlier one if the process continues a shared journal.
     pub(crate) process: Generation,
@@ -38,8 +38,8 @@ pub(crate) struct Participant {
     pub(crate) backoff: Backoff,
     /// The time of the last inquiries.
     pub(crate) inquired_at: Duration,
-    /// The next inquiries, and the number of the last call that carried some.
-    pub(crate) questions: Vec<Question>,
+    /// The queued inquiries, and the number of the last inquiry call.
+    pub(crate) questions: Vec<BranchInquiry>,
     pub(crate) inquiry: u64,
     pub(crate) watermark: Watermark,
     pub(crate) read_only: ReadOnlyBranches,
@@ -91,9 +91,9 @@ impl Durable {
 #[derive(Clone, Debug)]
 pub(crate) struct BranchEntry {
     pub(crate) branch: Branch,
-    /// The position of its prepare record, if there is one.
+    /// The position of its Prepared record, if there is one.
     pub(crate) promised_at: Option<Position>,
-    /// The latest is last.
+    /// The waiting calls, oldest first.
     pub(crate) callers: Vec<BranchCaller>,
 }
 

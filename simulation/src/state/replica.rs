@@ -1,4 +1,4 @@
-//! The state of one replica, in memory and on disk, and what a crash leaves of it.
+//! The volatile and durable state of one replica, and the effect of a crash on it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -17,7 +17,7 @@ pub(crate) struct Replica {
     pub(crate) voted_for: Option<u8>,
     /// Term and vote on disk.
     on_disk: (u64, Option<u8>),
-    /// Synced when it is stored.
+    /// The latest snapshot, which is durable as soon as it is stored.
     pub(crate) snapshot: Snapshot,
     /// The entries after the snapshot.
     entries: VecDeque<Rc<Entry>>,

@@ -26,7 +26,7 @@ impl Clock {
         self.offset_ms += by_ms;
     }
 
-    /// Ends the errors of both clocks. The monotonic clock steps by its accumulated drift, which a real one never does.
+    /// Corrects both clocks. The monotonic clock steps by its accumulated drift, which a real monotonic clock never does.
     pub(crate) fn set(&mut self) {
         *self = Self::default();
     }

@@ -4,7 +4,7 @@ use unanimo_core::Position;
 use unanimo_core::table::{Addresses, Registration};
 
 use super::{Clock, ScheduledEvent, World};
-use crate::counters::{Sometimes, Trouble};
+use crate::counters::{FaultCounter, Sometimes};
 use crate::event::Event;
 use crate::node::Node;
 use crate::schedule::MS;
@@ -50,7 +50,7 @@ impl World {
     }
 
     /// Counts a step of the node. True if the node crashes after it.
-    pub(crate) fn ends_here(&mut self, node: Node) -> bool {
+    pub(crate) fn crash_point(&mut self, node: Node) -> bool {
         let Some(host) = self.hosts.get_mut(&node) else {
             return false;
         };
@@ -64,19 +64,19 @@ impl World {
         let ScheduledCrash { down_ms, keep, .. } = *armed;
         host.armed = None;
         if self.incarnation(node).1 {
-            self.watch.fault(Trouble::CrashAtAStep);
+            self.watch.fault(FaultCounter::CrashAtAStep);
             self.crash(node, down_ms, keep);
         }
         true
     }
 
-    /// The node loses power, and its unsynced data except `keep` thousandths.
+    /// Cuts the node's power. It loses its unsynced data, except `keep` thousandths.
     pub(crate) fn crash(&mut self, node: Node, down_ms: u64, keep: u64) {
         let (incarnation, is_up) = self.incarnation(node);
         if !is_up {
             return;
         }
-        self.watch.fault(Trouble::Crashes);
+        self.watch.fault(FaultCounter::Crashes);
         if let Some(host) = self.hosts.get_mut(&node) {
             host.is_up = false;
         }
@@ -95,7 +95,7 @@ impl World {
         let Some(down_ms) = host.and_then(|host| host.next_sync_fails.take()) else {
             return false;
         };
-        self.watch.fault(Trouble::FailedSync);
+        self.watch.fault(FaultCounter::FailedSync);
         self.watch.happened(&Event::SyncFailed { node });
         self.watch.sometimes(Sometimes::DiskFailedAndNodeStopped);
         let why = "its disk has failed";
@@ -104,8 +104,8 @@ impl World {
         true
     }
 
-    /// The registration of a participant. If processes share its journal, each has its own address, and the change of the addresses
-    /// takes a position of its own.
+    /// The registration of a participant. If processes share its journal, each has its own address, and an address change consumes a
+    /// journal position.
     pub(crate) fn registration(&self, place: usize) -> Registration {
         let (me, node) = (Node::Participant(place as u8), &self.participants[place]);
         let mut witness = node.start;

@@ -10,7 +10,7 @@ use crate::node::Node;
 use crate::schedule::{FaultKind, MS};
 
 /// Decrements a count of overlapping cuts or isolations.
-pub(super) fn one_less<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K) {
+pub(super) fn decrement<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K) {
     if let Some(count) = counts.get_mut(&key) {
         *count -= 1;
         if *count == 0 {
@@ -148,7 +148,7 @@ impl World {
                 from
             }
             Repair::Isolation(node) => {
-                one_less(&mut self.isolated, node);
+                decrement(&mut self.isolated, node);
                 node
             }
             Repair::Slowness(node) => {

@@ -14,7 +14,7 @@ use crate::schedule::{MS, Move, RequestKind, Time, Work};
 use crate::state::{Coordinator, Initiator};
 
 /// Interval of the checks.
-const LOOK: Time = 250 * MS;
+const POLL_INTERVAL: Time = 250 * MS;
 /// The time limit: the longest timeout of an initiator, plus the wait of a branch whose id is ahead of cluster time. No
 /// leader takes that branch over until cluster time has caught up.
 const BOUND: Time = 150_000 * MS;
@@ -34,7 +34,7 @@ impl World {
     pub(super) fn begin_healing(&mut self) {
         self.healing.due = self.now + BOUND;
         self.healing.old = self.initiators.len();
-        self.queue.put(self.now + LOOK, ScheduledEvent::Look);
+        self.queue.put(self.now + POLL_INTERVAL, ScheduledEvent::Look);
     }
 
     pub(super) fn look(&mut self) {
@@ -45,7 +45,7 @@ impl World {
             return;
         };
         if self.now <= self.healing.due {
-            return self.queue.put(self.now + LOOK, ScheduledEvent::Look);
+            return self.queue.put(self.now + POLL_INTERVAL, ScheduledEvent::Look);
         }
         // Everything still active belongs to the new transactions.
         let is_for_something_new =
@@ -60,9 +60,9 @@ impl World {
     /// Called when everything is finished. Starts the next final step, and returns a description of what it waits for.
     fn start_next_final_step(&mut self) -> Option<String> {
         // A refusal does not show the outcome of an earlier attempt without an answer, so some initiators retry more than once.
-        if self.initiators.iter().any(Initiator::does_not_know) {
+        if self.initiators.iter().any(Initiator::lacks_outcome) {
             for place in 0..self.initiators.len() {
-                self.ask_again(place);
+                self.retry_call(place);
             }
             return Some("an initiator does not know its outcome".to_owned());
         }
@@ -105,8 +105,8 @@ impl World {
         wants
     }
 
-    /// Corrects clocks that are days behind, as an operator has to: their participants refuse all new transactions, because the
-    /// ids are too far ahead (R7). Smaller errors remain (R8).
+    /// Corrects clocks that are days behind, as an operator would: a participant with such a clock refuses all new transactions, because
+    /// their ids seem too far ahead (R7). Smaller errors remain (R8).
     fn set_clocks_far_behind(&mut self) {
         let new = TransactionId::first_at(self.time_of_new_id(self.leader()));
         for (place, participant) in self.participants.iter().enumerate() {

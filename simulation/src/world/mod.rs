@@ -40,19 +40,19 @@ pub(crate) struct World {
     pub(crate) watch: Watch,
     /// Whether faults are active.
     pub(crate) is_faulty: bool,
-    /// Whether leaders still record cluster time. They stop at the end of a run, so that the log comes to rest and the replicas'
-    /// tables can be compared.
+    /// Whether leaders still record cluster time. They stop at the end of a run, so that the log quiesces and the replicas' tables can be
+    /// compared.
     pub(crate) is_time_recorded: bool,
     /// Set when everything has finished after the faults.
     pub(crate) is_over: bool,
     cuts: BTreeMap<(Node, Node), u32>,
     isolated: BTreeMap<Node, u32>,
     slow: BTreeMap<Node, u64>,
-    /// The end of the replay of all messages to a node.
+    /// Until when all messages to each node are replayed.
     replayed: BTreeMap<Node, Time>,
     /// Number of sent messages of each kind.
     sent: BTreeMap<(Node, Node, u8, u32), u32>,
-    /// The fates of messages, for a repetition of the run.
+    /// The fates of messages, recorded so that the run can be replayed.
     pub(crate) fates: Vec<(MessageKey, Fate)>,
     healing: heal::HealingProgress,
     pub(crate) calls: u64,

@@ -1,14 +1,14 @@
 //! Delivers messages: delayed, lost, duplicated, replayed, or blocked by a cut.
 
 use super::{ScheduledEvent, World};
-use crate::counters::{Sometimes, Trouble};
+use crate::counters::{FaultCounter, Sometimes};
 use crate::event::Event;
 use crate::message::{Envelope, Message, kind_name};
 use crate::node::{Node, Sender};
 use crate::schedule::{Fate, Fates, MessageKey, Time};
 
 impl World {
-    /// Sends to the process that has the address on arrival.
+    /// Sends a message to whichever process has the address when the message arrives.
     pub(crate) fn send(&mut self, from: Node, to: Node, message: Message) {
         self.send_to_incarnation(from, to, None, message);
     }
@@ -34,7 +34,7 @@ impl World {
             !(comes_again && message.is_sent_once())
         });
         if self.is_cut(from, to) {
-            self.watch.fault(Trouble::MessagesCutOff);
+            self.watch.fault(FaultCounter::MessagesCutOff);
             return;
         }
         let slowness = self.slowness(from).max(self.slowness(to));
@@ -64,10 +64,10 @@ impl World {
     fn note_fate(&mut self, key: MessageKey, fate: Fate) {
         self.fates.push((key, fate));
         self.watch.fault(match fate {
-            Fate::Lost => Trouble::MessagesLost,
-            Fate::Repeated { .. } => Trouble::MessagesRepeated,
-            Fate::Replayed { .. } => Trouble::MessagesReplayedLate,
-            Fate::Held { .. } => Trouble::MessagesHeld,
+            Fate::Lost => FaultCounter::MessagesLost,
+            Fate::Repeated { .. } => FaultCounter::MessagesRepeated,
+            Fate::Replayed { .. } => FaultCounter::MessagesReplayedLate,
+            Fate::Held { .. } => FaultCounter::MessagesHeld,
         });
         let small_talk = key.transaction == 0;
         if !small_talk {
@@ -131,7 +131,7 @@ impl World {
     }
 
     pub(super) fn uncut(&mut self, from: Node, to: Node) {
-        super::faults::one_less(&mut self.cuts, (from, to));
+        super::faults::decrement(&mut self.cuts, (from, to));
     }
 
     pub(super) fn deliver(&mut self, envelope: Envelope) {
