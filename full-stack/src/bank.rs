@@ -148,7 +148,7 @@ pub(crate) struct Bank {
 
 struct BankState {
     holds: BTreeMap<TransactionId, Changes>,
-    /// Branches restored at the start, whose prepare is therefore durable.
+    /// Branches restored at the start, whose Prepared record is therefore durable.
     promised: BTreeSet<TransactionId>,
     /// Applied changes without a checkpoint. A crash may lose them, so their credits are not available.
     fresh: BTreeMap<TransactionId, Changes>,
@@ -299,8 +299,8 @@ impl ResourceManager for Bank {
     async fn abort(&self, transaction: TransactionId, _: Option<Bytes>) -> Result<(), ResourceError> {
         let promised = self.lock().promised.contains(&transaction);
         if promised {
-            // A branch with a durable prepare may only be released by a decision (R3). Only a restored branch certainly has one: a
-            // new branch may also be released because its deadline has passed.
+            // Only a decision may release a branch with a durable Prepared record (R3). Only restored branches are known to have that
+            // record: a new branch may also be released because its deadline has passed.
             self.decided.check_received(&self.name, transaction, false);
         }
         self.work().await;

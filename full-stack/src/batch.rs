@@ -48,11 +48,11 @@ const COUNTERS: [&str; 30] = [
     "transactions",
 ];
 /// Minimum number of seeds for which a counter at zero is an error.
-const ENOUGH_SEEDS: u64 = 50;
+const MIN_SEEDS_FOR_COVERAGE: u64 = 50;
 /// Real-time limit of one seed: many times its duration on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum length of the reported error output of a process.
-const MOST_SHOWN: usize = 1000;
+const MAX_ERROR_OUTPUT: usize = 1000;
 
 #[derive(Debug, Default, Serialize)]
 struct Summary {
@@ -228,7 +228,7 @@ impl Process {
             Some(Ok(outcome)) => SeedResult::Ended(Box::new(outcome)),
             Some(Err(_)) | None if hangs => SeedResult::Crashed(format!("timed out after {TIMEOUT:?}")),
             Some(Err(_)) | None => {
-                let first: String = errors.chars().take(MOST_SHOWN).collect();
+                let first: String = errors.chars().take(MAX_ERROR_OUTPUT).collect();
                 SeedResult::Crashed(format!("the process ended with {status}: {first}"))
             }
         });
@@ -292,7 +292,7 @@ impl Summary {
     }
 
     fn find_never_seen(&mut self) {
-        if self.seeds < ENOUGH_SEEDS {
+        if self.seeds < MIN_SEEDS_FOR_COVERAGE {
             return;
         }
         let zero = |counts: &BTreeMap<String, u64>| {
@@ -341,7 +341,10 @@ mod tests {
 
     #[test]
     fn counters_at_zero_are_reported_only_for_many_seeds() {
-        assert_eq!(summary(ENOUGH_SEEDS).never_seen, ["cut"]);
-        assert_eq!(summary(ENOUGH_SEEDS - 1).never_seen, Vec::<String>::new());
+        assert_eq!(summary(MIN_SEEDS_FOR_COVERAGE).never_seen, ["cut"]);
+        assert_eq!(
+            summary(MIN_SEEDS_FOR_COVERAGE - 1).never_seen,
+            Vec::<String>::new()
+        );
     }
 }

@@ -25,7 +25,7 @@ impl HostClock {
     }
 
     /// Removes the shift.
-    pub(crate) fn set_right(&self) {
+    pub(crate) fn clear_offset(&self) {
         self.ahead_ms.store(0, Ordering::Relaxed);
     }
 }

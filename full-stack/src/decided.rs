@@ -1,5 +1,5 @@
-//! Checks decisions where they are made: a transaction is decided once any node has applied its record, and no crash may revoke
-//! it. A reported outcome has to be on the disks of a quorum, and a Commit requires durable prepares of all members.
+//! Checks decisions where they are made: a transaction is decided once any node has applied its record, and no crash may revoke it. A
+//! reported outcome has to be on the disks of a quorum, and a Commit requires a durable Prepared record at every member.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -77,7 +77,7 @@ impl DecisionObserver {
         }
     }
 
-    /// Checks that all members of a committed transaction have a durable prepare (R3).
+    /// Checks that all members of a committed transaction have a durable Prepared record (R3).
     fn check_promised(&self, transaction: TransactionId) {
         let writers = lock(&self.writers).get(&transaction).cloned().unwrap_or_default();
         let has_promised = |name: &&String| {

@@ -58,7 +58,7 @@ impl WatchedDisk {
     }
 
     /// A disk with the current files and the deleted ones that precede them.
-    pub(crate) fn since_the_beginning(&self) -> SimulatedDisk {
+    pub(crate) fn with_deleted_files(&self) -> SimulatedDisk {
         let whole = SimulatedDisk::new();
         let present = self.disk.list().unwrap_or_default();
         for (name, contents) in &self.lock().removed {
@@ -90,7 +90,7 @@ impl WatchedDisk {
         })
     }
 
-    /// Records an injected error, and reports a success after one as a violation.
+    /// Records an injected error. A successful call after such an error is a violation.
     fn note<T>(&self, what: &str, result: io::Result<T>) -> io::Result<T> {
         match &result {
             Ok(_) => self.failure.check_untouched(what),
@@ -292,7 +292,7 @@ mod tests {
         }
         disk.remove("1").unwrap();
         disk.remove("3").unwrap();
-        let whole = disk.since_the_beginning();
+        let whole = disk.with_deleted_files();
         assert_eq!(whole.list().unwrap(), ["1", "2"]);
         assert_eq!(whole.contents("1").unwrap(), b"1");
     }

@@ -36,7 +36,7 @@ pub(crate) async fn coordinate(
     let notes = decided.notes();
     let (run, draw) = machine.start_run();
     notes.trace(&machine.name, format!("starts, run {run}"));
-    let ended = match coordinate_until_it_ends(&machine, &plan, decided, draw).await {
+    let ended = match run_coordinator(&machine, &plan, decided, draw).await {
         Ok(()) => "it stopped without a reason".to_owned(),
         Err(error) => error.to_string(),
     };
@@ -45,7 +45,7 @@ pub(crate) async fn coordinate(
     Ok(())
 }
 
-async fn coordinate_until_it_ends(
+async fn run_coordinator(
     machine: &Machine,
     plan: &Plan,
     decided: DecisionObserver,
@@ -107,7 +107,7 @@ pub(crate) async fn participate(
     let notes = decided.notes();
     let (run, draw) = machine.start_run();
     notes.trace(&machine.name, format!("starts, run {run}"));
-    let ended = match participate_until_it_ends(&machine, &plan, draw, decided).await {
+    let ended = match run_participant(&machine, &plan, draw, decided).await {
         Ok(()) => "it stopped without a reason".to_owned(),
         Err(error) => error.to_string(),
     };
@@ -116,7 +116,7 @@ pub(crate) async fn participate(
     Ok(())
 }
 
-async fn participate_until_it_ends(
+async fn run_participant(
     machine: &Machine,
     plan: &Plan,
     mut draw: Draw,

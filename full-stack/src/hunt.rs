@@ -10,7 +10,7 @@ use unanimo_core::mutants::Mutant;
 use crate::batch::{SeedResult, one};
 
 /// The mutants without `--only`.
-const USUAL: [Mutant; 8] = [
+const DEFAULT_MUTANTS: [Mutant; 8] = [
     Mutant::F1,
     Mutant::F2,
     Mutant::F3,
@@ -54,7 +54,7 @@ struct Row {
 pub(crate) fn hunt(asked: &Hunt) -> Result<ExitCode, Box<dyn std::error::Error>> {
     let named = |name: &String| Mutant::named(name).ok_or_else(|| format!("there is no mutant {name:?}"));
     let mutants = match asked.only.as_slice() {
-        [] => USUAL.to_vec(),
+        [] => DEFAULT_MUTANTS.to_vec(),
         names => names.iter().map(named).collect::<Result<_, _>>()?,
     };
     let mut rows = Vec::new();
@@ -99,10 +99,10 @@ fn hunt_one(mutant: Mutant, seeds: u64) -> Result<Row, Box<dyn std::error::Error
         killed_by: None,
     };
     for seed in 1..=seeds {
-        let killed_by = wrong_with(one(seed, Some(&row.mutant))?);
+        let killed_by = failure_of(one(seed, Some(&row.mutant))?);
         if killed_by.is_some() {
             // A violation that also occurs without the mutant is a bug of the product or of the simulation.
-            if let Some(wrong) = wrong_with(one(seed, None)?) {
+            if let Some(wrong) = failure_of(one(seed, None)?) {
                 return Err(format!("seed {seed} breaks without {} too: {wrong}", row.mutant).into());
             }
             (row.seeds, row.killed_by) = (seed, killed_by);
@@ -112,7 +112,7 @@ fn hunt_one(mutant: Mutant, seeds: u64) -> Result<Row, Box<dyn std::error::Error
     Ok(row)
 }
 
-fn wrong_with(tried: SeedResult) -> Option<String> {
+fn failure_of(tried: SeedResult) -> Option<String> {
     match tried {
         SeedResult::Crashed(_) => Some("the process crashed".to_owned()),
         SeedResult::Ended(outcome) => outcome.violations.first().map(|violation| violation.kind.clone()),

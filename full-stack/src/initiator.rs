@@ -110,7 +110,7 @@ impl Initiator {
         match way {
             10..=19 => drop(self.submit(client, transaction, &branches, timeout).await),
             20..=26 if answer == Answer::Committed => {
-                self.submit_something_else(client, transaction, draw).await;
+                self.submit_conflicting(client, transaction, draw).await;
             }
             27..=36 => self.query_outcome(client, transaction, timeout).await,
             _ => {}
@@ -179,7 +179,7 @@ impl Initiator {
     }
 
     /// Submits another request under a committed id, which must have no effect (R12).
-    async fn submit_something_else(&self, client: &Client, transaction: TransactionId, draw: &mut Draw) {
+    async fn submit_conflicting(&self, client: &Client, transaction: TransactionId, draw: &mut Draw) {
         let (_, other) = self.invent(draw);
         let answer = call(client, transaction, &other, Duration::from_secs(3)).await;
         self.notes
@@ -235,7 +235,7 @@ impl Initiator {
             let answer = self
                 .submit(client, transaction, &branches, TIMEOUT_AFTER_HEALING)
                 .await;
-            // An outcome that has expired was never reported, and never can be (R7).
+            // The cluster cannot report the outcome of an expired transaction (R7).
             let forgotten = self.plan.window < Duration::from_secs(60)
                 && matches!(&answer, Answer::Unknown(error) if error.contains("has expired"));
             if !answer.is_outcome() && !forgotten {

@@ -1,4 +1,4 @@
-//! Reads a participant's complete journal: its prepared branches and their ends.
+//! Reads a participant's complete journal: its prepared branches and their outcomes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,7 +72,7 @@ impl Promises {
         self.terminal.entry(transaction).or_default().push(how);
     }
 
-    /// The number of prepares without an end.
+    /// The number of prepared branches without a terminal record.
     pub(crate) fn open(&self) -> u64 {
         let open = self.promised.keys().filter(|tx| !self.terminal.contains_key(tx));
         open.count() as u64
@@ -80,7 +80,7 @@ impl Promises {
 
     /// Adds the content to the evidence of a participant.
     pub(crate) fn add_to(&self, evidence: &mut Value) {
-        // A journal with the first start is complete.
+        // The journal is complete if it has the record of the first start.
         evidence["journal_whole"] = json!(self.starts.contains(&1));
         evidence["starts"] = json!(self.starts);
         evidence["promised"] = by_name(&self.promised);
@@ -180,7 +180,7 @@ mod tests {
         records.extend((10..200).map(prepared));
         let disk = disk_with(&records);
         assert!(!Promises::read(&disk.disk).unwrap().starts.contains(&1));
-        let found = Promises::read(&disk.since_the_beginning()).unwrap();
+        let found = Promises::read(&disk.with_deleted_files()).unwrap();
         assert_eq!(found.starts, [1]);
         assert_eq!(found.promised.len(), 192);
         assert_eq!(found.promised[&tx(1)], 101);

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 /// Maximum number of recorded violations in a run.
-const MOST_VIOLATIONS: usize = 20;
+const MAX_VIOLATIONS: usize = 20;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Violation {
@@ -91,7 +91,7 @@ impl Notes {
         let _ = writeln!(io::stderr(), "{kind}: {what}");
         self.trace("!!", format!("{kind}: {what}"));
         let mut shared = self.lock();
-        if shared.violations.len() < MOST_VIOLATIONS {
+        if shared.violations.len() < MAX_VIOLATIONS {
             let kind = kind.to_owned();
             shared.violations.push(Violation { kind, what });
         }

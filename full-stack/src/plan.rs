@@ -36,7 +36,7 @@ pub(crate) struct Plan {
     /// Duration of the faults.
     pub(crate) fault_phase: Duration,
     pub(crate) faults: Vec<ScheduledFault>,
-    /// The coordinator whose membership marker fails to sync when the cluster forms, the only time that it is written.
+    /// The coordinator whose membership marker fails to sync. The marker is written only once, when the cluster forms.
     pub(crate) unmarked: Option<String>,
     /// Whether all machines lose power after the faults.
     pub(crate) power_loss_at_end: bool,
@@ -60,7 +60,7 @@ pub(crate) enum Fault {
     PowerLossEverywhere,
     /// Cuts the machine's power after this many operations of its disk.
     PowerCut { host: String, operations: u64 },
-    /// Fails a later sync of a part of the storage, by its number from 1.
+    /// Fails the n-th next sync of a part of the storage, counted from 1.
     FailedSync {
         host: String,
         part: Part,
@@ -119,7 +119,7 @@ const LEADER: &str = "leader";
 
 impl Fault {
     /// Replaces the placeholder by the leader's name.
-    pub(crate) fn aimed_at(mut self, leader: &str) -> Self {
+    pub(crate) fn with_leader(mut self, leader: &str) -> Self {
         match &mut self {
             Self::Kill(host)
             | Self::PowerLoss(host)

@@ -1,10 +1,9 @@
 //! Replaces the clocks of this process by simulated time during a run.
 //!
-//! Unanimo's code receives its clocks as parameters, but some libraries read the time themselves: h2 forgets reset streams
-//! after a second, and answers late frames differently afterwards; hyper writes the time into the `date` header. With real
-//! time, this would depend on the speed of the machine. Both read the C library's clock through the standard library, so this
-//! module replaces that function. All other code in the process uses it, too, as it should: no part of a run may depend on real
-//! time.
+//! Unanimo's code receives its clocks as parameters, but some libraries read the time themselves: h2 forgets reset streams after a second,
+//! and answers late frames differently afterwards; hyper writes the time into the `date` header. With real time, their behaviour would
+//! depend on the speed of the machine. Both libraries read the C library's clock through the standard library, so this module replaces that
+//! function. All other code in the process uses it, too, as it should: no part of a run may depend on real time.
 //!
 //! Timeouts of system calls are unaffected: the kernel uses its own clock.
 #![allow(unsafe_code)] // One function of C, which cannot be replaced or called otherwise.
@@ -24,7 +23,7 @@ static BEGAN: AtomicU64 = AtomicU64::new(0);
 
 /// Switches the clocks to simulated time.
 pub(crate) fn simulate() {
-    BEGAN.store(nanoseconds(of_the_machine()), Ordering::Relaxed);
+    BEGAN.store(nanoseconds(real_monotonic()), Ordering::Relaxed);
     show(Duration::ZERO);
 }
 
@@ -34,7 +33,7 @@ pub(crate) fn show(elapsed: Duration) {
 }
 
 /// The real monotonic clock.
-pub(crate) fn of_the_machine() -> Duration {
+pub(crate) fn real_monotonic() -> Duration {
     let mut time = libc::timespec {
         tv_sec: 0,
         tv_nsec: 0,
@@ -97,7 +96,7 @@ mod tests {
             SystemTime::now(),
             SystemTime::UNIX_EPOCH + EPOCH + Duration::from_millis(31_500)
         );
-        assert!(of_the_machine() > Duration::ZERO);
+        assert!(real_monotonic() > Duration::ZERO);
         ELAPSED.store(REAL, Ordering::Relaxed);
     }
 }

@@ -26,16 +26,16 @@ use crate::plan::{Fault, Plan};
 use crate::process_clock;
 use crate::run_checker::{OpenItems, RunChecker};
 
-/// Simulated time limit for resolving everything after the faults: an election, the backoff of all retries, and keepalive.
-/// Usually it takes far less.
-const RESOLVED_WITHIN: Duration = Duration::from_secs(60);
+/// Simulated time limit for resolving everything after the faults. It covers an election, the backoff of all retries, and the keepalive
+/// timeout. Most runs need far less.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Delay before a supervisor restarts a process that exited.
 const RESTART_AFTER: Duration = Duration::from_millis(300);
 /// Time limit for a process to exit after a storage failure (R10), far more than a failed node's grace periods: 250 ms for its
 /// transactions and 250 ms for its connections.
-const ENDED_WITHIN: Duration = Duration::from_secs(11);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(11);
 /// The simulator fails a run after twice this simulated time.
-const LONGEST: Duration = Duration::from_secs(300);
+const MAX_DURATION: Duration = Duration::from_secs(300);
 /// Real-time limit of one simulated millisecond, which detects a busy loop.
 const STUCK_AFTER: Duration = Duration::from_secs(40);
 const TICK: Duration = Duration::from_millis(1);
@@ -56,12 +56,12 @@ pub(crate) fn run(
         let mut panics = PANICS.lock().unwrap_or_else(PoisonError::into_inner);
         panics.push(panic.to_string());
     }));
-    let started = process_clock::of_the_machine();
+    let started = process_clock::real_monotonic();
     process_clock::simulate();
     let mut run = Run::new(Plan::of(seed), Notes::new(print_trace))?;
     watch_progress(Arc::clone(&run.steps));
     run.until_judged();
-    let outcome = run.outcome(process_clock::of_the_machine().saturating_sub(started));
+    let outcome = run.outcome(process_clock::real_monotonic().saturating_sub(started));
     if let Some(folder) = folder {
         run.judge().write_evidence(folder)?;
     }
@@ -126,7 +126,7 @@ struct Run {
     away: BTreeMap<String, Duration>,
     /// Active faults: end, number, and kind.
     active_faults: Vec<(Duration, u64, Fault)>,
-    /// The next fault number for the links of a machine without power.
+    /// The next fault number for isolating a machine that has lost power.
     next_number: u64,
     isolations: BTreeMap<String, u64>,
     faults: BTreeMap<String, u64>,
@@ -141,7 +141,7 @@ impl Run {
         let mut sim = turmoil::Builder::new()
             .rng_seed(Draw::new(plan.seed, "network").number())
             .epoch(SystemTime::UNIX_EPOCH + EPOCH)
-            .simulation_duration(LONGEST * 2)
+            .simulation_duration(MAX_DURATION * 2)
             .tick_duration(TICK)
             .min_message_latency(plan.latency.0)
             .max_message_latency(plan.latency.1)
@@ -268,7 +268,7 @@ impl Run {
     fn until_settled(&mut self, when: &str, is_settled: impl Fn(&Self) -> bool) -> bool {
         let since = self.sim.elapsed();
         let mut unsettled = OpenItems::default();
-        while self.sim.elapsed() < since + RESOLVED_WITHIN {
+        while self.sim.elapsed() < since + RECOVERY_TIMEOUT {
             for _ in 0..50 {
                 if !self.step() {
                     return false;
@@ -302,7 +302,7 @@ impl Run {
 
     fn inject(&mut self, number: u64, fault: Fault, lasting: Duration) {
         let leader = format!("c{}", self.leader.load(Ordering::Relaxed));
-        let fault = fault.aimed_at(&leader);
+        let fault = fault.with_leader(&leader);
         let ends = self.sim.elapsed() + lasting;
         let gone = |host: &String| self.away.contains_key(host);
         let host = match &fault {
@@ -380,7 +380,7 @@ impl Run {
         }
         self.sim.set_max_message_latency(self.plan.latency.1);
         for machine in self.machines.values() {
-            machine.clock.set_right();
+            machine.clock.clear_offset();
         }
         self.signals.healed.store(true, Ordering::Relaxed);
     }
@@ -411,9 +411,9 @@ impl Run {
                 self.lose_power(&name, RESTART_AFTER);
             } else if machine
                 .failed_since()
-                .is_some_and(|since| since + ENDED_WITHIN < now)
+                .is_some_and(|since| since + EXIT_TIMEOUT < now)
             {
-                let what = format!("{name} still runs {ENDED_WITHIN:?} after a storage failure");
+                let what = format!("{name} still runs {EXIT_TIMEOUT:?} after a storage failure");
                 self.notes.violate("active_after_a_failure", what);
             }
         }

@@ -364,7 +364,7 @@ impl RunChecker<'_> {
 
 /// The evidence of a participant: its disks and tables, and its counters if it runs.
 fn found(machine: &Machine, vault: &Vault) -> Result<ParticipantState, Box<dyn std::error::Error>> {
-    let promises = Promises::read(&machine.journal.since_the_beginning())?;
+    let promises = Promises::read(&machine.journal.with_deleted_files())?;
     let (in_doubt, holding) = match machine.participant() {
         Some((participant, bank)) => (
             participant.statistics().in_doubt as u64,
@@ -480,7 +480,7 @@ mod tests {
         let mut case = Case::new();
         case.decide(abort()).tell(Answer::Aborted("no".to_owned()));
         assert_eq!(case.found(), Vec::<String>::new());
-        // The outcome is unknown, so either is right.
+        // The outcome is unknown, so both commit and abort are valid.
         let mut case = Case::new();
         assert_eq!(
             case.tell(Answer::Unknown("late".to_owned())).found(),

@@ -1,4 +1,4 @@
-//! The command line, in a build that can repeat a run.
+//! Tests the command line, in a build with deterministic scheduling.
 
 #![cfg(tokio_unstable)]
 // In tests a panic is the report.
