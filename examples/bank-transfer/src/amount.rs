@@ -69,7 +69,7 @@ pub enum AmountError {
     /// Exponent notation with fewer digits than the cents need.
     #[error("may be rounded; format the column as a number with two decimal places")]
     Rounded,
-    /// Something else.
+    /// The text is not a number in a known notation.
     #[error("is not an amount; write it like 12, 12.5 or 12.50, without a currency")]
     NotAnAmount,
 }

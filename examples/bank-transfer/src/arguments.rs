@@ -86,7 +86,7 @@ pub(crate) struct RunArguments {
     /// Where bank-north keeps its accounts. With postgres and mariadb the program starts a private server.
     #[arg(long, value_name = "STORAGE", default_value = "embedded")]
     pub(crate) bank_north: Storage,
-    /// The same for bank-south.
+    /// Where bank-south keeps its accounts.
     #[arg(long, value_name = "STORAGE", default_value = "embedded")]
     pub(crate) bank_south: Storage,
     /// Run this many equal processes for each bank that uses a database. Their journal is in the database, too.
@@ -122,7 +122,7 @@ pub(crate) struct RunArguments {
     /// load.
     #[arg(long, value_name = "PROGRAM")]
     pub(crate) other_coordinator: Option<PathBuf>,
-    /// The same for banks.
+    /// Another version of this program, which banks run at every second start.
     #[arg(long, value_name = "PROGRAM")]
     pub(crate) other_bank: Option<PathBuf>,
     /// Change the TLS setup of all connections, and kill no process: from-plain-text is a rolling restart with

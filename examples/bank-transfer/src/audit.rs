@@ -17,10 +17,10 @@ use crate::sums::audit_sums;
 pub use crate::violation::{TransferReference, Violation};
 use crate::{AccountId, BankName, Operation, Transfer};
 
-/// The vote of a branch that is prepared within this time after the transaction's start arrives before the deadline, at least 10
-/// seconds after the start, unless a disk stalls. A bank whose database was down may prepare the branch only just before the
-/// deadline.
-const EARLY: Duration = Duration::from_secs(5);
+/// A branch that is prepared within this time of the transaction's start counts as timely: the voting timeout is at least 10
+/// seconds, so its vote arrives in time unless a disk stalls. Later promises excuse a `DeadlinePassed` abort, because a bank whose
+/// database was down may prepare just before the deadline.
+const TIMELY_PREPARE: Duration = Duration::from_secs(5);
 
 /// The result of the audit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -193,7 +193,7 @@ fn audit_promises(evidence: &Evidence, violations: &mut Vec<Violation>) -> u64 {
             let promises = evidence.promised.get(bank);
             let at = promises.and_then(|promises| promises.get(&transaction));
             at.is_some_and(|at| {
-                let is_early = at.since(transaction.timestamp()) < EARLY;
+                let is_early = at.since(transaction.timestamp()) < TIMELY_PREPARE;
                 is_early || !matches!(abort, Decision::Abort(AbortReason::DeadlinePassed { .. }))
             })
         };

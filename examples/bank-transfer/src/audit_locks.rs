@@ -27,9 +27,9 @@ use unanimo_core::{BUSY, Timestamp, TransactionId};
 use unanimo_proto::transport::{Clock as _, SystemClock};
 
 /// Delay between the cut and the lock, for transfers in transit that started before the cut.
-const STRAGGLERS: Duration = Duration::from_millis(25);
-/// Maximum distance of an audit's cut: all later transfers wait for it.
-const FARTHEST_CUT: Duration = Duration::from_secs(1);
+const GRACE_PERIOD: Duration = Duration::from_millis(25);
+/// How far in the future an audit's cut may be: all later transfers wait for the audit.
+const MAX_CUT_AHEAD: Duration = Duration::from_secs(1);
 /// Maximum number of concurrent audits. One is usual; each blocks transfers, so more are a mistake or an attack.
 const MAX_AUDITS: usize = 8;
 
@@ -51,9 +51,9 @@ impl AuditLocks {
     /// Blocks transfers that start after the cut. The error is the reason for a No.
     pub(crate) fn announce(&mut self, audit: TransactionId, cut: Timestamp) -> Result<(), String> {
         let to_cut = cut.since(SystemClock.now());
-        if to_cut > FARTHEST_CUT {
+        if to_cut > MAX_CUT_AHEAD {
             return Err(format!(
-                "malformed operation: the cut is {to_cut:?} ahead, use at most {FARTHEST_CUT:?}"
+                "malformed operation: the cut is {to_cut:?} ahead, use at most {MAX_CUT_AHEAD:?}"
             ));
         }
         if self.audits.len() >= MAX_AUDITS && !self.audits.contains_key(&audit) {
@@ -94,7 +94,7 @@ impl AuditLocks {
 
 /// Waits until the transfers that started before the cut have arrived.
 pub(crate) async fn until_past(cut: Timestamp) {
-    let to_lock = cut.after(STRAGGLERS).since(SystemClock.now());
+    let to_lock = cut.after(GRACE_PERIOD).since(SystemClock.now());
     if !to_lock.is_zero() {
         sleep(to_lock).await;
     }

@@ -19,7 +19,7 @@ use crate::{AccountId, BankError, BankName, Cents, Operation};
 /// transfer then probably waits for the audit at the other bank.
 const AUDIT_TIMEOUT: Duration = Duration::from_millis(250);
 /// Maximum wait of an audit. Half of the usual voting timeout, so that its No arrives in time.
-const AUDIT_LONGEST: Duration = Duration::from_secs(5);
+const AUDIT_MAX_WAIT: Duration = Duration::from_secs(5);
 /// Maximum wait of a transfer for an audit's decision, which usually takes milliseconds unless a bank or the leader has failed.
 /// Half of the usual voting timeout, so that its No arrives in time.
 pub(crate) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -56,8 +56,8 @@ struct Promises {
 enum Promise {
     Answered(Preparation),
     /// An audit holds the lock, or has announced a cut before the start of this transaction.
-    KeptOut,
-    /// Refused, but a credit that is not yet on disk may suffice.
+    BlockedByAudit,
+    /// The operation is refused, but may succeed once an applied credit is on disk.
     Unsettled(Refusal),
 }
 
@@ -170,7 +170,7 @@ impl Bank {
                     waited_for_disk = true;
                     continue;
                 }
-                Promise::KeptOut => {}
+                Promise::BlockedByAudit => {}
             }
             let until = *deadline.get_or_insert_with(|| Instant::now() + TRANSFER_TIMEOUT);
             if timeout_at(until, audit_ended).await.is_err() {
@@ -184,7 +184,7 @@ impl Bank {
         let mut promises = self.promises();
         self.check_new(transaction)?;
         if promises.audits.has_to_wait(transaction) {
-            return Ok(Promise::KeptOut);
+            return Ok(Promise::BlockedByAudit);
         }
         let promised = promises
             .holds
@@ -230,7 +230,7 @@ impl Bank {
                 return Ok(Preparation::Yes { redo });
             }
             let now = Instant::now();
-            let until = (now + AUDIT_TIMEOUT).min(*longest.get_or_insert(now + AUDIT_LONGEST));
+            let until = (now + AUDIT_TIMEOUT).min(*longest.get_or_insert(now + AUDIT_MAX_WAIT));
             if timeout_at(until, hold_released).await.is_err() {
                 self.release(audit);
                 return Ok(busy("transfers are in flight"));
@@ -301,7 +301,7 @@ impl Bank {
     }
 
     /// Restores the holds of a branch prepared before a restart, unless it was applied.
-    pub(crate) fn take_again(&self, transaction: TransactionId, promised: Redo) -> Result<(), BankError> {
+    pub(crate) fn restore_holds(&self, transaction: TransactionId, promised: Redo) -> Result<(), BankError> {
         let mut promises = self.promises();
         match promised {
             Redo::Move(operation) if !self.books.has_applied(transaction)? => {

@@ -27,13 +27,13 @@ pub enum BankError {
     /// The call is invalid; nothing was changed.
     #[error("{what}")]
     Refused {
-        /// Why.
+        /// The reason.
         what: String,
     },
 }
 
 impl From<BankError> for ResourceError {
-    /// All are fatal: a retry would not succeed.
+    /// Every bank error is fatal: a retry would not succeed.
     fn from(error: BankError) -> Self {
         Self::failed(error)
     }

@@ -21,7 +21,7 @@ use crate::{Options, RunError, RunbookOptions, bank_process, follow_runbook, gen
 /// Timeout of one transfer, long enough for many elections.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum duration of the load during a change of TLS, which normally ends it earlier. Each step of the change has a timeout.
-const LONGEST_CHANGE: Duration = Duration::from_secs(3600);
+const MAX_TLS_CHANGE_LOAD: Duration = Duration::from_secs(3600);
 /// The exit code on bad input, the same as clap's for bad arguments.
 const BAD_INPUT: u8 = 2;
 /// The exit code of a process that Ctrl-C ended.
@@ -200,7 +200,7 @@ fn read_work(arguments: &RunArguments) -> Result<(Work, String, Option<u64>), in
             Ok((work, format!("generated for {seconds} s"), Some(seed)))
         }
         (None, None, None) if arguments.tls_change.is_some() => {
-            let lasting = LONGEST_CHANGE;
+            let lasting = MAX_TLS_CHANGE_LOAD;
             let work = Work::Generated { seed, lasting };
             Ok((work, "generated until TLS was changed".to_owned(), Some(seed)))
         }

@@ -93,7 +93,7 @@ pub struct Database {
 /// The servers of the banks that have one.
 pub type Databases = BTreeMap<BankName, Database>;
 
-/// Everything that a bank's tables have.
+/// The contents of a bank's tables.
 #[derive(Debug, Default)]
 pub(crate) struct Tables {
     pub(crate) accounts: BTreeMap<AccountId, Cents>,

@@ -26,7 +26,7 @@ use crate::{
 /// Timeout of one query; a page of a ledger takes some milliseconds.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Concurrent queries of outcomes.
-const CONCURRENT: usize = 64;
+const CONCURRENCY: usize = 64;
 
 /// The evidence is incomplete, so nothing can be concluded about any transfer.
 #[derive(Debug, Error)]
@@ -136,7 +136,7 @@ async fn recorded(
         let decision = outcome.map_err(|source| EvidenceError::Coordinators { transaction, source })?;
         Ok(decision.map(|decision| (transaction, decision)))
     });
-    let decided = stream::iter(asked).buffer_unordered(CONCURRENT);
+    let decided = stream::iter(asked).buffer_unordered(CONCURRENCY);
     decided
         .try_filter_map(async |decided| Ok(decided))
         .try_collect()

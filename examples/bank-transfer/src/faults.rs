@@ -20,11 +20,11 @@ use crate::progress::Progress;
 use crate::schedule::{Extent, Fault, Schedule, Victim};
 
 /// Timeout of an election, which usually takes less than a second.
-const LONGEST_ELECTION: Duration = Duration::from_secs(60);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often the processes are checked for exits.
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 /// Delay before a postponed kill is retried.
-const POSTPONE: Duration = Duration::from_millis(50);
+const KILL_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The injected faults.
 #[derive(Debug, Default)]
@@ -66,7 +66,7 @@ pub enum FaultError {
     #[error(transparent)]
     Database(#[from] DatabaseError),
     /// There is no leader to kill, or no new one was elected.
-    #[error("no leader within {LONGEST_ELECTION:?}")]
+    #[error("no leader within {LEADER_TIMEOUT:?}")]
     NoLeader,
 }
 
@@ -190,7 +190,7 @@ impl<'a> Faults<'a> {
                 let fault = self.schedule.take_repeat(victim, now);
                 self.kill(fault).await?;
             } else {
-                self.schedule.postpone(victim, now + POSTPONE);
+                self.schedule.postpone(victim, now + KILL_RETRY_DELAY);
             }
         }
         Ok(())
@@ -206,7 +206,7 @@ impl<'a> Faults<'a> {
                 self.injected.leader_deaths.push((before, SystemClock.now()));
                 self.injected.leader_kills += 1;
                 self.elections
-                    .spawn(async move { observer.until_leader(killed, LONGEST_ELECTION).await });
+                    .spawn(async move { observer.until_leader(killed, LEADER_TIMEOUT).await });
             }
             Victim::Bank(bank) => {
                 // The processes of a bank are killed in turn.
@@ -268,7 +268,7 @@ impl<'a> Faults<'a> {
 
     /// Waits for a leader during an election.
     async fn find_leader(&self) -> Result<u64, FaultError> {
-        let deadline = Instant::now() + LONGEST_ELECTION;
+        let deadline = Instant::now() + LEADER_TIMEOUT;
         while Instant::now() < deadline {
             if let Some(leader) = self.observer.leader().await {
                 return Ok(leader.node);

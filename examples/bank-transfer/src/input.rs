@@ -11,7 +11,7 @@ use std::path::Path;
 
 use encoding_rs::WINDOWS_1252;
 
-use self::error::SHOWN;
+use self::error::MAX_BAD_ROWS_SHOWN;
 pub use self::error::{BadRow, InputError, RowProblem};
 use self::layout::Layout;
 use self::lines::Lines;
@@ -108,7 +108,7 @@ impl Checker {
             Ok(_) => {}
             Err(problem) => {
                 self.bad_count += 1;
-                if self.bad.len() < SHOWN {
+                if self.bad.len() < MAX_BAD_ROWS_SHOWN {
                     self.bad.push(BadRow { row, problem });
                 }
             }

@@ -63,7 +63,7 @@ impl MariaDbBank {
     }
 
     /// Waits until no audit blocks the transfer, or until the deadline.
-    async fn let_in(&self, transfer: TransactionId, deadline: Instant) {
+    async fn wait_for_audits(&self, transfer: TransactionId, deadline: Instant) {
         loop {
             // Subscribed before the check, so that no release is missed.
             let audit_ended = self.audit_ended.notified();
@@ -127,7 +127,7 @@ impl ResourceManager for MariaDbBank {
         let mut deadline = Instant::now() + TRANSFER_TIMEOUT;
         let mut pause = RETRY_EVERY;
         match BankRequest::decode(&operation) {
-            Ok(BankRequest::Move(_)) => self.let_in(transaction, deadline).await,
+            Ok(BankRequest::Move(_)) => self.wait_for_audits(transaction, deadline).await,
             Ok(BankRequest::Audit { cut }) => {
                 if let Err(reason) = self.audits().announce(transaction, cut) {
                     return Ok(Preparation::No { reason });

@@ -82,7 +82,7 @@ impl Observer {
         std::pin::pin!(leading).next().await
     }
 
-    /// The time from `since` until a leader accepts transactions. None after `longest`.
+    /// The time from `since` until a leader accepts transactions. None if the timeout `longest` passes first.
     pub async fn until_leader(&self, since: Instant, longest: Duration) -> Option<Duration> {
         while since.elapsed() < longest {
             if self.leader().await.is_some() {

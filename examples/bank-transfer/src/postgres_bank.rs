@@ -55,7 +55,7 @@ impl PostgresBank {
     }
 
     /// Waits until no audit blocks the transfer. False after a timeout.
-    async fn let_in(&self, transfer: TransactionId) -> bool {
+    async fn wait_for_audits(&self, transfer: TransactionId) -> bool {
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
         loop {
             // Subscribed before the check, so that no release is missed.
@@ -106,7 +106,7 @@ impl ResourceManager for PostgresBank {
         operation: Bytes,
     ) -> Result<Preparation, ResourceError> {
         match BankRequest::decode(&operation) {
-            Ok(BankRequest::Move(_)) if !self.let_in(transaction).await => {
+            Ok(BankRequest::Move(_)) if !self.wait_for_audits(transaction).await => {
                 return Ok(busy("an audit holds the lock"));
             }
             Ok(BankRequest::Audit { cut }) => {

@@ -14,7 +14,7 @@ use crate::in_doubt::{InDoubtSummary, InDoubtTimes};
 use crate::load::{Load, SubmitOutcome, SubmittedTransfer};
 
 /// Maximum number of violations in the text; all are counted.
-const SHOWN: usize = 20;
+const MAX_VIOLATIONS_SHOWN: usize = 20;
 
 /// The result of a run. `--json` prints it. Money is in cents, times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -142,7 +142,7 @@ impl Report {
             first_violations: audit
                 .violations
                 .iter()
-                .take(SHOWN)
+                .take(MAX_VIOLATIONS_SHOWN)
                 .map(ToString::to_string)
                 .collect(),
             aborted_fully_prepared: audit.aborted_fully_prepared,
@@ -198,7 +198,7 @@ fn count_aborted(
     counts
 }
 
-/// The obstacle of a transfer that was aborted because a bank was busy. A retry may commit it.
+/// What blocked a transfer that was aborted as `busy`. A retry may commit the transfer.
 fn obstacle(reason: &AbortReason) -> Option<String> {
     match reason {
         AbortReason::VotedNo { reason, .. } => Some(reason.strip_prefix(BUSY)?.trim().to_owned()),

@@ -54,7 +54,7 @@ impl ResourceManager for Bank {
     }
 
     async fn restore(&self, transaction: TransactionId, redo: Bytes) -> Result<(), ResourceError> {
-        Ok(self.take_again(transaction, read_redo(transaction, &redo)?)?)
+        Ok(self.restore_holds(transaction, read_redo(transaction, &redo)?)?)
     }
 
     async fn lock_holders(&self, transaction: TransactionId) -> Result<Vec<LockHolder>, ResourceError> {

@@ -195,7 +195,7 @@ impl Schedule {
         }
     }
 
-    /// The periodic faults whose next victim this is.
+    /// The periodic faults that kill this victim next.
     fn of(&mut self, victim: Victim) -> impl Iterator<Item = &mut Repeat> {
         let is_next = move |repeat: &&mut Repeat| repeat.victims.front() == Some(&victim);
         self.repeated.iter_mut().filter(is_next)

@@ -9,7 +9,7 @@ use crate::account::AccountError;
 use crate::amount::AmountError;
 
 /// Maximum bad rows in an error's text; the others are counted.
-pub(super) const SHOWN: usize = 20;
+pub(super) const MAX_BAD_ROWS_SHOWN: usize = 20;
 
 /// The input is invalid. No process was started.
 #[derive(Debug, Error)]

@@ -1,4 +1,4 @@
-//! The nodes and banks on which the manual is followed, each a process of the version that a step needs.
+//! The node and bank processes of the runbook drill. Each runs the version that the current step needs.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -24,7 +24,7 @@ use crate::{BankFiles, BankName};
 /// Timeout of one step. A command waits up to a minute for a node that does not answer.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(150);
 /// Poll interval: each command is a process, and the load needs the CPUs as well.
-const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The processes, their addresses and their certificates.
 pub(super) struct Deployment {
@@ -196,7 +196,7 @@ impl Deployment {
         let unhurried = async || {
             let answer = poll().await;
             if answer.is_err() {
-                sleep(BETWEEN_ATTEMPTS).await;
+                sleep(POLL_INTERVAL).await;
             }
             answer
         };

@@ -63,7 +63,7 @@ impl Drill<'_> {
             }
         };
         let status = self.deployment.until(healthy).await?;
-        self.traffic.go_on().await?;
+        self.traffic.wait_for_transfers().await?;
         Ok(status)
     }
 

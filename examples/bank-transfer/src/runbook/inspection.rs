@@ -1,4 +1,4 @@
-//! `docs/operations/runbook.md`, "Stuck transactions".
+//! Checks the diagnostic commands of `docs/operations/runbook.md`, "Stuck transactions".
 
 use serde_json::Value;
 

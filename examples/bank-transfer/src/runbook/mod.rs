@@ -42,7 +42,7 @@ use traffic::Traffic;
 /// The seed of the first transfers.
 const SEED: u64 = 1;
 
-/// Options of the walk through the manual.
+/// Options of the runbook drill.
 #[derive(Clone, Debug)]
 pub struct RunbookOptions {
     /// The folder with `unanimo` and `bank-transfer` of the version that forms the cluster.
@@ -74,18 +74,18 @@ async fn carry_out(
 ) -> Result<Report, Problem> {
     let open = |folder| Release::open(folder).map_err(Problem::Runbook);
     let (earlier, this) = (open(&options.from)?, open(&options.to)?);
-    let mut walk = form(deployment, (&earlier, &this), progress).await?;
-    walk.check_status().await?;
-    let address = walk.deployment.new_address();
-    walk.add_node(address, &earlier).await?;
-    walk.replace_lost_node(&earlier).await?;
-    walk.remove_leader().await?;
-    walk.upgrade(&earlier, &this).await?;
-    walk.check_queries().await?;
-    walk.back_up().await?;
-    let load = walk.restore(&this, progress).await?;
-    walk.recover(&this).await?;
-    judge(walk, load).await
+    let mut drill = form(deployment, (&earlier, &this), progress).await?;
+    drill.check_status().await?;
+    let address = drill.deployment.new_address();
+    drill.add_node(address, &earlier).await?;
+    drill.replace_lost_node(&earlier).await?;
+    drill.remove_leader().await?;
+    drill.upgrade(&earlier, &this).await?;
+    drill.check_queries().await?;
+    drill.back_up().await?;
+    let load = drill.restore(&this, progress).await?;
+    drill.recover(&this).await?;
+    finish_and_audit(drill, load).await
 }
 
 /// Makes certificates, starts three nodes and two banks, and puts them under load.
@@ -138,12 +138,12 @@ async fn form<'a>(
 }
 
 /// Ends the load, and audits it together with the transfers that ended before the first cluster was lost.
-async fn judge(mut walk: Drill<'_>, before: Load) -> Result<Report, Problem> {
-    let under_loss = walk.traffic.stop().await;
-    walk.until_at_rest().await?;
+async fn finish_and_audit(mut drill: Drill<'_>, before: Load) -> Result<Report, Problem> {
+    let under_loss = drill.traffic.stop().await;
+    drill.until_at_rest().await?;
     let end = SystemClock.now();
-    let observer = walk.deployment.observer()?;
-    let client = walk.deployment.client()?;
+    let observer = drill.deployment.observer()?;
+    let client = drill.deployment.client()?;
     let first_under_loss = before.submitted.len();
     let load = before.followed_by(under_loss);
     let mut evidence = collect(
@@ -152,19 +152,19 @@ async fn judge(mut walk: Drill<'_>, before: Load) -> Result<Report, Problem> {
         &Databases::new(),
         load.submitted.clone(),
         Vec::new(),
-        &walk.injected,
+        &drill.injected,
     )
     .await?;
     complete(&mut evidence.recorded, &load.submitted[first_under_loss..]);
-    let files = walk.deployment.read_banks().await?;
+    let files = drill.deployment.read_banks().await?;
     evidence.promised = early_promises(&files);
     Ok(Report::new(Findings {
         input: "generated while the runbook was followed".to_owned(),
         seed: Some(SEED),
         transfers: load.submitted.len(),
         load,
-        in_doubt: InDoubtTimes::new(files.values(), &walk.injected.leader_deaths, end),
-        injected: walk.injected,
+        in_doubt: InDoubtTimes::new(files.values(), &drill.injected.leader_deaths, end),
+        injected: drill.injected,
         audit: audit(&evidence),
         databases: 0,
     }))

@@ -1,4 +1,4 @@
-//! `docs/operations/nodes.md`, "Replacing a node".
+//! Adds, replaces and removes nodes, following `docs/operations/nodes.md`, "Replacing a node".
 
 use super::drill::Drill;
 use super::release::Release;

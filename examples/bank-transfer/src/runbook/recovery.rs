@@ -1,4 +1,4 @@
-//! `docs/operations/recovery.md`.
+//! Backs up, restores and recovers a cluster, following `docs/operations/recovery.md`.
 
 use std::fs;
 
@@ -16,7 +16,7 @@ use crate::progress::Progress;
 use crate::run::Problem;
 
 /// Logged by a bank that registers with the successor of its lost cluster.
-const FOLLOWED: &str = "this cluster replaces a lost one";
+const SUCCESSOR_LOG_TEXT: &str = "this cluster replaces a lost one";
 /// The seed of the transfers after the first loss.
 const SEED: u64 = 2;
 
@@ -122,10 +122,11 @@ impl Drill<'_> {
         let lost_clusters = self.injected.leader_kills;
         for bank in BankName::ALL {
             let log = self.deployment.log(Role::Bank(bank));
-            let followed = async || match read_log(&log)?.matches(FOLLOWED).count() as u64 >= lost_clusters {
-                true => Ok(()),
-                false => Err(format!("{bank} has not registered with the new cluster")),
-            };
+            let followed =
+                async || match read_log(&log)?.matches(SUCCESSOR_LOG_TEXT).count() as u64 >= lost_clusters {
+                    true => Ok(()),
+                    false => Err(format!("{bank} has not registered with the new cluster")),
+                };
             self.deployment.until(followed).await?;
         }
         self.injected.without_leader.push(lost_at.elapsed());

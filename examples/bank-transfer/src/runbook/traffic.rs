@@ -17,9 +17,9 @@ use crate::run::Problem;
 const IN_FLIGHT: usize = 8;
 /// Transfers that have to finish between two steps, so that each step runs under load.
 const TRANSFERS: usize = 100;
-/// Longer than all steps together.
-const LASTING: Duration = Duration::from_secs(3600);
-/// Longer than it takes to replace a lost cluster.
+/// Maximum duration of the load: longer than all steps together.
+const MAX_DURATION: Duration = Duration::from_secs(3600);
+/// Timeout of one transfer: longer than it takes to replace a lost cluster.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Transfers that run until they are stopped.
@@ -39,7 +39,7 @@ impl Traffic {
         load.spawn(async move {
             let work = Work::Generated {
                 seed,
-                lasting: LASTING,
+                lasting: MAX_DURATION,
             };
             let options = LoadOptions {
                 in_flight: IN_FLIGHT,
@@ -70,7 +70,7 @@ impl Traffic {
     }
 
     /// Waits until some more transfers have finished.
-    pub(super) async fn go_on(&mut self) -> Result<(), Problem> {
+    pub(super) async fn wait_for_transfers(&mut self) -> Result<(), Problem> {
         let mut reached = self.progress.reached();
         let enough = self.progress.now().finished + TRANSFERS;
         let finished = reached.wait_for(|reached| reached.over || reached.finished >= enough);

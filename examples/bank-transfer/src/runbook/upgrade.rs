@@ -1,4 +1,4 @@
-//! `docs/operations/nodes.md`, "Upgrading".
+//! Runs a rolling upgrade and downgrade, following `docs/operations/nodes.md`, "Upgrading".
 
 use super::drill::Drill;
 use super::release::Release;

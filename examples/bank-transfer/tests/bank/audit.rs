@@ -6,7 +6,9 @@ use bank_transfer::operation::operations;
 use bank_transfer::{BankName, Cents, Operation};
 use unanimo_core::{AbortReason, Decision};
 
-use crate::evidence::{apply, assert_found, cents, change, evidence, happen, id, no_funds, planted, tx};
+use crate::evidence::{
+    apply, apply_with_entry, assert_found, cents, change, evidence, id, no_funds, planted, tx,
+};
 
 #[test]
 fn consistent_evidence_has_no_violations() {
@@ -124,7 +126,7 @@ fn aborted_and_applied() {
             account: id("north-000002"),
             amount: cents(10),
         };
-        happen(evidence, BankName::North, tx(4), operation);
+        apply_with_entry(evidence, BankName::North, tx(4), operation);
     });
     assert_found(
         &found,
@@ -183,7 +185,7 @@ fn another_amount_than_requested() {
         change(evidence, id("north-000001"), 10);
         change(evidence, id("south-000001"), -10);
         for (bank, operation) in operations(id("north-000001"), id("south-000001"), cents(20)) {
-            happen(evidence, bank, tx(2), operation);
+            apply_with_entry(evidence, bank, tx(2), operation);
         }
     });
     assert_found(
@@ -199,7 +201,7 @@ fn an_effect_at_a_bank_that_is_not_a_member() {
             account: id("south-000001"),
             amount: cents(10),
         };
-        happen(evidence, BankName::South, tx(3), operation);
+        apply_with_entry(evidence, BankName::South, tx(3), operation);
     });
     assert_found(
         &found,
@@ -216,7 +218,7 @@ fn an_effect_of_a_transaction_that_was_never_submitted() {
             to: id("south-000002"),
             amount: cents(10),
         };
-        happen(evidence, BankName::South, tx(99), operation);
+        apply_with_entry(evidence, BankName::South, tx(99), operation);
     });
     assert_found(&found, &["unrequested effect: bank-south applied Transfer"]);
 }

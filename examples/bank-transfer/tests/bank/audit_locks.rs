@@ -247,8 +247,8 @@ async fn a_commit_lost_in_a_crash_is_repeated_under_the_lock() {
     assert_eq!(world.balances()[0], 70, "the state that the audit has read");
 }
 
-/// The argument in `src/audit_locks.rs` as a test: the audit reads here after half of a transfer is applied, and waits there for the
-/// other half.
+/// The argument in `src/audit_locks.rs` as a test: the audit reads at one bank after half of a transfer is applied, and waits at the
+/// other bank for the second half.
 #[tokio::test(start_paused = true)]
 async fn an_audit_of_two_banks_never_sees_half_a_transfer() {
     let (mut here, mut there) = (World::new([100, 0, 0]), World::new([100, 0, 0]));

@@ -65,7 +65,7 @@ impl Journal {
     }
 
     /// Records acknowledgements.
-    fn hear(&mut self) {
+    fn record_acknowledgements(&mut self) {
         for (number, (operation, mut waiting)) in std::mem::take(&mut self.committing) {
             match waiting
                 .as_mut()
@@ -109,7 +109,7 @@ fn happen(world: World, journal: &mut Journal, number: usize, event: Event) -> W
         }
         Event::Checkpoint => {
             world.checkpoint();
-            journal.hear();
+            journal.record_acknowledgements();
         }
         Event::Crash { seed } => {
             world = world.crash(seed);
@@ -147,7 +147,7 @@ proptest! {
             journal.committing.insert(number, (operation, Some(committing)));
         }
         world.checkpoint();
-        journal.hear();
+        journal.record_acknowledgements();
         prop_assert!(journal.committing.is_empty());
 
         let mut expected = opening.map(i128::from);

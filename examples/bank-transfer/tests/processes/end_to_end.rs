@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 use crate::program::{program, run, stderr, stdout};
 
-/// Timeout of everything that is awaited. A debug build on a busy machine needs a fraction of it.
+/// Timeout of each wait. A debug build on a busy machine needs a fraction of it.
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Three coordinators and two banks.
 const PROCESSES: usize = 5;

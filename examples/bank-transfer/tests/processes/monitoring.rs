@@ -23,14 +23,14 @@ const RULES: &str = include_str!("../../../../deploy/monitoring/alerts.yml");
 const DASHBOARD: &str = include_str!("../../../../deploy/monitoring/dashboard.json");
 const RUNBOOK: &str = include_str!("../../../../docs/operations/runbook.md");
 
-/// Longer than a threshold of the rules and a stall of the machine together.
+/// Timeout of each wait: longer than a rule's threshold plus a stall of the machine.
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Timeout for alerts to clear after the faults. Each stall of the machine may cause an alert, because the rules are accelerated.
-const SILENT_AGAIN: Duration = Duration::from_secs(300);
+const CLEAR_TIMEOUT: Duration = Duration::from_secs(300);
 /// Two evaluations of the rules. The start of the processes cannot cause alerts that fire later.
-const SETTLED: Duration = Duration::from_secs(2);
+const SETTLE_TIME: Duration = Duration::from_secs(2);
 /// If a few transfers and a query take longer, the machine has stalled, which may cause alerts.
-const UNDISTURBED: Duration = Duration::from_millis(500);
+const STALL_THRESHOLD: Duration = Duration::from_millis(500);
 /// How long no alert may fire in a healthy cluster. Rules about these processes fire after at most five minutes, which
 /// [`accelerated`] reduces to five seconds.
 const SILENCE: Duration = Duration::from_secs(8);
@@ -158,7 +158,7 @@ async fn stay_silent_under_load(prometheus: &PrometheusServer, client: &Client) 
         if !firing.is_empty() {
             let unscraped = query(prometheus, "min_over_time(up[5s]) == 0").unwrap();
             let has_cause =
-                silent_since.elapsed() < SETTLED || slowest > UNDISTURBED || !unscraped.is_empty();
+                silent_since.elapsed() < SETTLE_TIME || slowest > STALL_THRESHOLD || !unscraped.is_empty();
             assert!(
                 has_cause && Instant::now() < deadline,
                 "{firing:?} fire in a healthy cluster"
@@ -171,7 +171,7 @@ async fn stay_silent_under_load(prometheus: &PrometheusServer, client: &Client) 
 
 /// Waits until no alert fires for a while, after a fault.
 async fn until_silent(prometheus: &PrometheusServer) {
-    let deadline = Instant::now() + SILENT_AGAIN;
+    let deadline = Instant::now() + CLEAR_TIMEOUT;
     let mut silent_since = Instant::now();
     while silent_since.elapsed() < SILENCE {
         let firing = firing(prometheus);

@@ -71,7 +71,7 @@ pub(crate) fn evidence() -> Evidence {
         let transaction = tx(row);
         if decision.is_commit() {
             for (bank, operation) in operations(transfer.from, transfer.to, transfer.amount) {
-                happen(&mut evidence, bank, transaction, operation);
+                apply_with_entry(&mut evidence, bank, transaction, operation);
             }
         }
         evidence.recorded.insert(transaction, decision.clone());
@@ -104,7 +104,7 @@ pub(crate) fn promise_at_start(transaction: TransactionId) -> (TransactionId, Ti
 }
 
 /// Applies an operation to a bank's balances and ledger.
-pub(crate) fn happen(
+pub(crate) fn apply_with_entry(
     evidence: &mut Evidence,
     bank: BankName,
     transaction: TransactionId,
