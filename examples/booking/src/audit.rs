@@ -23,9 +23,9 @@ pub enum Violation {
         /// The services that have it.
         at: Vec<ServiceKind>,
     },
-    /// Reported as booked, and not booked.
+    /// The journey was reported as booked, but no ledger has it.
     Lost(TransactionId),
-    /// Reported as not booked, and booked.
+    /// The journey was reported as refused or failed, but a ledger has it.
     Unwanted(TransactionId),
     /// A ledger has a transaction that no traveller started.
     Unknown(TransactionId),

@@ -18,8 +18,8 @@ pub const CRASH_AT: &str = "BOOKING_CRASH_AT";
 const PREPARE: &str = "/unanimo.v1.Participant/Prepare";
 const COMMIT: &str = "/unanimo.v1.Participant/Commit";
 const EXCHANGE: &str = "/unanimo.v1.Participant/Exchange";
-/// Matches no method.
-const NOTHING: &str = "/unanimo.v1.Participant/Nothing";
+/// A path that matches no method, so the server answers `UNIMPLEMENTED`.
+const UNKNOWN_METHOD: &str = "/unanimo.v1.Participant/Nothing";
 
 /// A step at which a service can crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,7 +87,7 @@ impl FromStr for CrashPlan {
         let pass = pass.parse::<u32>().ok().filter(|pass| *pass > 0);
         let (Some(point), Some(pass)) = (point, pass) else {
             return Err(format!(
-                "{text:?} is no crash point such as after_join or after_join:3"
+                "{text:?} is not a crash point; use one such as after_join or after_join:3"
             ));
         };
         Ok(Self {
@@ -153,7 +153,7 @@ where
     fn call(&mut self, mut request: http::Request<B>) -> Self::Future {
         // Messages within a stream cannot be distinguished here, so streams are refused. Coordinators fall back to unary calls.
         if self.plan.point.is_some() && request.uri().path() == EXCHANGE {
-            *request.uri_mut() = http::Uri::from_static(NOTHING);
+            *request.uri_mut() = http::Uri::from_static(UNKNOWN_METHOD);
         }
         let (before, after) = match request.uri().path() {
             PREPARE => (None, Some(CrashPoint::AfterPrepare)),

@@ -214,7 +214,7 @@ impl ResourceManager for Inventory {
         operation: Bytes,
     ) -> Result<Preparation, ResourceError> {
         let Ok(claim) = Claim::decode(operation) else {
-            let reason = "the operation is no claim".to_owned();
+            let reason = "the operation is not a claim".to_owned();
             return Ok(Preparation::No { reason });
         };
         Ok(match self.hold(transaction, claim) {

@@ -18,7 +18,7 @@ use crate::wire::{ChargeRequest, TakeRoomRequest, TakeSeatRequest};
 /// disappeared are released after it.
 pub const TIME: Duration = Duration::from_secs(30);
 /// Timeout of one call to a service.
-const CALL: Duration = Duration::from_secs(15);
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout of a commit.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -38,7 +38,7 @@ pub enum Outcome {
     Booked(TransactionId),
     /// A service refused, and nothing is booked.
     Refused(TransactionId, ServiceKind),
-    /// Another failure, and nothing is booked.
+    /// The journey failed for another reason, and nothing is booked.
     Failed(Option<TransactionId>, String),
     /// The outcome is unknown. The audit accepts a booked journey and one without effects.
     Unknown(TransactionId, String),
@@ -111,7 +111,7 @@ impl BookingClient {
 
 fn in_time<T>(message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
-    request.set_timeout(CALL);
+    request.set_timeout(CALL_TIMEOUT);
     request
 }
 

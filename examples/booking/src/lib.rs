@@ -65,6 +65,6 @@ impl FromStr for ServiceKind {
         let found = Self::ALL
             .into_iter()
             .find(|service_kind| service_kind.as_str() == name);
-        found.ok_or_else(|| format!("{name:?} is no service of this example; use seats, hotel or payment"))
+        found.ok_or_else(|| format!("{name:?} is not a service of this example; use seats, hotel or payment"))
     }
 }

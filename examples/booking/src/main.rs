@@ -60,7 +60,7 @@ async fn main() -> ExitCode {
         at_once,
     } = Arguments::parse();
     run_example("booking", command, serve, async |folder| {
-        travel(folder, journeys as usize, at_once as usize).await
+        run_journeys(folder, journeys as usize, at_once as usize).await
     })
     .await
 }
@@ -93,7 +93,7 @@ async fn serve(role: Role) -> Result<(), BoxError> {
 }
 
 /// Books journeys on a new cluster. Returns whether the audit holds.
-async fn travel(folder: &Path, journeys: usize, at_once: usize) -> Result<bool, BoxError> {
+async fn run_journeys(folder: &Path, journeys: usize, at_once: usize) -> Result<bool, BoxError> {
     let mut cluster = Cluster::start(&std::env::current_exe()?, folder)?;
     let report = booking::run::run(&mut cluster, journeys, at_once).await?;
     println!("{report}");

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 
 /// Journeys in each case; the service crashes during one of them.
 const JOURNEYS: usize = 6;
-const AT_ONCE: usize = 3;
+const CONCURRENCY: usize = 3;
 /// Attempts of each case: on a busy machine a coordinator may repeat an earlier call, which then triggers the crash instead of
 /// the second journey's call.
 const ATTEMPTS: usize = 5;
@@ -34,7 +34,7 @@ fn travellers(service_kind: ServiceKind, point: CrashPoint, attempt: usize) -> V
 }
 
 /// Restarts a service as soon as it has crashed.
-async fn revive(cluster: &mut Cluster, service_kind: ServiceKind, what: &str) {
+async fn restart_after_crash(cluster: &mut Cluster, service_kind: ServiceKind, what: &str) {
     let deadline = Instant::now() + TIMEOUT;
     while !cluster.has_died(service_kind) {
         assert!(Instant::now() < deadline, "{what}: the service did not crash");
@@ -45,7 +45,7 @@ async fn revive(cluster: &mut Cluster, service_kind: ServiceKind, what: &str) {
 
 /// Crashes a service at a point. Returns false if another attempt is needed: a repeated call may have triggered the crash before
 /// the second journey had a prepared branch.
-async fn dies(
+async fn crash_at_point(
     cluster: &mut Cluster,
     travel: &RunClient,
     (service_kind, point, attempt): (ServiceKind, CrashPoint, usize),
@@ -65,8 +65,11 @@ async fn dies(
     }
     let orders = travellers(service_kind, point, attempt);
     // Sequential where it matters which journey triggers the crash.
-    let at_once = if point.is_before_promise() { AT_ONCE } else { 1 };
-    let (results, ()) = tokio::join!(travel.book(orders, at_once), revive(cluster, service_kind, &what));
+    let at_once = if point.is_before_promise() { CONCURRENCY } else { 1 };
+    let (results, ()) = tokio::join!(
+        travel.book(orders, at_once),
+        restart_after_crash(cluster, service_kind, &what)
+    );
     travel.until_at_rest(cluster).await.unwrap();
     let is = |kind: fn(&Outcome) -> bool| results.iter().map(kind).collect::<Vec<_>>();
     let booked = is(|outcome| matches!(outcome, Outcome::Booked(_)));
@@ -101,7 +104,7 @@ async fn every_service_dies_at_every_step() {
     for service_kind in ServiceKind::ALL {
         for point in CrashPoint::ALL {
             let mut attempt = 1;
-            while !dies(
+            while !crash_at_point(
                 &mut cluster,
                 &travel,
                 (service_kind, point, attempt),
