@@ -13,7 +13,7 @@ use serde::Serialize;
 use tokio::time::timeout;
 use unanimo_messages::BoxError;
 
-/// Longer than a request to the shop may take, and shorter than the timeout of a message's handler.
+/// Timeout of a request: longer than the shop may take, and shorter than the timeout of a message's handler.
 const TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Sends requests, over connections that clones share.

@@ -7,7 +7,7 @@ pub const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-
 const STYLE: &str = include_str!("page.css");
 
 /// A script that updates the page while the order makes progress.
-const FOLLOW: &str = include_str!("live.html");
+const LIVE_SCRIPT: &str = include_str!("live.html");
 
 /// Reloads the page every second in browsers without JavaScript.
 const REFRESH: &str = "<noscript><meta http-equiv=\"refresh\" content=\"1\"></noscript>";
@@ -104,7 +104,7 @@ pub fn busy() -> String {
 
 fn page(title: &str, content: Content, body: &str) -> String {
     let (refresh, attribute, follow) = match content {
-        Content::Live => (REFRESH, " data-live", FOLLOW),
+        Content::Live => (REFRESH, " data-live", LIVE_SCRIPT),
         Content::Final => ("", "", ""),
     };
     format!(

@@ -28,8 +28,8 @@ use crate::page::{self, Progress};
 /// How long an order is retried while a service is busy or down. The layer's own timeout is 30 seconds.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The price list, in cents.
 const PRICES: [(&str, i64); 3] = [("lamp", 4900), ("chair", 12_900), ("table", 89_900)];
@@ -83,7 +83,7 @@ fn routes(shop: Shop) -> Router {
     Router::new()
         .route("/", get(front))
         .route("/orders", post(order))
-        .route("/orders/{id}", get(way))
+        .route("/orders/{id}", get(show_order))
         .with_state(shop)
 }
 
@@ -119,7 +119,7 @@ pub async fn answer(client: &Client, key: &IdempotencyKey, basket: &Basket) -> R
         }
         Ok((_, Decision::Abort(reason))) => (StatusCode::CONFLICT, refusal(reason)).into_response(),
         Err(error) if is_mismatch(&*error) => {
-            // The price is a part of the order. If it has changed since a request without an answer, that request may have succeeded.
+            // The price is part of the order. It may have changed since an unanswered request, which may have succeeded.
             let known = "an order with this key and another content or price may have been placed: ask the shop before you use a new key";
             (StatusCode::UNPROCESSABLE_ENTITY, known).into_response()
         }
@@ -167,7 +167,7 @@ async fn place(
         branches.push(("stock".parse()?, operation));
     }
     let (begun, deadline) = (client.new_transaction(), Instant::now() + TIMEOUT);
-    let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+    let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     let mut attempt = 1;
     loop {
         // The outcome of a key is final, even if a service was only busy. So each attempt has its own key, and a repeated request
@@ -200,7 +200,7 @@ async fn front() -> Response {
 }
 
 /// Shows the progress of an order.
-async fn way(State(shop): State<Shop>, Path(id): Path<String>) -> Response {
+async fn show_order(State(shop): State<Shop>, Path(id): Path<String>) -> Response {
     match find(&shop.database, &id).await {
         Ok(Some(progress)) => show(StatusCode::OK, page::order(&id, &progress)),
         // The customer may open the page before the order is committed at this service.

@@ -16,8 +16,8 @@ use crate::http_client::HttpClient;
 /// How long a click is retried while there is no answer.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The baskets, ordered in turn. The first item sells out, and the last basket exceeds the limit of a payment.
 const BASKETS: [(&str, u32); 6] = [
@@ -71,7 +71,7 @@ pub(super) async fn click_twice(
 /// Retries a request with its key until it is answered, as the page does. Each attempt goes to another process, as through a load balancer.
 async fn click(http: &HttpClient, shops: &[String; 2], first: usize, key: &str, order: &Value) -> Answer {
     let deadline = Instant::now() + TIMEOUT;
-    let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+    let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     let mut attempt = first;
     loop {
         let url = format!("{}/orders", shops[attempt % shops.len()]);

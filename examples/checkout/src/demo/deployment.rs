@@ -23,7 +23,7 @@ use crate::payment_service::{DUE, RECEIVED};
 /// a minute.
 const TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Enough for three participants, the idempotency layer, and a connection for each message.
+/// Server settings that suffice for three participants, the idempotency layer, and a connection for each message.
 const POSTGRES: [(&str, &str); 3] = [
     ("max_connections", "300"),
     ("max_prepared_transactions", "200"),

@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::demo::audit::Findings;
 
 /// Maximum violations that are printed, of the run with keys. The JSON has all of both runs.
-const PRINTED: usize = 5;
+const MAX_VIOLATIONS_SHOWN: usize = 5;
 
 /// The results of the same clicks and kills, with and without idempotency keys. Its JSON has the same fields.
 #[derive(Clone, Debug, Serialize)]
@@ -71,7 +71,7 @@ impl fmt::Display for Report {
             "killed and started again, in both runs: {}",
             with.killed.join(", ")
         )?;
-        for violation in with.findings.violations.iter().take(PRINTED) {
+        for violation in with.findings.violations.iter().take(MAX_VIOLATIONS_SHOWN) {
             writeln!(f, "with keys: {violation}")?;
         }
         f.write_str(match self.holds() {

@@ -14,7 +14,7 @@ use crate::demo::report::{Report, RunResult};
 use crate::http_client::HttpClient;
 
 /// Number of concurrent customers.
-const AT_ONCE: usize = 16;
+const CONCURRENCY: usize = 16;
 
 /// The customers and the faults of a run.
 #[derive(Clone, Debug)]
@@ -27,9 +27,9 @@ pub struct Plan {
 
 /// Runs the plan with the layer for idempotency keys, and then without it.
 pub async fn run(deployment: &mut Deployment, plan: &Plan) -> Result<Report, BoxError> {
-    let with_keys = trade(deployment, plan, "ann").await?;
+    let with_keys = run_and_audit(deployment, plan, "ann").await?;
     deployment.remove_keys().await?;
-    let without_keys = trade(deployment, plan, "bob").await?;
+    let without_keys = run_and_audit(deployment, plan, "bob").await?;
     Ok(Report {
         with_keys,
         without_keys,
@@ -37,7 +37,7 @@ pub async fn run(deployment: &mut Deployment, plan: &Plan) -> Result<Report, Box
 }
 
 /// Runs the plan with customers whose names begin with `name`, and audits.
-async fn trade(deployment: &mut Deployment, plan: &Plan, name: &str) -> Result<RunResult, BoxError> {
+async fn run_and_audit(deployment: &mut Deployment, plan: &Plan, name: &str) -> Result<RunResult, BoxError> {
     deployment.wait_until_open().await?;
     let (http, shops, started) = (HttpClient::default(), deployment.shops(), Instant::now());
     let (mut clicking, mut answers, mut killed) = (JoinSet::new(), Answers::new(), Vec::new());
@@ -45,7 +45,7 @@ async fn trade(deployment: &mut Deployment, plan: &Plan, name: &str) -> Result<R
     let mut victims = plan.kill.iter();
     let part = (plan.customers / (plan.kill.len() + 1)).max(1);
     loop {
-        while clicking.len() < AT_ONCE
+        while clicking.len() < CONCURRENCY
             && let Some(number) = numbers.next()
         {
             // Non-ASCII, because servers differ in their default character sets.

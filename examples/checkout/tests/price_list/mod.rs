@@ -1,4 +1,4 @@
-//! Orders of an item that has left the price list.
+//! Orders of an item that was removed from the price list.
 
 use std::future::pending;
 
