@@ -10,7 +10,7 @@ use unanimo_client::{Client, Decision, IdempotencyKey, Operation};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Maximum backoff between attempts.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// A customer's order.
 #[derive(Clone, Debug)]
@@ -56,7 +56,7 @@ pub async fn place(client: &Client, order: &CustomerOrder) -> Result<Decision, B
                 // already; if this call backed off for each of them again, it might never reach a new attempt.
                 if id > begun {
                     tokio::time::sleep(pause).await;
-                    pause = (2 * pause).min(LONGEST_PAUSE);
+                    pause = (2 * pause).min(MAX_BACKOFF);
                 }
                 attempt += 1;
             }

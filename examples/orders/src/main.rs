@@ -57,7 +57,10 @@ struct Service {
 #[tokio::main]
 async fn main() -> ExitCode {
     let Arguments { role, json } = Arguments::parse();
-    run_example("orders", role, serve, async |folder| trade(folder, json).await).await
+    run_example("orders", role, serve, async |folder| {
+        run_and_audit(folder, json).await
+    })
+    .await
 }
 
 /// Runs one process of the shop.
@@ -78,7 +81,7 @@ async fn serve(role: Role) -> Result<(), BoxError> {
 }
 
 /// Runs the whole shop. Returns whether the audit holds.
-async fn trade(folder: &Path, as_json: bool) -> Result<bool, BoxError> {
+async fn run_and_audit(folder: &Path, as_json: bool) -> Result<bool, BoxError> {
     let (executable, folder) = (std::env::current_exe()?, folder.to_owned());
     let mut shop = tokio::task::spawn_blocking(move || Shop::start(&executable, &folder)).await??;
     let report = run(&mut shop).await?;
