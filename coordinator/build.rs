@@ -71,7 +71,7 @@ fn watched() -> Vec<PathBuf> {
         .map(PathBuf::from)
         .to_vec()
     };
-    // cargo takes a path that does not exist for one that always changes.
+    // cargo treats a missing path as always changed.
     paths.into_iter().filter(|path| Path::exists(path)).collect()
 }
 

@@ -39,12 +39,12 @@ impl Identity {
         Ok(Operator::over(&*self.connector()?, node)?)
     }
 
-    /// The operator of the cluster that this node belongs to.
+    /// A client for the cluster that this node belongs to.
     fn cluster(&self, node: String) -> Result<ClusterOperator, Box<dyn std::error::Error>> {
         self.cluster_of(vec![node])
     }
 
-    /// The operator of the cluster that these nodes belong to.
+    /// A client for the cluster that these nodes belong to.
     fn cluster_of(&self, nodes: Vec<String>) -> Result<ClusterOperator, Box<dyn std::error::Error>> {
         Ok(ClusterOperator::new(self.connector()?, nodes))
     }

@@ -1,5 +1,5 @@
-//! Whether a node can serve calls. Liveness is another question: a node that waits for an election is alive, and a restart would
-//! only prolong the wait.
+//! Whether a node can serve calls. Readiness differs from liveness: a node that waits for an election is alive, and a restart would only
+//! prolong the wait.
 
 use std::sync::{Arc, OnceLock};
 

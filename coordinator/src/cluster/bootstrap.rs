@@ -212,8 +212,8 @@ impl Bootstrap {
         })
     }
 
-    /// Refuses a configuration that puts this node at the address of another, or that contradicts most peers. If it contradicts fewer,
-    /// those peers may be misconfigured instead.
+    /// Refuses a configuration that puts this node at another node's address, or that contradicts most peers. If only a minority disagrees,
+    /// the minority may be misconfigured instead.
     fn check_configuration(&self, replies: &[PeerReply]) -> Result<(), BootstrapError> {
         let node = self.local.id;
         let mut problems = Vec::new();
@@ -245,8 +245,8 @@ impl Bootstrap {
         Ok(())
     }
 
-    /// Refuses to start if a peer's report shows that this node has lost its log. Until the node has confirmed that it is new, any peer
-    /// that knows its id is evidence; afterwards only a peer that has received confirmations from it, or that has seen it removed.
+    /// Refuses to start if a peer's report shows that this node has lost its log. Until the node has confirmed that it is new, a peer that
+    /// knows its id is evidence enough. Afterwards the peer must have received confirmations from the node, or have seen it removed.
     fn check_not_forgotten(
         &self,
         replies: &[PeerReply],

@@ -28,8 +28,8 @@ pub(crate) use peer::PROCESS;
 pub use peer::PeerError;
 use peer::PeerNode;
 
-/// Marks an empty data folder as that of a cluster's member, so that without a log the node refuses to start instead of forming a cluster
-/// with its peers.
+/// Marks an empty data folder as belonging to a cluster member. If the log is missing, the node then refuses to start instead of forming a
+/// new cluster.
 pub(crate) fn mark_formed(folder: Arc<dyn Disk>, config: &Config) -> io::Result<()> {
     Markers::new(folder, &LocalNode::new(config, 0)).write(Marker::Formed)
 }

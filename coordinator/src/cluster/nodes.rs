@@ -16,7 +16,7 @@ use crate::raft::{MemberState, MembershipError, NodeId, ProposeError, Replica};
 
 /// How long a node that has just been started may take to reply.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a new node may take to find out that it is new.
+/// How long a new node may take to confirm with its peers that it is new.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A node that is silent for this long counts as gone. A restart, a stalled disk or a lost packet takes less.
@@ -280,7 +280,7 @@ impl ClusterNodes {
         let confirmed = self.replica.confirmed_by(node);
         let answer = self.status(peer).await.map_err(not_moved)?;
         if let Err(outdated) = check_log(peer, answer.status.last_log_index, confirmed) {
-            // A newer leader may have truncated entries that the node has confirmed only to this one.
+            // A newer leader may have truncated entries that the node confirmed only to this leader.
             self.replica.prove_leadership(term).await?;
             return Err(outdated);
         }

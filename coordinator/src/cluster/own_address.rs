@@ -58,7 +58,7 @@ impl OwnAddress {
 
     /// Runs as long as the node does, or until the node is found to be a copy.
     pub(crate) async fn keep(self) {
-        // Either returns only if this process has to end, so cancelling the other loses nothing.
+        // Cancel safe: each branch returns only if this process has to end.
         let reason = tokio::select! {
             reason = self.keep_listed() => reason,
             reason = self.until_original_found() => reason,
@@ -112,8 +112,8 @@ impl OwnAddress {
         }
     }
 
-    /// The address at which a majority of the voters lists this node, if another process with this node's id runs there and lists the same
-    /// address.
+    /// Finds the original of this copy: another process with this node's id, which runs at the address that it and a majority of the voters
+    /// list. Returns that address.
     async fn find_original(&self) -> Option<String> {
         let replica = &self.nodes.replica;
         let others = replica.other_voters();
@@ -130,7 +130,8 @@ impl OwnAddress {
         let original = PeerNode::new(self.local().id, listed.as_str(), &*self.nodes.connector).ok()?;
         let answer = self.nodes.status(&original).await.ok()?;
         let agrees = self.listed_in(&answer.status).as_ref() == Some(listed);
-        // A copy lacks what the member has confirmed since, so the process with the shorter log is not the original.
+        // A copy lacks the entries that the member confirmed after the copy was made, so the process with the shorter log is not the
+        // original.
         let is_ahead = Some(answer.status.last_log_index) >= replica.status().last_log;
         let is_original = agrees && is_ahead && answer.process != Some(self.local().process);
         (is_original && !replica.has_live_leader()).then(|| listed.clone())

@@ -26,7 +26,7 @@ pub(super) struct PeerNode {
 
 pub(super) struct Answer {
     pub(super) status: GetStatusReply,
-    /// None from versions that do not send it.
+    /// None if the node's version does not send [`PROCESS`].
     pub(super) process: Option<u64>,
 }
 

@@ -59,7 +59,7 @@ impl ConfigCommand {
     }
 }
 
-/// Finds problems that otherwise only a start would reveal, without changing anything.
+/// Finds problems that would otherwise appear only when the node starts. Changes nothing.
 fn check_machine(draft: &mut Draft) {
     if let Some(problem) = draft.data.as_deref().and_then(unusable_folder) {
         draft.findings.add("data", problem);

@@ -1,4 +1,4 @@
-//! The commands of an operator: to a running node or cluster, and those about certificates, configurations and messages.
+//! Operators' commands for running nodes and clusters, certificates, configurations and messages.
 
 mod audit_text;
 mod cert;

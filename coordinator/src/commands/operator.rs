@@ -20,9 +20,9 @@ use super::status_text::describe;
 use crate::driver::is_without_reply;
 use crate::raft::SNAPSHOT_TIMEOUT;
 
-/// Covers membership changes, which wait until a new node has caught up.
+/// Timeout of a command. Long enough for membership changes, which wait until a new node has caught up.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// For queries about a cluster: a node may have been paused since it returned its status.
+/// Timeout of queries about a cluster: a node may have been paused since it returned its status.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Calls one node on behalf of an operator.
@@ -81,13 +81,12 @@ pub enum OperatorError {
 }
 
 impl Operator {
-    /// The operator of the node at this address, in plain text.
+    /// A plain-text client for the node at this address.
     pub fn of(address: &str) -> Result<Self, OperatorError> {
         Self::over(&TcpConnector::default(), address)
     }
 
-    /// The connector of an operator with the certificate in this folder. Certificates of another authority than that of `unanimo cert`
-    /// need a table of their roles.
+    /// The connector of an operator with the certificate in this folder. Certificates that `unanimo cert` did not issue need a role table.
     pub fn connector(folder: &Path, roles: Option<RoleTable>) -> Result<Arc<dyn Connector>, OperatorError> {
         let credentials = match roles {
             Some(roles) => Credentials::with_roles(folder, roles)?,
@@ -96,7 +95,7 @@ impl Operator {
         Ok(Arc::new(TlsConnector::new(credentials, PlainText::Refused)))
     }
 
-    /// The operator of the node at this address, over this connector.
+    /// A client for the node at this address that uses this connector.
     pub fn over(connector: &dyn Connector, address: &str) -> Result<Self, OperatorError> {
         let address = address.parse::<Address>().map_err(BadAddress::new)?.to_string();
         let channel = connector.channel(&address)?;
@@ -177,7 +176,7 @@ impl Operator {
         };
         match self.client.clone().get_status(request).await {
             Ok(status) => Some(Ok(status.into_inner())),
-            // Only a running process refuses a certificate, or presents one that is refused.
+            // A certificate error, in either direction, proves that a process runs there.
             Err(error) if is_without_reply(&error) && !certificate_refused(&error) => None,
             Err(error) => Some(Err(unanimo_proto::describe(&error))),
         }

@@ -8,7 +8,7 @@ use unanimo_proto::v1::{self, get_status_reply::Role, participant_status::Health
 
 use super::counts::counted;
 
-/// Protections, each with the level from which on a cluster has it.
+/// Protections, each with the lowest level that provides it.
 const PROTECTIONS: [(Level, &str); 6] = [
     (
         Level::SETTINGS,

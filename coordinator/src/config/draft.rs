@@ -152,7 +152,7 @@ impl Draft {
     }
 }
 
-/// The value, if there are no problems.
+/// Returns the value, or fails with all problems found.
 fn checked<T>(value: Option<T>, findings: Findings, file: &Path) -> Result<T, ConfigError> {
     let problems = findings.into_texts();
     match value {

@@ -1,7 +1,7 @@
 //! Settings from environment variables: what differs between the containers of one image.
 //!
-//! Kubernetes gives each container variables named after the services of its namespace. Those of a service `unanimo` are
-//! `UNANIMO_PORT…` and `UNANIMO_SERVICE_…`, so no variable here has such a name, and unknown ones are no error.
+//! Kubernetes gives each container variables named after the services of its namespace. A service named `unanimo` produces `UNANIMO_PORT…`
+//! and `UNANIMO_SERVICE_…`, so this module avoids those names and ignores unknown variables.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;

@@ -76,7 +76,7 @@ impl Findings {
         }
     }
 
-    /// Adds a problem, unless it follows from an earlier one: a value in a malformed line, or one that is compared with a bad value.
+    /// Adds a problem, unless an earlier problem causes it: the value is in a malformed line, or is compared with an invalid value.
     pub(crate) fn add(&mut self, key: &str, text: impl Into<String>) {
         let (source, text) = (self.sources.nearest(key), text.into());
         let causes = |earlier: &Problem| match earlier.key.as_str() {

@@ -11,8 +11,8 @@ use super::findings::Findings;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LimitsConfig {
-    /// Transactions that may be voting or deciding concurrently. Each is a task on the leader, with a few KiB and its operations. Those
-    /// with overdue votes leave their slots to others, up to twice the limit in total. The same holds for `in_flight_mib`.
+    /// Transactions that may be voting or deciding concurrently. Each is a task on the leader, with a few KiB and its operations.
+    /// Transactions with overdue votes free their slots, until twice the limit is in flight. The same holds for `in_flight_mib`.
     pub in_flight: usize,
     /// The total size of the operations of voting transactions, in MiB. They are held in memory until the decision, and 10 000 of
     /// the largest would take 30 GiB.
@@ -62,7 +62,7 @@ impl LimitsConfig {
         }
     }
 
-    /// Whether the limits, multiplied by `times`, allow so many transactions with so many bytes of operations in flight.
+    /// Whether the limits, multiplied by `times`, allow this number of transactions and operation bytes in flight.
     pub(crate) fn allow_in_flight(&self, transactions: usize, bytes: usize, times: usize) -> bool {
         let most_bytes = self.in_flight_mib.saturating_mul(1024 * 1024);
         transactions <= self.in_flight.saturating_mul(times) && bytes <= most_bytes.saturating_mul(times)

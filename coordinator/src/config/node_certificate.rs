@@ -51,7 +51,7 @@ pub(crate) fn credentials_of_node(
     Ok(credentials)
 }
 
-/// The credentials for connections that a node accepts, None without TLS, and the connector for those that it opens.
+/// The credentials for incoming connections (None without TLS), and the connector for outgoing connections.
 pub(crate) fn connections(
     config: &Config,
 ) -> Result<(Option<Credentials>, Arc<dyn Connector>), NodeCertificateError> {

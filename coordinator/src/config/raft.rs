@@ -18,7 +18,7 @@ pub struct RaftConfig {
     pub election_max_ms: u64,
     /// Entries between two snapshots of the decision table.
     pub snapshot_every_entries: u64,
-    /// Entries kept behind a snapshot, so that a follower catches up without one after a short failure.
+    /// Entries kept behind a snapshot, so that a follower can catch up from the log after a short outage.
     pub keep_entries: u64,
     /// The size of a segment of the log, in MiB. The next one is preallocated, so the log takes at least twice this.
     pub log_segment_mib: u64,

@@ -44,7 +44,7 @@ impl RetentionConfig {
     }
 }
 
-/// Refuses a retention window that must be a mistake.
+/// Refuses a retention window that is out of range.
 pub(crate) fn check_window(seconds: u64) -> Result<(), String> {
     // Ten years.
     const LONGEST: u64 = 10 * 366 * 86_400;

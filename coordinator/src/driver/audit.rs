@@ -34,7 +34,7 @@ pub(crate) enum CommandFailure<'a> {
     NoCertificate(&'a str),
 }
 
-/// Creates and dates this node's entries of the audit trail.
+/// Creates and timestamps this node's entries of the audit trail.
 pub(super) struct Auditor {
     started: Instant,
     refused: Mutex<FailureQuota>,
@@ -42,7 +42,7 @@ pub(super) struct Auditor {
     without_certificate: Mutex<FailureQuota>,
     /// Numbers the entries, to keep entries with equal times in order.
     next: AtomicU32,
-    /// Dates the entries that this node proposes.
+    /// Timestamps the entries that this node proposes.
     clock: Mutex<AuditClock>,
 }
 
@@ -96,8 +96,8 @@ impl Driver {
             Some(failure) => Some(auditor.admit(failure)?),
         };
         let entry = AuditEntry {
-            // Only leaders of earlier versions use this time; current ones date the entry themselves. If the table cannot be read, the node
-            // is about to stop.
+            // Only leaders of earlier versions use this time; a leader of this version sets the timestamp itself. If the table cannot be
+            // read, the node is about to stop.
             time: self.time_of_new_id().unwrap_or_else(|_| shared.time.wall_clock()),
             number: auditor.number(shared.ids.random()),
             caller,

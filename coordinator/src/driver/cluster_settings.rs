@@ -1,7 +1,7 @@
 //! Cluster settings, and the level of the replicated protocol that they need.
 //!
-//! A new cluster starts at the highest level that all its first members support. During a rolling upgrade the level stays, so that
-//! each node can return to the version before, until an operator finishes the upgrade.
+//! A new cluster starts at the highest level that all its first members support. During a rolling upgrade the level is unchanged until an
+//! operator finishes the upgrade, so that each node can be rolled back.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,9 +20,10 @@ use super::{Driver, DriverError};
 use crate::config::check_window;
 use crate::raft::{MembershipError, NodeId};
 
-/// How long the first leader of a new cluster waits for the levels of the other members. All of them replied when it formed.
-const FIRST_ANSWERS: Duration = Duration::from_secs(5);
-const ASK_EVERY: Duration = Duration::from_millis(50);
+/// How long the first leader of a new cluster waits for the levels of the other members. Short, because all of them have just replied
+/// during bootstrap.
+const FIRST_LEVELS_TIMEOUT: Duration = Duration::from_secs(5);
+const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What is missing below [`Level::SETTINGS`].
 const WITHOUT_SETTINGS: &str = "decisions and idempotency keys are forgotten by the time in the transaction's id and by the \
@@ -50,7 +51,7 @@ pub(crate) enum SettingError {
     #[error(transparent)]
     Membership(#[from] MembershipError),
     /// Some members do not reply.
-    #[error("{0}: start what is silent, or remove it if it is gone; nothing was changed")]
+    #[error("{0}: start these nodes, or remove them if they are gone; nothing was changed")]
     Silent(String),
     /// Not all members support the level.
     #[error(
@@ -165,7 +166,7 @@ impl DriverState {
     }
 
     /// Raises the cluster to the level that `choose` selects. Membership changes wait until the proposal has ended, because a new node that
-    /// does not support the level would be a lost voter.
+    /// does not support the level would stop, and still count as a voter.
     async fn raise(
         self: &Arc<Self>,
         choose: fn(&[Member]) -> Result<Level, SettingError>,
@@ -222,7 +223,7 @@ impl DriverState {
     /// proposes them later.
     pub(super) async fn begin_settings(self: &Arc<Self>, term: u64) {
         self.participants.identify(self.replica.settings());
-        let deadline = Instant::now() + FIRST_ANSWERS;
+        let deadline = Instant::now() + FIRST_LEVELS_TIMEOUT;
         while self.is_new() {
             let leadership = self.replica.leadership().borrow().clone();
             if !leadership.this_node_leads || leadership.term != term {
@@ -237,7 +238,7 @@ impl DriverState {
                     );
                     return;
                 }
-                Err(_) => sleep(ASK_EVERY).await,
+                Err(_) => sleep(LEVEL_POLL_INTERVAL).await,
             }
         }
         let level = self.level();
@@ -375,8 +376,8 @@ impl DriverState {
     }
 
     /// Returns the transaction, unless the participant has acknowledged its decision. A transaction's task records all acknowledgements
-    /// together once the last one arrives. This method records those that have arrived: otherwise the next leader would repeat the delivery
-    /// to a removed participant, which it could not reach.
+    /// together once the last one arrives. This method records the acknowledgements received so far. Otherwise the next leader would repeat
+    /// the delivery to a removed participant, which it could not reach.
     async fn unless_acknowledged(
         &self,
         transaction: TransactionId,

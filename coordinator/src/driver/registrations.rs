@@ -104,7 +104,7 @@ impl Driver {
         }
         let limit = shared.usage.limits().participants;
         let (newcomer, newcomers) = self.requests.newcomers.admit();
-        // Changes nothing, but is applied after the registrations that are in flight although their callers have given up.
+        // A no-op command as a barrier: it is applied after any in-flight registration whose caller has given up.
         shared.propose(Command::Advance(Horizon::default())).await?;
         // The table is read after this participant is counted, so every other new participant is in the count, in the table, or briefly in
         // both. The limit therefore holds. Close to the limit, a participant may be refused although there is room, and retries.

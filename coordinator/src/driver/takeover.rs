@@ -11,10 +11,10 @@ use super::state::DriverState;
 use crate::raft::{Leadership, Replica};
 
 /// Interval of the leader's quorum check.
-const CHECK: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Pause between two sweeps of the table for unacknowledged decisions that no task delivers. A sweep reads one page at each check, to bound
 /// its cost. It skips the pauses after a takeover, and when a member becomes reachable again.
-const SWEEP: Duration = Duration::from_secs(2);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 /// Records in a page.
 const PAGE: usize = 256;
 
@@ -91,7 +91,7 @@ async fn lead(
                 sweep.hurry();
                 next_page = Instant::now();
             }
-            () = sleep(CHECK) => {}
+            () = sleep(CHECK_INTERVAL) => {}
         }
     }
 }
@@ -118,21 +118,19 @@ impl Sweep {
         }
     }
 
-    /// Skips the pauses for the rest of this pass and for another one, because a member is reachable again, and its decisions may be
-    /// anywhere in the table.
+    /// Skips the pauses in this pass and the next, because the decisions of a member that is reachable again may be anywhere in the table.
     fn hurry(&mut self) {
         self.urgent_passes = 2;
     }
 
-    /// Resumes the decisions of one page: those of earlier leaders, and those that were left to the sweep because a member was unreachable.
-    /// Returns the pause before the next page. That page begins where this one ended, even if this one ended early, because the first
-    /// decisions must not block later ones.
+    /// Resumes delivery for one page of decisions, left by an earlier leader or deferred because a member was unreachable. Returns the
+    /// pause before the next page. The cursor is kept even if a page is cut short, so that the first decisions cannot starve later ones.
     async fn next_page(&mut self, shared: &Arc<DriverState>, term: u64) -> Duration {
         let page = match shared.replica.unended_async(self.after, PAGE).await {
             Ok(page) => page,
             Err(error) => {
                 tracing::error!(%error, "cannot search the table for unfinished transactions");
-                return SWEEP;
+                return SWEEP_INTERVAL;
             }
         };
         if page.is_empty() {
@@ -141,13 +139,13 @@ impl Sweep {
             return if self.urgent_passes > 0 {
                 Duration::ZERO
             } else {
-                SWEEP
+                SWEEP_INTERVAL
             };
         }
         for (transaction, record) in page {
             // Starts one delivery more than the limit: above it, deliveries to unreachable members are left to the sweep and make room.
             if shared.usage.is_over_completing_limit() {
-                return CHECK;
+                return CHECK_INTERVAL;
             }
             self.after = Some(transaction);
             // The record is read again, because the page may be outdated: a transaction that was active then has recorded its
@@ -162,7 +160,7 @@ impl Sweep {
         if self.urgent_passes > 0 {
             Duration::ZERO
         } else {
-            CHECK
+            CHECK_INTERVAL
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::DriverError;
 use crate::config::{LimitsConfig, LiveLimits};
 
-/// The limits in force, and what counts against those on active transactions.
+/// The limits in force, and the current usage by active transactions.
 pub(crate) struct TransactionUsage {
     limits: LiveLimits,
     /// Number of active transactions. A copy of the length of their map, to be read without its lock.
@@ -26,7 +26,7 @@ pub(crate) struct TransactionUsage {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Load {
     pub(crate) in_flight: usize,
-    /// Those that only wait for acknowledgements.
+    /// Transactions that only wait for acknowledgements.
     pub(crate) completing: usize,
 }
 
@@ -78,12 +78,13 @@ impl TransactionUsage {
         self.load().completing > self.limits().completing
     }
 
-    /// Reserves a slot for a transaction. Stalled transactions leave their slots to new ones, up to twice the limit, unless the members of
-    /// the new one `keep_others_waiting`. To be called under the lock of the active transactions, because it checks before it reserves.
+    /// Reserves a slot for a transaction. The slots of stalled transactions count as free, up to twice the limit in total, unless a member
+    /// of the new transaction has overdue votes. To be called under the lock of the active transactions, because it checks before it
+    /// reserves.
     pub(super) fn admit(
         self: &Arc<Self>,
         operation_bytes: usize,
-        keep_others_waiting: impl FnOnce() -> bool,
+        have_overdue_votes: impl FnOnce() -> bool,
     ) -> Result<InFlightSlot, DriverError> {
         let (in_flight, bytes) = (self.in_flight.count(), self.in_flight.bytes());
         let (stalled, stalled_bytes) = (self.stalled.count(), self.stalled.bytes());
@@ -98,7 +99,7 @@ impl TransactionUsage {
                     bytes.saturating_sub(stalled_bytes),
                     1,
                 );
-            if !fits_beside_stalled || keep_others_waiting() {
+            if !fits_beside_stalled || have_overdue_votes() {
                 return Err(DriverError::Overloaded {
                     in_flight,
                     bytes,
@@ -116,8 +117,8 @@ impl TransactionUsage {
         })
     }
 
-    /// Counts a call that repeats an active request. The limits are twice those of transactions, because up to twice as many transactions
-    /// are in flight while votes are overdue.
+    /// Counts a call that repeats an active request. The in-flight limits are doubled for these calls, because up to twice as many
+    /// transactions are in flight while votes are overdue.
     pub(super) fn admit_repeated(
         self: &Arc<Self>,
         operation_bytes: usize,

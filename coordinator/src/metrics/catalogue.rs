@@ -324,10 +324,10 @@ pub(crate) fn describe() {
         }
     }
     counter!(FORBIDDEN, "call" => "any", "role" => "none").absolute(0);
-    // A node without a certificate has none that expires.
+    // Infinite until the node loads a certificate.
     gauge!(CERTIFICATE_REMAINING).set(f64::INFINITY);
     gauge!(CERTIFICATE_RENEWAL).set(f64::INFINITY);
-    // The label of a participant appears with the first call to it. Until then an empty one makes the metrics exist.
+    // The label of a participant appears with the first call to it. An empty label exports these metrics from the start.
     for name in [
         PARTICIPANT_FAILING,
         ADDRESSES_FAILING,
@@ -338,7 +338,7 @@ pub(crate) fn describe() {
     }
     let _ = histogram!(VOTE_TIME, "participant" => "");
     let _ = histogram!(LOG_SYNC_TIME);
-    // The same for the labels of other nodes.
+    // An empty label also exports the metrics of other nodes from the start.
     for name in [PEER_LAG, PEER_SILENT] {
         gauge!(name, "node" => "").set(0.0);
     }

@@ -56,8 +56,8 @@ pub(crate) fn refused(call: Call, reason: Option<ErrorReason>) {
     counter!(REFUSALS, "call" => call.label(), "reason" => reason).increment(1);
 }
 
-/// Counts a call that is refused because of its caller, such as one with the wrong role or a revoked certificate. The role is missing in
-/// plain text, the call if there is no such method.
+/// Counts a call that is refused because of its caller, such as one with the wrong role or a revoked certificate. `role` is None in plain
+/// text, and `call` is None for an unknown method.
 pub(crate) fn forbidden(call: Option<access::Call>, role: Option<RoleKind>) {
     let call = call.map_or("any".to_owned(), |call| call.to_string());
     let role = role.map_or("none", RoleKind::as_str);
@@ -144,7 +144,7 @@ pub(crate) fn participant_failing(participant: &ParticipantId, fails: bool) {
     gauge!(PARTICIPANT_FAILING, "participant" => participant.to_string()).set(f64::from(u8::from(fails)));
 }
 
-/// Counts one more or one less failing address of a participant with several addresses.
+/// Increments or decrements the number of failing addresses of a participant with several addresses.
 pub(crate) fn address_failing(participant: &ParticipantId, fails: bool) {
     let gauge = gauge!(ADDRESSES_FAILING, "participant" => participant.to_string());
     if fails {
@@ -208,7 +208,7 @@ pub(crate) fn forgotten(count: usize) {
 pub(crate) enum Alarm {
     /// The table gave two decisions for one transaction.
     DecisionChanged,
-    /// A participant rejects a decision because it has another as final.
+    /// A participant rejects a decision because it has already recorded a different one.
     DecisionRefused,
 }
 

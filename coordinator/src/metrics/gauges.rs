@@ -1,4 +1,4 @@
-//! The gauges of a node, and those of its peers and participants.
+//! The gauges of a node, its peers and the participants.
 
 use std::time::Duration;
 
@@ -81,7 +81,7 @@ impl ParticipantGauges {
         self.vote_time.record(time);
     }
 
-    /// Counts one more or one less transaction that waits for an overdue vote.
+    /// Increments or decrements the number of transactions that wait for an overdue vote.
     pub(crate) fn vote_overdue(&self, waits: bool) {
         if waits {
             self.overdue_votes.increment(1.0);

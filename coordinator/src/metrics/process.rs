@@ -13,7 +13,7 @@ const CPU: &str = "process_cpu_seconds_total";
 const MEMORY: &str = "process_resident_memory_bytes";
 const THREADS: &str = "process_threads";
 const OPEN_FILES: &str = "process_open_fds";
-const MOST_FILES: &str = "process_max_fds";
+const MAX_OPEN_FILES: &str = "process_max_fds";
 const STARTED: &str = "process_start_time_seconds";
 
 pub(super) const ALL: [(&str, Unit, &str); 6] = [
@@ -21,7 +21,11 @@ pub(super) const ALL: [(&str, Unit, &str); 6] = [
     (MEMORY, Unit::Bytes, "Memory that the process occupies."),
     (THREADS, Unit::Count, "Threads of the process."),
     (OPEN_FILES, Unit::Count, "Open files and connections."),
-    (MOST_FILES, Unit::Count, "Limit of open files and connections."),
+    (
+        MAX_OPEN_FILES,
+        Unit::Count,
+        "Limit of open files and connections.",
+    ),
     (
         STARTED,
         Unit::Seconds,
@@ -56,10 +60,10 @@ pub(crate) fn update_process() {
         gauge!(THREADS).set(threads as f64);
     }
     if let Ok(files) = fs::read_dir("/proc/self/fd") {
-        // Without the descriptor that lists the others.
+        // Excludes the descriptor that is open for this listing.
         gauge!(OPEN_FILES).set(files.count().saturating_sub(1) as f64);
     }
-    gauge!(MOST_FILES).set(descriptor_limit() as f64);
+    gauge!(MAX_OPEN_FILES).set(descriptor_limit() as f64);
 }
 
 fn duration(time: TimeVal) -> Duration {

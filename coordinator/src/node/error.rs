@@ -57,7 +57,7 @@ pub enum RunError {
     Bootstrap(#[from] BootstrapError),
     /// A write or a forced write failed. It is not retried: the process stops, and recovers from what is on disk (R10).
     #[error(
-        "the storage of this node failed, so it stops: {0}. See to the disk and the room on it, then start the node \
+        "the storage of this node failed, so it stops: {0}. Check the disk and its free space, then start the node \
          again: it recovers from its disk"
     )]
     StorageFailed(String),

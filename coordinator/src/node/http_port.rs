@@ -109,7 +109,7 @@ fn respond(path: &str, metrics: &PrometheusHandle, readiness: &ReadinessCheck) -
         },
         _ => (
             StatusCode::NOT_FOUND,
-            "there are /metrics, /livez and /readyz\n".to_owned(),
+            "no such path; use /metrics, /livez or /readyz\n".to_owned(),
         ),
     };
     let mut response = Response::new(Full::from(body));

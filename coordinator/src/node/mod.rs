@@ -38,8 +38,8 @@ use server::Services;
 
 /// How long a node that stops waits for its tasks and for open connections.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Shorter for a node that has failed: its answers would be unreliable, and clients find the next leader sooner once their
-/// connection is closed.
+/// The stop timeout of a node that has failed. Short, because its answers would be unreliable, and clients find the next leader sooner once
+/// their connection is closed.
 const FAILED_STOP_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Runs one node until `shutdown` completes or the node fails.

@@ -16,7 +16,8 @@ use crate::raft::{Leader, NodeId, Replica, ReplicaStatus};
 /// The longest time between two updates. Collectors scrape less often.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Updates the gauges, the health and the list at each change of the leader and once a second, until the node ends.
+/// Updates the gauges, the participants' health and the revoked certificates at each change of the leader and once a second, until the node
+/// ends.
 pub(super) async fn observe(
     replica: Replica,
     driver: Driver,

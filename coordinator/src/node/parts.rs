@@ -14,7 +14,7 @@ use crate::raft::{DiskExecutor, ReplicaParts, StartError};
 
 type RebuildHook = Box<dyn FnOnce() -> Result<(), TableError> + Send + Sync>;
 
-/// The environment of a node. Real processes use [`Parts::real`]; simulations bring their own.
+/// The environment of a node. Real processes use [`Parts::real`]; simulations supply their own parts.
 pub struct Parts {
     /// The data folder, which holds the markers of membership.
     pub folder: Arc<dyn Disk>,

@@ -14,8 +14,8 @@ use super::decision_history::DecisionHistory;
 use super::shared_channels::SharedChannels;
 use crate::commands::{ClusterOperator, ParticipantCache};
 
-/// Pages that ask sooner get the cached data.
-const FRESH: Duration = Duration::from_secs(1);
+/// Time to live of the cached data.
+const CACHE_TTL: Duration = Duration::from_secs(1);
 /// Longer than the timeout for a node that is paused, and shorter than the timeout of the page.
 const COLLECT_TIMEOUT: Duration = Duration::from_secs(12);
 
@@ -57,7 +57,7 @@ impl Feed {
     pub(super) async fn read(&self) -> Result<Bytes, String> {
         let mut collected = self.collected.lock().await;
         if let Some((at, latest)) = &collected.latest
-            && at.elapsed() < FRESH
+            && at.elapsed() < CACHE_TTL
         {
             return latest.clone();
         }

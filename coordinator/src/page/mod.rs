@@ -26,7 +26,7 @@ pub use local_page::{LocalPage, PageError};
 pub(crate) use node_page::NodePage;
 
 const DOCUMENT: &str = include_str!("page.html");
-/// Placeholder for the nonce by which the browser accepts the document's own script and styles, and no others.
+/// Placeholder for the Content-Security-Policy nonce, which allows only the document's own script and styles.
 const NONCE: &str = "NONCE";
 
 const TEXT: &str = "text/plain; charset=utf-8";

@@ -21,7 +21,7 @@ pub(crate) struct NodePage {
 }
 
 impl NodePage {
-    /// The paths of the document, also without its final slash, and of its data.
+    /// The paths of the document, with and without the trailing slash, and of its data.
     pub(crate) const PATHS: [&str; 3] = [Self::PATH, Self::WITHOUT_SLASH, "/page/data"];
     const PATH: &str = "/page/";
     const WITHOUT_SLASH: &str = "/page";
@@ -53,7 +53,7 @@ impl<Q> Service<Request<Q>> for NodePage {
     }
 }
 
-/// To the path with the final slash, because the document names its data by a relative address.
+/// Redirects to the path with the trailing slash, because the document loads its data from a relative URL.
 fn redirect() -> Response<Full<Bytes>> {
     let mut response = response(StatusCode::PERMANENT_REDIRECT, TEXT, "");
     let path = HeaderValue::from_static(NodePage::PATH);

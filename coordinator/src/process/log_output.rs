@@ -1,9 +1,9 @@
 //! Writes the log to standard error through a bounded queue and a thread of its own.
 //!
-//! Logging neither fails nor blocks, even if standard error is on a full disk, a closed pipe, or a full pipe that is not read: lines
-//! that cannot be written are dropped, and those that exceed the queue are counted. `eprintln!` would panic or block.
+//! Logging neither fails nor blocks, even if standard error is on a full disk, a closed pipe, or a full pipe that is not read: lines that
+//! cannot be written are dropped, and lines that overflow the queue are dropped and counted. `eprintln!` would panic or block.
 //!
-//! Not promised: lines that are queued when the process is killed are lost.
+//! Queued lines are lost if the process is killed.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::Display;

@@ -1,6 +1,7 @@
 //! Exports the spans of this process by OTLP over gRPC, configured by the standard environment variables.
 //!
-//! Spans wait in a bounded queue. Those that exceed it, and those that the collector refuses, are dropped, so that no transaction waits.
+//! Spans wait in a bounded queue. They are dropped if the queue is full or the collector refuses them, so the export never delays a
+//! transaction.
 
 use std::env;
 
@@ -28,7 +29,7 @@ pub struct SpanExport {
 
 impl SpanExport {
     /// Starts the export if the environment names a collector. To be called in a runtime with several threads: dropping the export blocks
-    /// one, while another sends the remaining spans.
+    /// one thread, while another sends the remaining spans.
     pub fn start() -> Self {
         let mut endpoints = ENDPOINTS.iter().filter_map(env::var_os);
         match endpoints.any(|endpoint| !endpoint.is_empty()) {

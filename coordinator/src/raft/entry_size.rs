@@ -72,7 +72,7 @@ fn changed(
             Command::Register { .. } => REGISTRATION_BYTES,
             Command::Bind { .. } | Command::Unregister { .. } | Command::Revoke { .. } => SMALL_BYTES,
             Command::Advance(_) | Command::Configure(_) => KEY_BYTES,
-            // The new key, and that of the displaced entry.
+            // The keys of the new entry and of the evicted entry.
             Command::Audit(_) => 2 * KEY_BYTES,
             Command::Forget { transactions } => transactions.len() * KEY_BYTES,
             Command::Release { keys } => keys.len() * SMALL_BYTES,

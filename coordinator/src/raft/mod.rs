@@ -24,8 +24,8 @@
 //!
 //! openraft's types stay inside this module. Neither messages nor files depend on their layout: see `adapter::convert`.
 //!
-//! Left out: other nodes do not recognise a node that was emptied and returns under its old id. The id of a
-//! voter must not be reused; [`Replica::add_node`] refuses those of removed voters.
+//! Left out: other nodes do not recognise a node that was emptied and returns under its old id. The id of a voter must not be reused;
+//! [`Replica::add_node`] refuses the ids of removed voters.
 
 mod adapter;
 mod address_change;

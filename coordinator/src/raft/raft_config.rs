@@ -48,9 +48,9 @@ pub(super) fn of(options: &ReplicaOptions) -> Result<Config, StartError> {
 
 /// Refuses a configuration that loses decisions or disturbs the cluster.
 ///
-/// A leader that resumes its term after a restart may have sent entries that it had not synced. It would assign their log ids
-/// to other entries. Followers that have the earlier entries would confirm the others without storing them: logs and tables
-/// diverge, and an acknowledged decision exists on one node only.
+/// A leader that resumes its term after a restart may have sent entries that it had not synced. It would reuse their log ids for new
+/// entries. Followers that have the old entries would confirm the new ones without storing them: logs and tables diverge, and an
+/// acknowledged decision exists on one node only.
 fn check(config: &Config) -> Result<(), StartError> {
     let refuse = |reason: &str| {
         Err(StartError::Options {

@@ -14,7 +14,7 @@ use unanimo_core::{ParticipantId, TransactionId};
 
 use super::blocking;
 use super::replica::Replica;
-use super::table::decided::{DecidedPage, decided};
+use super::table::decided::{DecidedPage, scan_decided};
 use super::table::expiry::{self, ClosedKeys, ClosedRecords};
 use super::table::layout::{self, ReadTableError, UNENDED};
 
@@ -116,8 +116,8 @@ impl Replica {
         Ok(blocking::run(self.shared.background, count).await??)
     }
 
-    /// Selects among the first `limit` decided transactions after `after`, without blocking the calling task. None at the end.
-    pub(crate) async fn decided_async(
+    /// Scans up to `limit` decided transactions after `after` and filters them, without blocking the calling task. None at the end.
+    pub(crate) async fn scan_decided_async(
         &self,
         after: Option<TransactionId>,
         limit: usize,
@@ -126,7 +126,7 @@ impl Replica {
         let replica = self.clone();
         let read = move || {
             let storage = &replica.shared.storage;
-            storage.read(|table| decided(table, after, limit, selects))
+            storage.read(|table| scan_decided(table, after, limit, selects))
         };
         Ok(blocking::run(self.shared.background, read).await??)
     }

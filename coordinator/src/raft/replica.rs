@@ -151,8 +151,8 @@ impl Replica {
         self.shared.used_before || self.shared.storage.log().is_used()
     }
 
-    /// Lets a new node answer other nodes, after it is known not to have lost its data. `note` runs before the first answer and
-    /// records durably, outside of the log, that the node has answered. No effect on a node that was part of a cluster.
+    /// Lets a new node answer other nodes, once the bootstrap has ruled out lost data. `note` runs before the first answer and records
+    /// durably, outside of the log, that the node has answered. No effect on a node that was part of a cluster.
     pub(crate) fn admit(&self, note: impl FnOnce() -> std::io::Result<()> + Send + 'static) {
         self.shared.rejoin_guard.admit(Box::new(note));
     }

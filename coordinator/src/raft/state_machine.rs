@@ -40,7 +40,7 @@ use super::table::read_view::{BeforeImages, ReadView};
 use super::table::registration_cache::RegistrationCache;
 use crate::audit_log;
 
-/// Maximum number of entries in one batch. Bounds how long the proposer of the first one waits.
+/// Maximum number of entries in one batch. Bounds how long the proposer of the first entry waits.
 const ENTRIES_PER_BATCH: usize = 256;
 
 /// Clones share one table.
@@ -55,9 +55,9 @@ struct StateMachineState {
     snapshots: Arc<SnapshotStore>,
     background: DiskExecutor,
     failure: NodeFailure,
-    /// Equals the value in the table.
+    /// In-memory copy of the applied state in the table.
     applied: Mutex<AppliedState>,
-    /// Equal those in the table.
+    /// In-memory copy of the lists in the table.
     lists: Mutex<OperatorLists>,
     images: BeforeImages,
     /// Serialises snapshots.

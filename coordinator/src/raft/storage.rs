@@ -193,7 +193,7 @@ impl Storage {
         read(&*self.table).inspect_err(|error| self.failure.report(error))
     }
 
-    /// Writes a checkpoint of the table, which saves the next start from applying the entries since the last one.
+    /// Writes a checkpoint of the table, so that the next start replays fewer entries.
     pub(super) async fn checkpoint(&self) {
         let table = Arc::clone(&self.table);
         if let Ok(Err(error)) = blocking::run(self.background, move || table.checkpoint()).await {

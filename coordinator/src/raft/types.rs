@@ -10,7 +10,7 @@ use unanimo_journal::{Disk, DiskExecutor, Options as JournalOptions};
 use unanimo_proto::transport::Connector;
 use unanimo_table::Table;
 
-/// The number of a coordinator node. That of a voter is never reused, not even by the same node after it lost its data.
+/// The number of a coordinator node. A voter's number is never reused, not even by the same node after it lost its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub u64);
 
@@ -53,11 +53,11 @@ pub(crate) struct ReplicaOptions {
     /// Shortest election timeout. Default 300.
     pub(crate) election_min_ms: u64,
     /// Longest election timeout. A silent leader is replaced after this plus a random timeout between the shortest and the longest. Default
-    /// 600: with less, a stalled disk deposes leaders; with more, the cluster is without a leader for seconds.
+    /// 600: a lower value lets a stalled disk depose leaders, and a higher one leaves the cluster without a leader for seconds.
     pub(crate) election_max_ms: u64,
     /// Entries between snapshots. Default 100,000: some tens of MiB of log.
     pub(crate) snapshot_every_entries: u64,
-    /// Entries that stay in the log although a snapshot covers them. A follower that lacks fewer catches up from the log, which
+    /// Entries that stay in the log although a snapshot covers them. A follower that lags by fewer entries catches up from the log, which
     /// is much cheaper than a snapshot. Default 100,000.
     pub(crate) keep_entries: u64,
     /// Cache for the newest entries of the log. Older ones are read from disk. Default 64 MiB.

@@ -33,16 +33,16 @@ impl HealthService {
 }
 
 #[derive(Clone, Copy)]
-enum Question {
-    Alive,
-    Ready,
+enum Probe {
+    Liveness,
+    Readiness,
 }
 
-impl Question {
+impl Probe {
     fn parse(service: &str) -> Result<Self, Status> {
         match service {
-            "" => Ok(Self::Alive),
-            CoordinatorServer::<CoordinatorService>::NAME => Ok(Self::Ready),
+            "" => Ok(Self::Liveness),
+            CoordinatorServer::<CoordinatorService>::NAME => Ok(Self::Readiness),
             _ => Err(Status::not_found(format!(
                 "unknown service {service:?}; the empty name is for liveness, {:?} for readiness",
                 CoordinatorServer::<CoordinatorService>::NAME
@@ -52,8 +52,8 @@ impl Question {
 
     fn answer(self, readiness: &Readiness) -> ServingStatus {
         match self {
-            Self::Ready if readiness.check().is_err() => ServingStatus::NotServing,
-            Self::Alive | Self::Ready => ServingStatus::Serving,
+            Self::Readiness if readiness.check().is_err() => ServingStatus::NotServing,
+            Self::Liveness | Self::Readiness => ServingStatus::Serving,
         }
     }
 }
@@ -72,8 +72,8 @@ impl Health for HealthService {
         &self,
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<HealthCheckResponse>, Status> {
-        let question = Question::parse(&request.get_ref().service)?;
-        Ok(Response::new(reply(question.answer(&self.readiness))))
+        let probe = Probe::parse(&request.get_ref().service)?;
+        Ok(Response::new(reply(probe.answer(&self.readiness))))
     }
 
     /// Sends the status, and again after each change.
@@ -81,23 +81,23 @@ impl Health for HealthService {
         &self,
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let question = Question::parse(&request.get_ref().service)?;
+        let probe = Probe::parse(&request.get_ref().service)?;
         let (readiness, stopping) = (self.readiness.clone(), self.stopping.clone());
         let changes = futures::stream::unfold((readiness, None), move |(readiness, sent)| {
             let stopping = stopping.clone();
             async move {
                 loop {
-                    let now = question.answer(&readiness);
+                    let now = probe.answer(&readiness);
                     if sent != Some(now) {
                         return Some((Ok(reply(now)), (readiness, Some(now))));
                     }
-                    match question {
+                    match probe {
                         // Liveness does not change while the process runs.
-                        Question::Alive => {
+                        Probe::Liveness => {
                             stopping.cancelled().await;
                             return None;
                         }
-                        Question::Ready => {
+                        Probe::Readiness => {
                             let next = sleep(WATCH_INTERVAL);
                             stopping.run_until_cancelled(next).await?;
                         }

@@ -4,7 +4,7 @@ use tonic::Request;
 use tonic::metadata::MetadataMap;
 use unanimo_core::Address;
 
-/// Metadata of a forwarded call. The receiver does not forward it again, so it cannot loop between two nodes that each take the other for
+/// Metadata of a forwarded call. The receiver does not forward it again, so it cannot loop between two nodes that each consider the other
 /// the leader.
 pub(super) const FORWARDED: &str = "unanimo-forwarded";
 /// Metadata of a forwarded call: the host of the caller.
@@ -25,7 +25,7 @@ pub(super) fn origin<M>(request: &Request<M>, own: &Address) -> Option<String> {
     })
 }
 
-/// Sets the host in a call that is forwarded, and removes one that the caller may have set.
+/// Sets the origin of a forwarded call, and removes any origin that the caller has set.
 pub(super) fn note_origin(metadata: &mut MetadataMap, origin: Option<&str>) {
     metadata.remove(ORIGIN);
     if let Some(origin) = origin.and_then(|origin| origin.parse().ok()) {

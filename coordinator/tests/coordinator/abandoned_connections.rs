@@ -18,13 +18,13 @@ use crate::until::until;
 
 const IDLE: usize = 10_000;
 /// Idle connections per source address: few, because a node limits the connections of an address.
-const OF_ONE_ADDRESS: usize = 200;
+const CONNECTIONS_PER_ADDRESS: usize = 200;
 /// Maximum memory of the node for each idle connection, on average. Most of it is for the buffers of HTTP/2.
-const MOST_BYTES: usize = 32 * 1024;
+const MAX_BYTES_PER_CONNECTION: usize = 32 * 1024;
 
 /// What idle connections send: nothing, a part of the HTTP/2 preface, or the whole preface with empty settings. None answers pings.
 const BEGINNINGS: [&[u8]; 3] = [b"", b"PRI * HTTP/2.0\r\n", BEGINNING];
-/// A connection that stays open longer has no deadline.
+/// If a connection stays open longer, the node has set no deadline for it.
 const LONG: Duration = Duration::from_secs(12);
 
 /// Maps the URIs in certificates to roles.
@@ -65,7 +65,7 @@ fn memory(node: &Node) -> usize {
 async fn connect(node: &Node, count: usize) -> Vec<TcpStream> {
     let mut connections = Vec::new();
     for (place, beginning) in (0..count).zip(BEGINNINGS.iter().cycle()) {
-        let host = u8::try_from(place / OF_ONE_ADDRESS).unwrap();
+        let host = u8::try_from(place / CONNECTIONS_PER_ADDRESS).unwrap();
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind((Ipv4Addr::new(127, 0, 1, host), 0).into()).unwrap();
         let stream = socket.connect(node.address.parse().unwrap()).await.unwrap();
@@ -118,7 +118,10 @@ async fn idle_connections_take_little_memory_delay_no_other_and_are_closed() {
     // The node accepts connections in order, so an answer proves that it has accepted all idle ones.
     until_it_answers(&strict, &operator).await;
     let taken = memory(&strict).saturating_sub(before);
-    assert!(taken < IDLE * MOST_BYTES, "{taken} bytes for {IDLE} connections");
+    assert!(
+        taken < IDLE * MAX_BYTES_PER_CONNECTION,
+        "{taken} bytes for {IDLE} connections"
+    );
     until_it_answers(&mixed, &operator).await;
     let few = connect(&mixed, 30).await;
     // Plain-text connections that answer pings: only a node that requires TLS closes them.

@@ -188,7 +188,7 @@ async fn every_node_has_the_commands_of_operators_and_their_results() {
     let now = new_transaction().timestamp().unix_ms();
     assert!(dated <= now + 60_000, "{dated} {now}");
 
-    // Nor can callers fill the trail: a node rate-limits the refusals that it records.
+    // Callers cannot fill the trail either: a node rate-limits the refusals that it records.
     let mut stranger = connect("client/billing", 0);
     for _ in 0..50 {
         stranger.remove_node(removal.clone()).await.unwrap_err();

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::cluster::{
-    ReceivedMessage, TestCluster, TestParticipant, new_transaction, refused, refused_at_once, submit_request,
-    until_known,
+    ReceivedMessage, TestCluster, TestParticipant, new_transaction, refused, refused_without_retry,
+    submit_request, until_known,
 };
 use crate::initiator::submit_until_decided;
 use unanimo_coordinator::Config;
@@ -267,7 +267,7 @@ async fn a_port_in_use_is_named() {
     let cluster = TestCluster::start(1).await;
     let other_folder = tempfile::TempDir::new().unwrap();
     let config = cluster.config_with(0, 1, other_folder.path(), "test");
-    let error = refused_at_once(config).await;
+    let error = refused_without_retry(config).await;
     assert!(
         error.contains(&cluster.address(0)) && error.contains("listen"),
         "{error}"
@@ -297,7 +297,7 @@ async fn a_data_folder_in_use_is_refused() {
     let cluster = TestCluster::start(1).await;
     let mut config = cluster.config(0);
     config.listen = format!("127.0.0.1:{}", crate::cluster::free_port());
-    let error = refused_at_once(config).await;
+    let error = refused_without_retry(config).await;
     assert!(error.contains("in use by another process"), "{error}");
     assert!(cluster.poll_status(0).await.is_some_and(|status| status.ready));
 }

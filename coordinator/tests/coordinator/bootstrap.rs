@@ -1,4 +1,4 @@
-//! Nodes that may be part of a cluster: new ones, and those with all their data (R11).
+//! Bootstrap: a cluster admits only new nodes, and nodes with all their data (R11).
 
 use std::time::Duration;
 

@@ -197,7 +197,7 @@ fn nothing_is_overwritten_unless_asked_for() {
     let after = ["authority/ca.key", "node-1/tls.crt", "shop/tls.key"].map(|file| folder.read(file));
     assert_eq!(before, after);
 
-    // Processes trust both authorities while one replaces the other.
+    // During a CA rotation, processes trust both authorities.
     let other = Folder::new();
     other.make("init --cluster demo --nodes 1");
     let both = other.read("authority/ca.crt") + &folder.read("authority/ca.crt");
@@ -248,7 +248,7 @@ fn a_renewal_keeps_the_owner_and_mode_of_the_key() {
     let folder = Folder::new();
     folder.make("init --cluster demo --nodes 1");
     let key = folder.file("node-1/tls.key");
-    // Only root can give files away.
+    // Only root can change the owner of a file.
     let _ = chown(&key, Some(1), Some(1));
     fs::set_permissions(&key, fs::Permissions::from_mode(0o640)).unwrap();
     let access = || {

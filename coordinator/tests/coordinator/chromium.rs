@@ -138,7 +138,7 @@ impl Chromium {
     }
 
     /// Writes a screenshot of each kind of screen into a folder.
-    pub(crate) fn photograph(&mut self, folder: &Path, name: &str) {
+    pub(crate) fn take_screenshots(&mut self, folder: &Path, name: &str) {
         for (screen, width, height) in [("desktop", 1280, 900), ("phone", 390, 844)] {
             let is_phone = screen == "phone";
             let size =

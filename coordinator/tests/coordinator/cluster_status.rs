@@ -250,9 +250,9 @@ async fn a_participant_whose_data_is_lost_is_closed_with_all_its_decisions() {
     lost.change(|lost| lost.acknowledges = false);
     commit(open).await;
     let operator = ClusterOperator::of(vec![cluster.address(0)]);
-    // An older copy of the participant's data may lack the effects of both.
+    // An older copy of the participant's data may lack the effects of both transactions.
     let hour = Some(Duration::from_secs(3600));
-    // Without a leader another node answers, which may have applied neither yet.
+    // Without a leader another node answers, which may not have applied the decisions yet.
     let listed = eventually("both in the list", async || {
         let listed = operator.decided_transactions(Some("a".to_owned()), hour, 10);
         let listed = listed.await.ok()?.text();

@@ -95,8 +95,8 @@ impl Nodes {
             let address = self.address(peer);
             text += &format!("[[peers]]\nnode = {}\naddress = \"{address}\"\n", peer + 1);
         }
-        // Small files, and few deliveries to unreachable members, keep the load of the test low. The elections are those of
-        // `TestCluster`: a busy machine may keep a leader silent for seconds.
+        // Small files, and few deliveries to unreachable members, keep the load of the test low. The election timeouts match `TestCluster`:
+        // a busy machine may keep a leader silent for seconds.
         text += "[raft]\nlog_segment_mib = 8\nelection_min_ms = 2000\nelection_max_ms = 4000\n[limits]\ncompleting = 1\n";
         let config = self.file(place, "toml");
         fs::write(&config, text).unwrap();
@@ -269,8 +269,8 @@ fn folder(parent: &Path, place: usize) -> PathBuf {
     parent.join(format!("data{}", place + 1))
 }
 
-/// Makes every system call of this kind fail while initiators submit transactions, of which the node may confirm none. Returns how long the
-/// node takes to end.
+/// Makes every system call of this kind fail while initiators submit transactions. The node must not confirm any of them. Returns how long
+/// the node takes to end.
 async fn time_to_end_after_a_failed(call: &str, says: &[&str]) -> (Duration, ()) {
     let disk = TempDir::new().unwrap();
     let mut nodes = Nodes::start(vec![folder(disk.path(), 0)]);

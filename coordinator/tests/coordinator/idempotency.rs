@@ -35,8 +35,8 @@ async fn ask(
     Ok((reply.transaction.parse().unwrap(), decision))
 }
 
-/// Submits at one node until the outcome is known, each time with a new id and the same key. After a stall a new id may have expired in
-/// transit; then another one replaces it.
+/// Submits at one node until the outcome is known, each time with a new id and the same key. An id that expires in transit during a stall
+/// is replaced.
 async fn submit(
     cluster: &TestCluster,
     place: usize,
@@ -177,7 +177,7 @@ async fn a_key_is_free_again_when_its_transaction_is_forgotten_and_not_before() 
         // The leader's watermark, because followers may lag behind.
         let leader = cluster.leader().await;
         let watermark: TransactionId = cluster.poll_status(leader).await?.watermark.parse().ok()?;
-        // The key stands for the first transaction until that one expires.
+        // The key stays bound to the first transaction until that transaction expires.
         assert!(answer == first || watermark > first.0, "{answer:?}");
         (answer != first).then_some(answer)
     })

@@ -55,7 +55,7 @@ impl PageCommand {
 }
 
 /// The folder for screenshots, which are taken only if it is set.
-fn album() -> Option<PathBuf> {
+fn screenshot_folder() -> Option<PathBuf> {
     let folder = PathBuf::from(std::env::var_os("UNANIMO_SCREENSHOTS")?);
     std::fs::create_dir_all(&folder).unwrap();
     Some(folder)
@@ -89,8 +89,8 @@ fn the_page_goes_on_after_the_leader_is_killed_and_says_so() {
                 cluster.address(killed - 1)
             ))
     });
-    if let Some(folder) = album() {
-        browser.photograph(&folder, "leader-killed");
+    if let Some(folder) = screenshot_folder() {
+        browser.take_screenshots(&folder, "leader-killed");
     }
     drop(page);
     until("the end of the news", || {
@@ -179,11 +179,11 @@ async fn a_transaction_that_waits_is_shown_with_its_cause() {
     });
     let mut browser = Chromium::open(&url);
     // A screenshot needs more samples.
-    let samples = if album().is_some() { 8 } else { 1 };
+    let samples = if screenshot_folder().is_some() { 8 } else { 1 };
     let drawn = format!("document.querySelectorAll('#rate [role=img] .first').length >= {samples}");
     until("decisions in the chart", || browser.evaluate(&drawn) == true);
-    if let Some(folder) = album() {
-        browser.photograph(&folder, "healthy");
+    if let Some(folder) = screenshot_folder() {
+        browser.take_screenshots(&folder, "healthy");
     }
 
     let session = "<b>psql</b>, process 4711";
@@ -214,8 +214,8 @@ async fn a_transaction_that_waits_is_shown_with_its_cause() {
         // The page shows the session as text, because a participant could send a script.
         text.contains(&t.to_string()) && text.contains(&format!("waits for a lock that {session} holds"))
     });
-    if let Some(folder) = album() {
-        browser.photograph(&folder, "stuck");
+    if let Some(folder) = screenshot_folder() {
+        browser.take_screenshots(&folder, "stuck");
     }
     south.change(|south| south.vote = Some(Vote::Yes));
     submitted.await.unwrap();

@@ -150,7 +150,7 @@ async fn a_restored_cluster_knows_what_was_acknowledged_before_its_backup() {
         assert!(is_committed(&mut client, transaction).await, "{transaction}");
     }
 
-    // The reply to a participant of the lost cluster has the identity of the new one.
+    // A participant of the lost cluster gets the new cluster's identity in the reply.
     let registered = until_known(async || {
         let mut register = Request::new(v1::RegisterRequest {
             generation: 2,
@@ -286,7 +286,7 @@ async fn what_a_lost_majority_may_have_committed_is_not_aborted_by_the_cluster_t
         message.contains(&stands) && !message.contains("other transactions"),
         "{message}"
     );
-    // The second one is aborted already.
+    // The second transaction is aborted already.
     let message = abort(&[&transaction, &refusing.to_string()]);
     assert!(
         message.contains(&stands) && message.contains("other transactions"),
@@ -294,7 +294,7 @@ async fn what_a_lost_majority_may_have_committed_is_not_aborted_by_the_cluster_t
     );
     assert!(matches!(inquire(&a, unsure).await, Answer::Committed(_)));
     a.until_received(&ReceivedMessage::commit(unsure)).await;
-    // The others have ended their branches.
+    // The other members have ended their branches.
     assert!(!b.received().contains(&ReceivedMessage::commit(unsure)));
 
     // One process of `c` has committed, and another one still inquires.

@@ -38,7 +38,7 @@ async fn until_expired_everywhere(cluster: &TestCluster, transaction: Transactio
     }
 }
 
-/// Commits a new transaction. After a stall the id may have expired before the submission; then another one replaces it.
+/// Commits a new transaction. An id that expires during a stall before the submission is replaced.
 async fn commit(cluster: &TestCluster, branches: &[(&TestParticipant, &str)]) -> TransactionId {
     eventually("a commit", async || {
         let transaction = new_transaction();

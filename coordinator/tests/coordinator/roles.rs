@@ -27,8 +27,8 @@ const CALLERS: [(RoleKind, &str, bool); 5] = [
     (RoleKind::Operator, "operator/alice", false),
 ];
 
-/// Makes each call in each role at each node, once for the caller's own node or participant and once for another one. A permitted call can
-/// still fail for other reasons.
+/// Makes each call in each role at each node, once for the caller's own node or participant and once for a foreign one. A permitted call
+/// can still fail for other reasons.
 pub(crate) async fn check_every_cell(
     cluster: &TestCluster,
     authority: &Authority,

@@ -55,7 +55,7 @@ async fn submit_with_key(channel: &Channel, key: &str, to: &TestParticipant) -> 
     .await
 }
 
-/// The transactions of two keys: one that was used in plain text, and one that `client/billing` used with its certificate.
+/// Returns the transactions of two keys. The first key was used in plain text, the second by `client/billing` with its certificate.
 async fn use_keys_while_plain_text_is_accepted(
     cluster: &TestCluster,
     billing: &Channel,

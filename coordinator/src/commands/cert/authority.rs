@@ -15,7 +15,7 @@ use unanimo_proto::certificate::Certificate;
 use super::error::CertError;
 use super::files::{Readers, exists, make_folder, write};
 
-/// The folder of the authority, beside those of the certificates.
+/// The folder of the authority, a sibling of the certificates' folders.
 pub(super) const AUTHORITY: &str = "authority";
 /// The authority's certificate, in its own folder and in all others.
 pub(super) const AUTHORITY_CERTIFICATE: &str = "ca.crt";
@@ -24,13 +24,13 @@ const AUTHORITY_KEY: &str = "ca.key";
 const UNFINISHED: &str = ".authority";
 
 /// The common name of every authority. No other common name has a space, so no certificate has the subject of its authority: OpenSSL would
-/// take it for self-signed.
+/// treat such a certificate as self-signed.
 const COMMON_NAME: &str = "unanimo authority";
 const DAY: Duration = Duration::from_secs(86_400);
 /// Ten years.
 const AUTHORITY_DAYS: u32 = 3650;
 /// How far certificates are backdated, because clocks differ: by up to 14 hours if a clock is set to the time of another zone.
-const EARLIER: Duration = DAY;
+const BACKDATING: Duration = DAY;
 
 /// The key and the certificate that sign a cluster's certificates.
 pub(super) struct Authority {
@@ -38,14 +38,14 @@ pub(super) struct Authority {
     issuer: Issuer<'static, KeyPair>,
     /// Its certificate in PEM.
     pem: String,
-    /// No certificate outlives that of its authority.
+    /// The authority's expiry, which caps the validity of the certificates that it signs.
     expires: SystemTime,
 }
 
 /// A new certificate with its key.
 pub(super) struct IssuedCertificate {
     pub(super) principal: Principal,
-    /// In PEM, like the next two fields.
+    /// PEM-encoded, as are the next two fields.
     pub(super) certificate: String,
     pub(super) key: String,
     pub(super) authority: String,
@@ -203,6 +203,6 @@ fn subject(cluster: &ClusterId, common_name: &str) -> DistinguishedName {
 fn set_validity(params: &mut CertificateParams, expires: SystemTime) {
     let epoch = date_time_ymd(1970, 1, 1);
     let since_epoch = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default();
-    params.not_before = epoch + since_epoch(SystemTime::now() - EARLIER);
+    params.not_before = epoch + since_epoch(SystemTime::now() - BACKDATING);
     params.not_after = epoch + since_epoch(expires);
 }

@@ -30,8 +30,8 @@ pub(super) fn make_folder(folder: &Path, readers: Readers) -> Result<(), CertErr
     made.map_err(|error| CertError::writing(folder, error))
 }
 
-/// Writes a file atomically: readers find the old text or the new one. A replaced file passes on its owner, group and mode, because the
-/// process that reads it may have another user.
+/// Writes a file atomically: readers find the old text or the new one. The new file inherits owner, group and mode from the old one,
+/// because the process that reads it may run as another user.
 pub(super) fn write(file: &Path, text: &str, readers: Readers) -> Result<(), CertError> {
     let unfinished = file.with_extension("unfinished");
     let written = metadata(file)

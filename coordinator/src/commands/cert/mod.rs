@@ -93,7 +93,7 @@ pub struct Place {
     days: u16,
 }
 
-/// As [`Place`], for a certificate that may exist.
+/// The options of [`Place`], and whether an existing certificate is replaced.
 #[derive(Clone, Debug, Args)]
 pub struct Change {
     #[command(flatten)]
@@ -199,7 +199,7 @@ fn init(cluster: ClusterId, nodes: Vec<u64>, place: &Place) -> Result<String, Ce
     Ok(report)
 }
 
-/// The roles that have no certificate yet. An error if the folder of one belongs to another role.
+/// The roles that have no certificate yet. Fails if a role's folder belongs to another role.
 fn without_certificate(roles: Vec<Role>, folder: &Path) -> Result<Vec<Role>, CertError> {
     let mut missing = Vec::new();
     for role in roles {

@@ -51,7 +51,7 @@ impl OwnFolder {
         }
     }
 
-    /// Whether the folder has a certificate. An interrupted command may leave one without: it writes the certificate last.
+    /// Whether the folder has a certificate. The certificate is written last, so it may be missing after an interrupted command.
     pub(super) fn has_certificate(&self) -> Result<bool, CertError> {
         exists(&self.0.join(CERTIFICATE))
     }
@@ -67,13 +67,13 @@ impl OwnFolder {
         certificate.uris().first()?.parse().ok()
     }
 
-    /// Writes each file atomically, the key before its certificate: a process that reads the folder in between finds a pair that does not
-    /// match, and keeps the old one. Writes nothing if the folder trusts only other authorities: peers would refuse the certificate.
+    /// Writes each file atomically, the key before its certificate: a process that reads the folder in between finds a mismatched pair, and
+    /// keeps its old pair. Writes nothing if the folder trusts only other authorities: peers would refuse the certificate.
     pub(super) fn write(&self, issued: &IssuedCertificate) -> Result<(), CertError> {
         make_folder(&self.0, Readers::All)?;
         let file = self.0.join(AUTHORITY_CERTIFICATE);
         match fs::read_to_string(&file) {
-            // Keeps other authorities: while one replaces another, processes trust both.
+            // Keeps other authorities: during a CA rotation, processes trust both the old and the new one.
             Ok(trusted) if without_spaces(&trusted).contains(&without_spaces(&issued.authority)) => {}
             Ok(_) => return Err(CertError::OtherAuthority { file }),
             Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -94,7 +94,7 @@ fn without_spaces(pem: &str) -> String {
     pem.split_whitespace().collect()
 }
 
-/// Whether the role is that of a client that may use all participants.
+/// Whether the role is a client that may use all participants.
 pub(super) fn is_unlimited(role: &Role) -> bool {
     matches!(
         role,

@@ -124,8 +124,7 @@ fn of_branch(
     ))
 }
 
-/// Diagnoses the error of the last call about this transaction, or the failure of calls about other transactions if it explains why this
-/// one waits.
+/// Diagnoses the last failed call of this transaction. Failed calls of other transactions count too, if they explain the wait.
 fn of_errors(
     known: &v1::TransactionStatus,
     member: &v1::MemberStatus,
@@ -241,7 +240,7 @@ mod tests {
                 lock_holders: holders.collect(),
                 last_error: last_error.to_owned(),
             }),
-            // Left from an earlier outage.
+            // A stale error from an earlier outage.
             ..failed(Health::Unavailable, "Unavailable")
         }
     }

@@ -14,7 +14,7 @@ pub(super) enum NoLeader {
         answering: usize,
         voters: usize,
     },
-    /// This machine reaches no majority, for example because it uses a forwarded port, but one of the reached nodes hears from this leader.
+    /// This machine reaches no majority, for example because it uses a forwarded port, but a reachable node hears from this leader.
     OutOfReach {
         leader: u64,
     },

@@ -1,5 +1,4 @@
-//! Follows chains of transactions that wait for each other's locks, and finds deadlocks across databases, which no single database
-//! detects.
+//! Follows the wait-for graph of transactions, and finds distributed deadlocks, which no single database detects.
 
 use unanimo_core::TransactionId;
 use unanimo_proto::v1::{self, lock_holder::Holder};
@@ -49,7 +48,7 @@ impl ClusterOperator {
     }
 }
 
-/// The transaction whose lock this one waits for, if the diagnosis names one.
+/// The transaction that holds the awaited lock, if the diagnosis names it.
 fn blocker(known: &v1::TransactionStatus) -> Option<String> {
     let awaited = known.members.iter().filter(|member| is_awaited(member));
     let mut holders = awaited.filter_map(|member| member.branch.as_ref()?.lock_holders.first());

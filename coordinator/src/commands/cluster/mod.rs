@@ -36,12 +36,12 @@ pub struct ClusterOperator {
 }
 
 impl ClusterOperator {
-    /// The operator of the cluster that these nodes belong to. One of them has to answer.
+    /// A client for the cluster that these nodes belong to. One of them has to answer.
     pub fn new(connector: Arc<dyn Connector>, nodes: Vec<String>) -> Self {
         Self { connector, nodes }
     }
 
-    /// As `new`, with connections in plain text.
+    /// Like `new`, with plain-text connections.
     pub fn of(nodes: Vec<String>) -> Self {
         Self::new(TcpConnector::shared(), nodes)
     }

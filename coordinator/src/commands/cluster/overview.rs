@@ -15,11 +15,11 @@ use super::why::Explanation;
 use super::{ClusterOperator, OperatorError, ParticipantCache};
 
 /// How many of the stuck transactions are shown. Each costs a call to its members.
-const MOST_STUCK: usize = 10;
+const MAX_STUCK: usize = 10;
 /// Timeout for following a chain of locks. A member that hangs costs two seconds for each transaction in the chain.
 const CHAIN_TIMEOUT: Duration = Duration::from_secs(3);
-/// How many participants are shown: those that need attention, and some others.
-const MOST_PARTICIPANTS: usize = 200;
+/// Maximum number of participants shown. Participants that need attention have priority.
+const MAX_SHOWN_PARTICIPANTS: usize = 200;
 
 /// A cluster, its participants, and its stuck transactions.
 pub(crate) struct Overview {
@@ -41,7 +41,7 @@ impl ClusterOperator {
         let query = TransactionQuery {
             participant: None,
             older_than: TransactionQuery::STUCK,
-            limit: MOST_STUCK,
+            limit: MAX_STUCK,
         };
         let (listed, stuck_is_complete) = match self.transactions_in(&status.view, &query).await {
             Ok(list) => {
@@ -55,7 +55,7 @@ impl ClusterOperator {
         };
         let explained = listed.into_iter().map(|known| self.explain(&status, known));
         let stuck = join_all(explained).await.into_iter().flatten().collect();
-        status.show_participants(MOST_PARTICIPANTS);
+        status.show_participants(MAX_SHOWN_PARTICIPANTS);
         Ok(Overview {
             status,
             participant_count,

@@ -10,7 +10,7 @@ use super::OperatorError;
 /// Average number of participants that the page reads per second. A read costs the leader time for each participant.
 const READ_PER_SECOND: usize = 1000;
 
-/// The participants as of the page's last read. The more there are, the longer they stay in the cache.
+/// The participants as of the page's last read. The cache's time to live grows with their number.
 #[derive(Default)]
 pub(crate) struct ParticipantCache {
     participants: Vec<v1::ParticipantStatus>,
@@ -19,7 +19,7 @@ pub(crate) struct ParticipantCache {
 }
 
 impl ParticipantCache {
-    /// The cached participants or, once they have expired, those that `read` returns.
+    /// The cached participants. Calls `read` to refresh an expired cache.
     pub(super) async fn get(
         &mut self,
         read: impl Future<Output = Result<Vec<v1::ParticipantStatus>, OperatorError>>,

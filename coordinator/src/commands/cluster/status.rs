@@ -15,10 +15,10 @@ use crate::commands::counts::counted;
 pub(super) const LONG_WAIT: Duration = Duration::from_secs(10);
 /// Waiting transactions are counted up to this number.
 const MAX_WAITING: usize = 1000;
-/// A node that lags behind by more entries needs attention. Under load some hundreds are in flight.
+/// A node that lags behind by more entries needs attention. Under load a few hundred entries are in flight.
 const FAR_BEHIND: u64 = 10_000;
 /// Tolerated clock skew: ids of transactions and lines of logs have wall-clock times.
-const CLOCK_DIFFERENCE: Duration = Duration::from_secs(1);
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(1);
 const DAY_MS: u64 = 24 * 3600 * 1000;
 /// Remaining validity at which a renewal is due, for nodes of earlier versions, which do not report it.
 const RENEWAL_DAYS: u64 = 30;
@@ -220,7 +220,7 @@ impl ClusterStatus {
         }
         let ahead = self.clock_ahead_ms(node);
         // A node reads its clock at some time during the call, so the duration of the call is tolerated, too.
-        if Duration::from_millis(ahead.unsigned_abs()) > CLOCK_DIFFERENCE + self.view.slowest_answer() {
+        if Duration::from_millis(ahead.unsigned_abs()) > MAX_CLOCK_SKEW + self.view.slowest_answer() {
             problems.push(format!(
                 "the clock of node {id} differs from the others by {ahead} ms: correct it"
             ));

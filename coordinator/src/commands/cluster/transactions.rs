@@ -1,4 +1,4 @@
-//! `unanimo transactions`: the transactions that have not ended, or those that are decided.
+//! `unanimo transactions`: lists open or decided transactions.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -15,7 +15,7 @@ use super::{ClusterOperator, Operator, OperatorError};
 
 /// Timeout after which no further page is requested.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// The same timeout for decided transactions, of which there may be a hundred million.
+/// Replaces [`READ_TIMEOUT`] for decided transactions, of which there may be a hundred million.
 const READ_DECIDED_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Selects transactions that have not ended.
@@ -53,8 +53,8 @@ pub(super) enum Extent {
 }
 
 impl ClusterOperator {
-    /// The transactions that the leader knows. Without a leader, those that any node knows: each node has the recorded decisions, and the
-    /// transactions about which participants in doubt have asked it.
+    /// The transactions that the leader knows. Without a leader, merges the lists of all nodes: each has the recorded decisions, and the
+    /// in-doubt transactions from the inquiries that it has received.
     pub async fn transactions(&self, query: &TransactionQuery) -> Result<TransactionList, OperatorError> {
         let view = self.view().await?;
         if view.leader().is_none() {
@@ -65,8 +65,8 @@ impl ClusterOperator {
         self.transactions_in(&view, query).await
     }
 
-    /// The transactions of a participant, or of all, that were decided within this time and are not forgotten. Without a leader, another
-    /// node returns those that it knows.
+    /// The retained transactions that were decided within this time, optionally of one participant only. Without a leader, another node
+    /// answers from its own table.
     pub async fn decided_transactions(
         &self,
         participant: Option<String>,
@@ -129,8 +129,8 @@ impl ClusterOperator {
     }
 }
 
-/// Keeps the more informative of two reports: one with a decision, then one of the node that runs the transaction, then the one with
-/// more promises. On a tie the first one stays.
+/// Keeps the more informative of two reports. In order of priority: it has a decision, it comes from the node that runs the transaction, it
+/// has more Yes votes. On a tie the first report stays.
 pub(super) fn merge(found: &mut BTreeMap<String, v1::TransactionStatus>, next: v1::TransactionStatus) {
     let tells = |known: &v1::TransactionStatus| {
         let is_active = matches!(known.state(), State::Voting | State::Deciding);

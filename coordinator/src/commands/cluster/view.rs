@@ -11,7 +11,7 @@ use unanimo_proto::v1;
 
 use super::{Operator, OperatorError};
 
-/// A process that is paused accepts connections and never answers.
+/// Timeout of a status call. A paused process accepts connections and never answers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The nodes of a cluster, as they answer an operator.
@@ -19,8 +19,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct ClusterView {
     /// Sorted by id.
     pub(super) nodes: Vec<NodeView>,
-    /// Nodes that the operator named, but that belong to another cluster of the same name. If one cluster replaces the other, the nodes of
-    /// the replaced one must not run.
+    /// Nodes that the operator named, but that belong to another cluster of the same name. The nodes of a replaced cluster must not run.
     pub(super) foreign: Vec<NodeView>,
 }
 
@@ -77,7 +76,7 @@ impl ClusterView {
         let is_ours = |node: &NodeView| node.status().is_some_and(|status| cluster.includes(status));
         let (ours, foreign): (Vec<_>, Vec<_>) = given.into_iter().partition(is_ours);
         let mut nodes: BTreeMap<u64, NodeView> = ours.into_iter().map(|node| (node.id, node)).collect();
-        // Twice, because the first answer may be of a node that lags behind and lists former members.
+        // Two rounds, because the first answer may come from a lagging node that lists former members.
         for _ in 0..2 {
             let mut others = members(&nodes);
             others.retain(|member| !nodes.contains_key(&member.node));
@@ -158,7 +157,7 @@ async fn ask(connector: &dyn Connector, address: &str, begun: Instant) -> Result
     })
 }
 
-/// The members as the leader lists them or, without one, the node with the latest term and log entry.
+/// The leader's member list. Without a leader, the list of the node with the latest term and log entry.
 fn members(nodes: &BTreeMap<u64, NodeView>) -> Vec<v1::NodeStatus> {
     let answers = nodes.values().filter_map(NodeView::status);
     let latest = answers.max_by_key(|status| (status.ready, status.epoch, status.applied_index));
@@ -254,7 +253,7 @@ mod tests {
         }
     }
 
-    /// A node that hears from this leader, or from none for 0.
+    /// A node that hears from this leader; 0 means no leader.
     fn hearing(leader: u64, node: u64, identity: &str) -> NodeView {
         let mut answer = answer(node, "shop", identity);
         (answer.status.leader, answer.status.hears_leader) = (leader, leader > 0);

@@ -118,7 +118,7 @@ mod tests {
     use super::super::view::{NodeAnswer, NodeView};
     use super::*;
 
-    /// Three voters, of which `answering` answer. If these are a majority, the last of them leads.
+    /// Three voters, of which `answering` answer. If they are a majority, the last of them leads.
     fn view(answering: &[u64]) -> ClusterView {
         let leads = |id| answering.len() > 1 && answering.last() == Some(&id);
         let nodes = (1..=3).map(|id| NodeView {

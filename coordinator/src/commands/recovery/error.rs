@@ -74,7 +74,7 @@ pub enum BackupError {
     UsedId {
         /// The configured id.
         node: NodeId,
-        /// The lowest id from which on all are free.
+        /// This id and all higher ones are free.
         free: u64,
     },
     /// The clock of this machine is slow.
@@ -105,13 +105,13 @@ pub enum BackupError {
         /// The folder.
         folder: PathBuf,
     },
-    /// There is no data of a node.
+    /// The folder holds no node's data.
     #[error("the data folder {folder} has no log of a node: correct the key data in its configuration", folder = folder.display())]
     NoData {
         /// The folder.
         folder: PathBuf,
     },
-    /// The data folder of a node cannot be read, or that of a new node cannot be written.
+    /// The data folder of a node cannot be read, or the new node's folder cannot be written.
     #[error(transparent)]
     Node(#[from] StartError),
     /// The temporary table cannot be used.

@@ -79,7 +79,7 @@ mod tests {
         let (folder, link) = (place.path().join("disk"), place.path().join("data"));
         fs::create_dir(&folder).unwrap();
         symlink(&folder, &link).unwrap();
-        // Only root can give files away.
+        // Only root can change the owner of a file.
         if chown(&folder, Some(USER), None).is_err() {
             return;
         }

@@ -140,7 +140,7 @@ impl BackupArguments {
             let (file, contents) = backup_file::save(pieces, &to).await?;
             Ok::<_, Box<dyn Error>>(report::describe(&file, &contents))
         };
-        // A backup that a signal cancels removes its unfinished file.
+        // A signal cancels the backup, whose drop guard removes the unfinished file.
         tokio::select! {
             taken = taken => taken,
             () = ended => Err(BackupError::Interrupted("a signal ended the command".to_owned()).into()),

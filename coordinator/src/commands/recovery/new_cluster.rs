@@ -24,7 +24,7 @@ use crate::ids::{IdSource as _, RandomIds};
 use crate::raft::{BackupContents, FirstNode, Survivor, SurvivorParts};
 
 /// Maximum number of attempts to remove a file or folder.
-const REMOVALS: u32 = 100;
+const MAX_REMOVAL_ATTEMPTS: u32 = 100;
 const REMOVAL_INTERVAL: Duration = Duration::from_millis(20);
 /// The folder in which the log of a survivor is applied.
 const SCRATCH: &str = "recovering";
@@ -43,7 +43,7 @@ pub(super) async fn restore(file: &Path, config: &Path) -> Result<String, Backup
     folder.write(&first, &config, backup).await?;
     let running = match connections(&config) {
         Ok((_, connector)) => running_members(&contents, &*connector).await,
-        // The new node may get its certificate later. The report then has the next steps, and names no running nodes of the lost cluster.
+        // The new node may get its certificate later. Without it the command cannot probe the nodes of the lost cluster.
         Err(_) => Vec::new(),
     };
     Ok(report::begun(&contents, &first, &running))
@@ -87,8 +87,8 @@ pub(super) async fn recover(from: &Path, config: &Path, accepts_loss: bool) -> R
     if !accepts_loss {
         return Err(BackupError::NotAccepted(statement));
     }
-    // With TLS, nodes answer only callers with a certificate: that of the remaining node or, if it is not on this machine, that of the new
-    // node.
+    // With TLS, nodes answer only callers with a certificate. Uses the remaining node's certificate, or the new node's if the first is not
+    // on this machine.
     let connected = connections(&survivor).or_else(|error| match connections(&config) {
         Ok((Some(credentials), connector)) => Ok((Some(credentials), connector)),
         Ok((None, _)) | Err(_) => Err(error),
@@ -123,7 +123,7 @@ fn load_new(file: &Path) -> Result<Config, ConfigError> {
     draft.finish(file)
 }
 
-/// The members of the lost cluster that answer, also with an error: it proves that a process runs there.
+/// The members of the lost cluster that answer. An error reply counts, because it proves that a process runs there.
 async fn running_members(contents: &BackupContents, connector: &dyn Connector) -> Vec<String> {
     let lost = contents.settings.map(|settings| settings.identity.to_string());
     let asked = contents.nodes.iter().map(async |(node, address)| {
@@ -270,8 +270,8 @@ fn remove(path: &Path) {
         if error.kind() == ErrorKind::NotFound {
             return;
         }
-        if attempts == REMOVALS {
-            tracing::warn!(path = %path.display(), %error, "cannot remove what is unfinished or temporary: remove it by hand");
+        if attempts == MAX_REMOVAL_ATTEMPTS {
+            tracing::warn!(path = %path.display(), %error, "cannot remove unfinished or temporary data; remove it by hand");
             return;
         }
         // Threads of the closed table or log may write for a moment longer.

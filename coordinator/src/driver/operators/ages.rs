@@ -8,9 +8,9 @@ use crate::driver::Driver;
 
 /// Ages of the oldest active transactions on this leader.
 pub(crate) struct Ages {
-    /// Of the oldest transaction that is voting or deciding. 0 if there is none.
+    /// Age of the oldest transaction that is voting or deciding. 0 if there is none.
     pub(crate) in_flight: Duration,
-    /// Of the oldest transaction that waits for acknowledgements. 0 if there is none.
+    /// Age of the oldest transaction that waits for acknowledgements. 0 if there is none.
     pub(crate) completing: Duration,
 }
 
@@ -19,7 +19,8 @@ impl Driver {
         let (mut in_flight, mut completing): (Option<Instant>, Option<Instant>) = (None, None);
         for active in self.shared.running().values() {
             let is_later = |oldest: Option<Instant>| oldest.is_some_and(|oldest| oldest <= active.started);
-            // Skips most transactions, because the map is sorted by id, and so roughly by age. New transactions wait for its lock.
+            // Skips most transactions, because the map is sorted by id, and so roughly by age. The scan has to be short, because it blocks
+            // new transactions.
             if is_later(in_flight) && is_later(completing) {
                 continue;
             }

@@ -1,4 +1,4 @@
-//! Lists decided transactions, also those that have ended, in pages.
+//! Lists decided transactions in pages, including ended ones.
 //!
 //! Operators need the list when a participant has lost its latest data, and with it the effects of decisions that it has acknowledged.
 
@@ -13,7 +13,7 @@ use crate::driver::state::DriverState;
 use crate::driver::{Driver, DriverError};
 
 /// Maximum number of records that are read for one page.
-const SCANNED: usize = 1024;
+const SCAN_LIMIT: usize = 1024;
 
 impl Driver {
     /// A page of the transactions that were decided within this time, sorted by id, and the id after which the next page begins. None at
@@ -30,7 +30,11 @@ impl Driver {
             let is_member = |participant: &ParticipantId| record.members.contains(participant);
             record.decided_at >= since && member.as_ref().is_none_or(is_member)
         };
-        let page = self.shared.replica.decided_async(after, SCANNED, selects).await;
+        let page = self
+            .shared
+            .replica
+            .scan_decided_async(after, SCAN_LIMIT, selects)
+            .await;
         let Some(page) = page.map_err(DriverError::storage)? else {
             return Ok((Vec::new(), None));
         };
@@ -38,7 +42,7 @@ impl Driver {
         let known = page.selected.into_iter().map(|(transaction, record)| async move {
             match record.is_ended() {
                 true => Ok(Some(shared.decided(transaction, record, None))),
-                // Its task knows which members have acknowledged.
+                // The transaction's task knows which members have acknowledged.
                 false => self.known(transaction).await,
             }
         });

@@ -1,7 +1,7 @@
 //! Transactions as a node reports them to operators.
 //!
-//! Every node reports the decisions in its table and the inquiries that it has received. The leader also asks the tasks of active
-//! transactions, and for a single transaction the members whose replies are missing.
+//! Every node reports the decisions in its table and the inquiries that it has received. The leader also queries the tasks of active
+//! transactions. A query for a single transaction also calls the members whose replies are missing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -254,8 +254,8 @@ fn undecided(
     })
 }
 
-/// The failed deliveries of the decision. If the decision was recorded after the task had replied, the task's failed calls are those of
-/// Prepare, and are left out.
+/// The failed deliveries of the decision. If the decision was recorded after the task had replied, its failed calls are Prepare calls, and
+/// are left out.
 fn failed_deliveries(progress: TransactionProgress) -> BTreeMap<ParticipantId, FailedCalls> {
     match progress.phase {
         TransactionPhase::Preparing { .. } | TransactionPhase::Deciding { .. } => BTreeMap::new(),

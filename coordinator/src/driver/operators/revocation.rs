@@ -9,8 +9,8 @@ use unanimo_core::table::{Command, CommandResult, Revocation, may_revoke, revoke
 use crate::driver::{Driver, SettingError};
 
 impl Driver {
-    /// Revokes a certificate until it expires. Each node refuses new calls with it as soon as it has applied the revocation, and ends its
-    /// connections, with the calls on open streams, within seconds. `by` is the certificate of the operator.
+    /// Revokes a certificate until it expires. A node that has applied the revocation refuses new calls with the certificate, and closes
+    /// the certificate's connections and streams within seconds. `by` is the certificate of the operator.
     pub(crate) async fn revoke_certificate(
         &self,
         serial: SerialNumber,

@@ -38,7 +38,7 @@ impl TransactionFilter {
     }
 }
 
-/// The id at which a page ends: the smallest one at which a source stopped that may have further transactions.
+/// The id at which a page ends: the minimum of the last ids read from the sources that may have further transactions.
 #[derive(Default)]
 struct PageEnd(Option<TransactionId>);
 
@@ -69,14 +69,14 @@ impl Driver {
         );
         let mut found: BTreeSet<TransactionId> =
             doubts.into_iter().map(|(transaction, _)| transaction).collect();
-        // Active transactions are read before the table, so that a transaction that is decided in between is in one of the two.
+        // Active transactions are read before the table, so that a transaction that is decided between the two reads is not missed.
         found.extend(shared.undecided(after, filter.older_than, &mut end));
         let decided = shared.replica.unended_async(after, PAGE).await;
         let decided = decided.map_err(DriverError::storage)?;
         // A page may be short, because transactions end while it is read.
         end.may_continue_after(decided.last().map(|(last, _)| *last));
-        // Filters by the records first, to wake fewer tasks. No transaction is lost: a record may list members that have acknowledged, but
-        // omits none that have not.
+        // Filters by the records first, to wake fewer tasks. No transaction is lost: a record's unacknowledged members are a superset of
+        // the actual ones.
         let decided = decided
             .into_iter()
             .map(|(transaction, record)| shared.decided(transaction, record, None));
@@ -94,7 +94,7 @@ impl Driver {
 }
 
 impl DriverState {
-    /// Selects from the first active transactions after `after` those that are undecided, and have been active for this long.
+    /// Scans a page of active transactions after `after`, and returns the undecided ones that have been active for this long.
     fn undecided(
         &self,
         after: Option<TransactionId>,

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use unanimo_core::participant::Backoff;
 
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 /// Short, because other transactions wait for the locks of a participant that restarts.
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
 /// A new backoff. Its initial delay follows the first failed call.
 pub(super) fn call_backoff() -> Backoff {
-    Backoff::new(FIRST_PAUSE, LONGEST_PAUSE)
+    Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF)
 }

@@ -87,8 +87,8 @@ impl Participants {
     }
 
     /// Whether transactions wait for an overdue vote of one of these members.
-    pub(crate) fn keep_others_waiting(&self, members: &Members) -> bool {
-        self.health.keep_others_waiting(members)
+    pub(crate) fn have_overdue_votes(&self, members: &Members) -> bool {
+        self.health.have_overdue_votes(members)
     }
 
     /// Records that a transaction has waited this long for the votes of these members.
@@ -106,8 +106,8 @@ impl Participants {
         self.health.remove(participant);
     }
 
-    /// Begins the health records of a leadership. Drops the connections that tasks of an earlier leadership have opened since its end,
-    /// because their health records are retired.
+    /// Starts new health records when this node becomes leader. Drops connections that late tasks of an earlier term have opened, because
+    /// their health records are retired.
     pub(crate) fn take_over(&self) {
         self.health.begin();
         self.connections().clear();
@@ -346,7 +346,7 @@ impl Participants {
     }
 
     /// Marks an address as failing, because its process could not serve a call. If another address of the participant does not fail, the
-    /// returned error [lets the caller retry there](failing_address::can_be_repeated).
+    /// returned error [lets the caller retry there](failing_address::can_fail_over).
     fn fail_over(
         &self,
         participant: &ParticipantId,
@@ -377,7 +377,7 @@ impl Participants {
         };
         match addresses.iter().all(fails) {
             true => error,
-            false => failing_address::others_serve(error),
+            false => failing_address::mark_for_failover(error),
         }
     }
 
@@ -405,7 +405,7 @@ fn storage_failed(error: impl std::fmt::Display) -> Status {
     unanimo_proto::refusal(ErrorReason::StorageFailed, error.to_string())
 }
 
-/// Why an answer is rejected, if the error stands for a malformed one.
+/// The reason to ignore a reply, if the error reports a malformed reply.
 fn malformed(error: &Status) -> Option<IgnoredReply> {
     Some(match error.source()?.downcast_ref::<MalformedMessage>()? {
         MalformedMessage::OfAnother { .. } => IgnoredReply::WrongSender,

@@ -17,7 +17,7 @@ use unanimo_proto::{
     ParticipantAnswer, ParticipantCall, ParticipantMessage, malformed_answer, settled_by_operator,
 };
 
-use super::failing_address::{FailingAddress, can_be_repeated};
+use super::failing_address::{FailingAddress, can_fail_over};
 use super::health::ParticipantHealth;
 use super::liveness::{Liveness, OpenCall, connection_is_dead};
 use crate::metrics::Reply;
@@ -106,11 +106,11 @@ impl ParticipantConnection {
     pub(super) fn note_health<T>(&self, call: Reply, result: &Result<T, Status>) {
         match result {
             Ok(_) => {
-                self.liveness.reply_came();
+                self.liveness.note_reply();
                 self.health.succeeded(call);
             }
-            // No failure of the participant, which answers at another address.
-            Err(error) if can_be_repeated(error) => {}
+            // The participant does not count as failing, because it answers at another address.
+            Err(error) if can_fail_over(error) => {}
             Err(error) => self.health.failed(call, &self.address, error),
         }
     }

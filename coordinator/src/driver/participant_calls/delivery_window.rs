@@ -2,8 +2,8 @@
 //! unreachable.
 //!
 //! Deliveries to an unreachable participant take turns as its probe, so a decision that the participant cannot carry out does not delay
-//! other decisions. At most 1,024 deliveries wait in memory. The rest is left to the sweep, which reads it from the table when the
-//! participant is reachable again.
+//! other decisions. At most 1,024 deliveries wait in memory. Further decisions are left to the sweep, which reads them from the table when
+//! the participant is reachable again.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -146,7 +146,7 @@ impl DeliveryWindow {
         }
     }
 
-    /// Waits for a permit. None if too many deliveries wait: then this one is left to the sweep. Cancel safe.
+    /// Waits for a permit. None if too many deliveries wait; the delivery is then left to the sweep. Cancel safe.
     pub(super) async fn acquire(self: &Arc<Self>) -> Option<Permit> {
         let _waiting = WaitingGuard::at(self);
         loop {
@@ -212,7 +212,7 @@ impl DeliveryWindow {
 }
 
 impl Permit {
-    /// The participant has replied, if only with an error that concerns this call alone, so it is reachable.
+    /// Marks the participant as reachable. Any reply counts, including an error that concerns only this call.
     pub(super) fn replied(self) {
         let mut state = self.window.state();
         state.replies += 1;

@@ -17,7 +17,7 @@ use crate::raft::is_connection_refused;
 /// Short, because an operator waits for the answer. A participant spends at most half of it on queries of its database.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a participant whose data is reported as lost is polled before it counts as stopped: longer than a machine may stall.
-const STALL: Duration = Duration::from_secs(20);
+const STOPPED_AFTER: Duration = Duration::from_secs(20);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of lock holders in a reply.
 const MAX_HOLDERS: usize = 16;
@@ -70,7 +70,7 @@ impl Participants {
                     }
                 }
             };
-            timeout(STALL, asking).await == Ok(true)
+            timeout(STOPPED_AFTER, asking).await == Ok(true)
         });
         join_all(asked).await.contains(&true)
     }

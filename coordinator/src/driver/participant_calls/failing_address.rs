@@ -39,17 +39,17 @@ impl Drop for FailingAddress {
 /// Marks the error of a call that can be retried at another address.
 #[derive(Clone, Copy, Debug, Error)]
 #[error("other processes of the participant can be called")]
-struct OthersServe;
+struct FailoverPossible;
 
-pub(super) fn others_serve(mut error: Status) -> Status {
-    error.set_source(Arc::new(OthersServe));
+pub(super) fn mark_for_failover(mut error: Status) -> Status {
+    error.set_source(Arc::new(FailoverPossible));
     error
 }
 
 /// Whether the call can be retried at another address, without a backoff.
-pub(super) fn can_be_repeated(error: &Status) -> bool {
+pub(super) fn can_fail_over(error: &Status) -> bool {
     let source = std::error::Error::source(error);
-    source.is_some_and(|source| source.is::<OthersServe>())
+    source.is_some_and(|source| source.is::<FailoverPossible>())
 }
 
 #[cfg(test)]
@@ -59,7 +59,7 @@ mod tests {
     #[test]
     fn only_a_marked_error_lets_the_call_be_repeated_at_another_address() {
         let error = Status::unavailable("x");
-        assert!(!can_be_repeated(&error));
-        assert!(can_be_repeated(&others_serve(error)));
+        assert!(!can_fail_over(&error));
+        assert!(can_fail_over(&mark_for_failover(error)));
     }
 }

@@ -1,6 +1,6 @@
 //! Parallel calls to the members of one transaction.
 //!
-//! The first attempt of each call goes over the stream to the member, batched with those of other transactions. A failed call is
+//! The first attempt of each call goes over the stream to the member, batched with the calls of other transactions. A failed call is
 //! retried individually, also as a unary call.
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use unanimo_trace::Span;
 
 use super::client::Participants;
 use super::failed_calls::{FailedCalls, TransactionFailures};
-use super::failing_address::can_be_repeated;
+use super::failing_address::can_fail_over;
 use super::messages::{MemberCall, Messages};
 use super::reply_set::{FailedCall, ReplySet, SentCall};
 use super::retry::{FailedAttempt, Retry};
@@ -130,7 +130,7 @@ impl FanOut {
                     call,
                     failed,
                 }) => {
-                    let is_delayed = |failed: &FailedAttempt| !can_be_repeated(&failed.error);
+                    let is_delayed = |failed: &FailedAttempt| !can_fail_over(&failed.error);
                     if failed.as_ref().is_some_and(is_delayed) && matches!(call, MemberCall::Prepare { .. }) {
                         outcomes.push(CallOutcome::VoteDelayed(participant.clone()));
                     }
@@ -179,7 +179,7 @@ impl Drop for FanOut {
     }
 }
 
-/// Deliveries of a one-shot transaction linger, to be batched with the next Prepare. Those of other transactions do not: an
+/// Deliveries of a one-shot transaction linger, to be batched with the next Prepare. Other deliveries are sent immediately, because an
 /// application may be waiting for the locks in a call that no coordinator sees.
 fn delivery_timing(first: &[TransactionEffect]) -> SendTiming {
     let has_operation = |effect: &TransactionEffect| {

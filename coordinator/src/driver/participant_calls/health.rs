@@ -18,7 +18,7 @@ use crate::metrics::{self, ParticipantGauges, Reply};
 
 /// Minimum time between two warnings about the same failure of one participant. Without it, calls that fail and succeed in turn
 /// would log two lines for each transaction.
-const BETWEEN_WARNINGS: Duration = Duration::from_secs(10);
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum length of an error in reports and logs, because a participant may send any text.
 const ERROR_CHARACTERS: usize = 500;
 /// How long a participant counts as failing after a missed vote, if it then acknowledges decisions and misses no other vote. Too short to
@@ -112,8 +112,8 @@ pub(super) struct HealthRegistry(Mutex<LeadershipHealth>);
 #[derive(Default)]
 struct LeadershipHealth {
     known: BTreeMap<ParticipantId, Arc<ParticipantHealth>>,
-    /// Whether the leadership has ended. Its last tasks may notice the end late, for example after a pause of the process, and nothing
-    /// would clear a failure that they record then.
+    /// Whether this node has stopped leading. Tasks may notice that late, for example after a process pause, and a failure that they record
+    /// afterwards would never be cleared.
     has_ended: bool,
 }
 
@@ -153,7 +153,7 @@ impl HealthRegistry {
     }
 
     /// Whether transactions wait for an overdue vote of one of these members.
-    pub(super) fn keep_others_waiting(&self, members: &Members) -> bool {
+    pub(super) fn have_overdue_votes(&self, members: &Members) -> bool {
         let leadership = self.lock();
         let mut members = members.iter().filter_map(|member| leadership.known.get(member));
         members.any(|health| health.overdue_votes.load(Ordering::Relaxed) > 0)
@@ -279,7 +279,7 @@ impl ParticipantHealth {
         metrics::participant_failing(&self.participant, false);
     }
 
-    /// Ends the failure without a vote, because the participant may get no further transaction.
+    /// Clears the failure without waiting for a vote, because the participant may get no further transaction.
     fn forgive_missed_vote(&self) {
         let mut record = self.lock();
         let HealthState::Failing {
@@ -301,8 +301,8 @@ impl ParticipantHealth {
         self.record_failure(Failure::of(error), call, address, &one_line(error));
     }
 
-    /// Records that a transaction has waited this long for the participant's vote. Keeps a failure of calls, because it explains the
-    /// missing vote.
+    /// Records that a transaction has waited this long for the participant's vote. An earlier call failure stays recorded, because it
+    /// explains the missing vote.
     pub(super) fn has_not_voted(&self, address: &str, waited: Duration) {
         let calls_fail =
             matches!(self.lock().state, HealthState::Failing { failure, .. } if failure != Failure::NoVote);
@@ -332,7 +332,7 @@ impl ParticipantHealth {
         error.clone_into(&mut record.last_error);
         let since = record.since;
         let warned_at = &mut record.warned_at[failure as usize];
-        if warned_at.is_some_and(|at| at >= since || now - at < BETWEEN_WARNINGS) {
+        if warned_at.is_some_and(|at| at >= since || now - at < WARNING_INTERVAL) {
             return;
         }
         *warned_at = Some(now);

@@ -1,8 +1,8 @@
 //! Detects dead connections to participants within two seconds.
 //!
-//! HTTP/2 pings are not an option: any gRPC server may be a participant, and some close a connection that pings them more than a few
-//! times while they have nothing to send (`too_many_pings`). Instead, a silent participant with calls in flight gets a call of a method
-//! that it does not have. Every gRPC server rejects that immediately, however busy its handlers are.
+//! HTTP/2 pings are not an option: any gRPC server may be a participant, and some close a connection that pings them more than a few times
+//! while they have nothing to send (`too_many_pings`). Instead, a silent participant with calls in flight is probed with a call to a
+//! nonexistent method. Every gRPC server rejects that immediately, however busy its handlers are.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use unanimo_core::mutants::{self, Mutant};
 use super::failing_address::FailingAddress;
 
 /// Interval of the checks for replies, while calls are in flight.
-const CHECK: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Number of checks without a reply before a probe.
 const SILENT_CHECKS: u32 = 4;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const PROBE: &str = "/unanimo.v1.Participant/Probe";
 
 /// Interval of the probes of an address whose process does not answer.
-const PROBE_FAILING: Duration = Duration::from_millis(500);
+const FAILING_PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Watches one connection.
 pub(super) struct Liveness {
@@ -89,7 +89,7 @@ impl Liveness {
         OpenCall(Arc::clone(&self.calls))
     }
 
-    pub(super) fn reply_came(&self) {
+    pub(super) fn note_reply(&self) {
         self.calls.replies.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -109,7 +109,7 @@ impl Calls {
     /// Ends after the first reply to a call or a probe.
     async fn until_replies<P: Future<Output = bool>>(&self, probe: impl Fn() -> P) {
         while self.replies.load(Ordering::Relaxed) == 0 {
-            sleep(PROBE_FAILING).await;
+            sleep(FAILING_PROBE_INTERVAL).await;
             if timeout(PROBE_TIMEOUT, probe()).await == Ok(true) {
                 self.replies.fetch_add(1, Ordering::Relaxed);
             }
@@ -122,7 +122,7 @@ impl Calls {
             self.some_open.notified().await;
             let (mut seen, mut silent) = (self.replies.load(Ordering::Relaxed), 0);
             while self.open.load(Ordering::Relaxed) > 0 {
-                sleep(CHECK).await;
+                sleep(CHECK_INTERVAL).await;
                 let is_silent = |seen: &mut u64| {
                     let replies = self.replies.load(Ordering::Relaxed);
                     std::mem::replace(seen, replies) == replies

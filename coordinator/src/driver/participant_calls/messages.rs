@@ -38,7 +38,7 @@ pub(crate) struct Messages {
     pub(crate) deadline: Instant,
     /// The term of the leader.
     pub(crate) epoch: u64,
-    /// Transactions below it are closed. It may lag behind, because later transactions send a higher one.
+    /// Transactions below this watermark are closed. A stale value is harmless, because later transactions send a newer one.
     pub(crate) watermark: Option<TransactionId>,
     /// The span of the transaction.
     pub(crate) span: Span,

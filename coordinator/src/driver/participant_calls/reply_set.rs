@@ -173,7 +173,8 @@ impl ReplySet {
         self.lock().is_done()
     }
 
-    /// Empties the set for the calls of the next phase, if it [is done](Self::is_done). Otherwise a late reply could count for one of them.
+    /// Empties the set for the calls of the next phase, if it [is done](Self::is_done). Otherwise a late reply could be matched to a new
+    /// call.
     pub(super) fn reset_if_done(&self) -> bool {
         let mut state = self.lock();
         let is_done = state.is_done();

@@ -12,7 +12,7 @@ use super::backoff::call_backoff;
 use super::client::Participants;
 use super::delivery_window::Permit;
 use super::failed_calls::TransactionFailures;
-use super::failing_address::can_be_repeated;
+use super::failing_address::can_fail_over;
 use super::messages::{MemberCall, Messages};
 use crate::metrics::{self, Alarm};
 
@@ -66,7 +66,7 @@ impl Retry {
             };
             self.report(&error);
             // The permit is dropped without a result, because the participant answers at another address.
-            if can_be_repeated(&error) {
+            if can_fail_over(&error) {
                 continue;
             }
             let pause = backoff.next_pause();

@@ -5,7 +5,7 @@ use unanimo_core::{ParticipantId, TransactionInput};
 use unanimo_proto::reason_of;
 
 use super::client::Participants;
-use super::failing_address::can_be_repeated;
+use super::failing_address::can_fail_over;
 use super::health::Failure;
 use super::messages::{MemberCall, Messages};
 
@@ -22,7 +22,7 @@ impl Participants {
             let message = self.in_cluster(messages.build(participant, call), &messages.span);
             let answer = connection.settle(message).await;
             match self.read_reply(participant, &connection, call, answer) {
-                Err(error) if can_be_repeated(&error) => {}
+                Err(error) if can_fail_over(&error) => {}
                 settled => return settled,
             }
         }

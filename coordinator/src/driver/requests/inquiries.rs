@@ -90,7 +90,7 @@ impl Driver {
                 tracing::info!(%transaction, "adopted an undecided transaction");
             }
             Ok(StartResult::Joined { .. }) => {}
-            // For example overload: the participant inquires again.
+            // After an error, such as overload, the participant inquires again.
             Err(error) => tracing::debug!(%transaction, %error, "undecided transaction not adopted"),
         }
     }

@@ -1,4 +1,4 @@
-//! Requests that start or end transactions: those of clients, with or without an idempotency key, and the inquiries of participants.
+//! Requests that start or end transactions: client requests, with or without an idempotency key, and participants' inquiries.
 
 mod client_requests;
 mod idempotency_keys;

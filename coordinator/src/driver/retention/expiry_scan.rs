@@ -9,7 +9,7 @@ use crate::raft::ClosedPage;
 /// The average number of kept entries that a tick reads again.
 const PER_TICK: usize = 1024;
 
-/// Maximum number of ticks between full scans. With a retention window of a day they take a tenth of the window.
+/// Maximum number of ticks between full scans. With a retention window of a day, that is a tenth of the window.
 const MAX_TICKS: usize = 864;
 
 /// Scans the entries of closed transactions, page by page.
@@ -35,7 +35,7 @@ impl<Cursor> Default for ExpiryScan<Cursor> {
 }
 
 impl<Cursor: Clone> ExpiryScan<Cursor> {
-    /// Reads the entries that were closed since the last tick, or all closed ones if a full scan is due, and drops those that have expired.
+    /// Drops expired entries. Reads only the entries that were closed since the last tick, unless a full scan is due.
     pub(super) async fn tick<Item, F: Future<Output = Result<CommandResult, DriverError>>>(
         &mut self,
         page: impl Fn(Option<Cursor>) -> Result<Option<ClosedPage<Cursor, Item>>, DriverError>,

@@ -1,7 +1,8 @@
 //! Retention of decision records and idempotency keys (R7): the leader advances cluster time, and drops what has expired.
 //!
 //! The rules of cluster time are [`unanimo_core::coordinator::ClusterClock`]. A record is dropped when its transaction is closed, a
-//! retention window has passed since it was recorded, and no member needs it; an idempotency key when its transaction is forgotten.
+//! retention window has passed since it was recorded, and no member needs it. An idempotency key is dropped when its transaction is
+//! forgotten.
 
 mod expiry_scan;
 
@@ -18,10 +19,10 @@ use crate::driver::state::DriverState;
 use expiry_scan::ExpiryScan;
 
 /// Maximum delay of a new cluster's first cluster time, which waits until all first members have reported their levels.
-const FIRST_MEMBERS: Duration = Duration::from_secs(600);
-const ASK_FIRST_MEMBERS_EVERY: Duration = Duration::from_secs(1);
-/// Interval at which a leader reads the clocks until a majority has reported its own.
-const FIRST_READING_EVERY: Duration = Duration::from_secs(1);
+const FIRST_SETTINGS_TIMEOUT: Duration = Duration::from_secs(600);
+const SETTINGS_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which a leader polls the nodes' clocks until a majority has replied.
+const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of records in a command. Their ids take 16 KiB of the log.
 const RECORDS_PER_COMMAND: usize = 1024;
 /// Maximum number of idempotency keys in a command. With their clients and transactions they take less than 32 KiB of the log.
@@ -37,11 +38,14 @@ pub(super) async fn run(weak: &Weak<DriverState>, term: u64) {
     loop {
         let Some(shared) = weak.upgrade() else { return };
         // The first settings precede the first cluster time, because a cluster with a time does not count as new.
-        if began.elapsed() < FIRST_MEMBERS && shared.is_new() && shared.try_begin_settings().await.is_err() {
+        if began.elapsed() < FIRST_SETTINGS_TIMEOUT
+            && shared.is_new()
+            && shared.try_begin_settings().await.is_err()
+        {
             // The leader takes transactions meanwhile, and needs the time to check their ids.
             shared.time.read(&read_clocks(&shared).await);
             drop(shared);
-            sleep(ASK_FIRST_MEMBERS_EVERY).await;
+            sleep(SETTINGS_RETRY_INTERVAL).await;
             continue;
         }
         if let Err(error) = advance(&shared).await {
@@ -54,7 +58,7 @@ pub(super) async fn run(weak: &Weak<DriverState>, term: u64) {
         let step = time_step(shared.window());
         // Before the first reading the leader refuses transactions whose ids are far ahead of the cluster time.
         let pause = match shared.time.majority_time() {
-            None => step.min(FIRST_READING_EVERY),
+            None => step.min(CLOCK_POLL_INTERVAL),
             Some(_) => step,
         };
         drop(shared);

@@ -51,10 +51,10 @@ impl ActiveTransactions {
     pub(in crate::driver) fn admit(
         &self,
         operation_bytes: usize,
-        keep_others_waiting: impl FnOnce() -> bool,
+        have_overdue_votes: impl FnOnce() -> bool,
     ) -> Result<InFlightSlot, DriverError> {
         self.check_not_handing_over()?;
-        self.usage.admit(operation_bytes, keep_others_waiting)
+        self.usage.admit(operation_bytes, have_overdue_votes)
     }
 
     pub(in crate::driver) fn insert(&mut self, transaction: TransactionId, active: ActiveTransaction) {

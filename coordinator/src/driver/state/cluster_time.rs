@@ -48,7 +48,7 @@ impl ClusterTime {
         self.clock().lead(term, self.started.elapsed());
     }
 
-    /// Updates the time by a majority's clocks, without a horizon to propose.
+    /// Updates the time from a majority's clocks. Computes no new horizon.
     pub(in crate::driver) fn read(&self, clocks: &WallClocks) {
         self.clock().read(clocks, self.started.elapsed());
     }

@@ -13,11 +13,11 @@ use unanimo_proto::Inquiry;
 
 /// How long a participant may be silent before its branch no longer counts as in doubt. Refused inquiries are retried every 30 seconds,
 /// others much sooner.
-pub(in crate::driver) const SILENCE: Duration = Duration::from_secs(90);
-/// Maximum number of transactions (R14). Beyond it the ones with the smallest ids are kept, because they are the oldest.
+pub(in crate::driver) const DOUBT_TTL: Duration = Duration::from_secs(90);
+/// Maximum number of transactions (R14). Beyond the limit, the oldest transactions (smallest ids) are kept.
 const MAX_DOUBTS: usize = 4096;
 /// Minimum time between two scans for expired entries while the map is full.
-pub(in crate::driver) const PRUNE_EVERY: Duration = Duration::from_secs(10);
+pub(in crate::driver) const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(in crate::driver) struct InDoubtTransactions(Mutex<KnownDoubts>);
@@ -40,7 +40,7 @@ pub(in crate::driver) struct InDoubtTransaction {
 impl InDoubtTransaction {
     fn is_current(&self, now: Instant) -> bool {
         let mut inquired = self.inquired.values();
-        inquired.any(|at| now.saturating_duration_since(*at) < SILENCE)
+        inquired.any(|at| now.saturating_duration_since(*at) < DOUBT_TTL)
     }
 }
 
@@ -55,7 +55,7 @@ impl KnownDoubts {
         if self.doubts.contains_key(&transaction) || self.doubts.len() < MAX_DOUBTS {
             return true;
         }
-        if self.pruned_at.is_none_or(|at| now - at >= PRUNE_EVERY) {
+        if self.pruned_at.is_none_or(|at| now - at >= PRUNE_INTERVAL) {
             self.prune(now);
         }
         if self.doubts.len() < MAX_DOUBTS {
@@ -142,18 +142,18 @@ mod tests {
         let page = doubts.after(None, usize::MAX);
         assert_eq!((page.len(), page[0].0), (MAX_DOUBTS, first));
         assert_eq!(doubts.after(Some(first), 1)[0].0, inquiry(2).transaction);
-        tokio::time::advance(SILENCE / 2).await;
+        tokio::time::advance(DOUBT_TTL / 2).await;
         doubts.add(&participant(), &inquiry(5), Instant::now());
-        tokio::time::advance(SILENCE / 2).await;
+        tokio::time::advance(DOUBT_TTL / 2).await;
         assert!(doubts.get(first).is_none());
         let left = doubts.after(None, usize::MAX);
         assert_eq!(left.len(), 1);
-        assert_eq!(left[0].1.since.elapsed(), SILENCE);
+        assert_eq!(left[0].1.since.elapsed(), DOUBT_TTL);
         // Expired entries make room for new ones.
         for number in 1..=MAX_DOUBTS as u64 {
             doubts.add(&participant(), &inquiry(number), Instant::now());
         }
-        tokio::time::advance(SILENCE).await;
+        tokio::time::advance(DOUBT_TTL).await;
         let next = inquiry(u64::from(u32::MAX));
         doubts.add(&participant(), &next, Instant::now());
         assert!(doubts.get(next.transaction).is_some());

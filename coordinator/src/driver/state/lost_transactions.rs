@@ -13,10 +13,10 @@ use unanimo_core::{Members, ParticipantId, PromiseReports, RequestHash, Transact
 use unanimo_proto::Inquiry;
 
 use super::DriverState;
-use super::in_doubt::{PRUNE_EVERY, SILENCE};
+use super::in_doubt::{DOUBT_TTL, PRUNE_INTERVAL};
 use crate::driver::DriverError;
 
-/// Maximum number of requests (R14). Further requests are noted once members have stopped inquiring about some of these.
+/// Maximum number of requests (R14). Further requests are ignored until entries expire, which happens when members stop inquiring.
 const MAX_REQUESTS: usize = 16_384;
 /// How long the driver leaves a transaction to the members' votes before it asks operators in the log for the decision. The members first
 /// have to register and to inquire.
@@ -49,8 +49,8 @@ impl LostRequests {
         if self.requests.contains_key(request) || self.requests.len() < MAX_REQUESTS {
             return true;
         }
-        if self.pruned_at.is_none_or(|at| now - at >= PRUNE_EVERY) {
-            self.requests.retain(|_, lost| now - lost.inquired < SILENCE);
+        if self.pruned_at.is_none_or(|at| now - at >= PRUNE_INTERVAL) {
+            self.requests.retain(|_, lost| now - lost.inquired < DOUBT_TTL);
             self.pruned_at = Some(now);
         }
         self.requests.len() < MAX_REQUESTS
@@ -186,7 +186,7 @@ mod tests {
         }
         lost.add(&a, &last);
         assert!(!is_known());
-        tokio::time::advance(SILENCE).await;
+        tokio::time::advance(DOUBT_TTL).await;
         lost.add(&a, &last);
         assert!(is_known());
     }

@@ -21,7 +21,7 @@ use crate::raft::{NodeId, Replica};
 const TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout for each further clock after a majority has replied, while the leader has no time yet. Short, because such a leader refuses some
 /// transactions, and a silent node may be down for long.
-const FIRST_TIMEOUT: Duration = Duration::from_millis(50);
+const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(50);
 /// Timeout for recording a command, which takes a forced write on a majority.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -59,7 +59,7 @@ impl PeerNodes {
             .filter(|node| node.node != status.node)
             .map(|node| self.clock(node.node, &node.address));
         let (others, voters) = (others.collect(), voters.count());
-        let timeout = if is_first { FIRST_TIMEOUT } else { TIMEOUT };
+        let timeout = if is_first { STRAGGLER_TIMEOUT } else { TIMEOUT };
         let others = replies(others, voters, timeout).await;
         WallClocks { own, others, voters }
     }
@@ -70,7 +70,7 @@ impl PeerNodes {
         if status.node != voter.0 {
             return None;
         }
-        // A node without the field reports the epoch.
+        // A version without this field reports the Unix epoch.
         let clock = Timestamp::from_unix_ms(status.wall_clock_unix_ms);
         (clock != Timestamp::default()).then_some(clock)
     }
@@ -149,15 +149,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_first_reading_does_not_wait_for_a_silent_node_after_a_majority() {
         let soon = async || {
-            sleep(FIRST_TIMEOUT / 2).await;
+            sleep(STRAGGLER_TIMEOUT / 2).await;
             Some(at(3))
         };
         let others = [ready(Some(at(2))).boxed(), soon().boxed(), pending().boxed()];
         let begun = Instant::now();
-        let clocks = replies(others.into_iter().collect(), 4, FIRST_TIMEOUT).await;
+        let clocks = replies(others.into_iter().collect(), 4, STRAGGLER_TIMEOUT).await;
         assert_eq!(clocks, [at(2), at(3)]);
         assert!(begun.elapsed() < TIMEOUT);
         let others = [sleep(TIMEOUT).map(|()| None).boxed(), ready(None).boxed()];
-        assert_eq!(replies(others.into_iter().collect(), 3, FIRST_TIMEOUT).await, []);
+        assert_eq!(
+            replies(others.into_iter().collect(), 3, STRAGGLER_TIMEOUT).await,
+            []
+        );
     }
 }

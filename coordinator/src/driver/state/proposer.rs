@@ -1,8 +1,8 @@
 //! Batches commands into Raft entries, so that concurrent decisions share one fsync.
 //!
-//! A batch has all commands that are queued when the previous entries leave room for another one. Up to four entries of 256 commands are in
-//! flight: enough to keep disk and network busy, and a decision waits for one round at most. Commands may linger for the next batch, and
-//! acknowledgements of the same members are merged into one command.
+//! Whenever the pipeline has room for another entry, the queued commands form a batch (group commit). Up to four entries of 256 commands
+//! are in flight: enough to keep disk and network busy, and a decision waits for one round at most. Commands may linger for the next batch,
+//! and acknowledgements of the same members are merged into one command.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +17,10 @@ use unanimo_proto::exchange::yield_to_ready_tasks;
 use super::tasks::DriverTasks;
 use crate::raft::{ProposeError, Replica};
 
-/// Maximum number of commands in an entry, with merged acknowledgements as one. Larger entries take long to apply.
+/// Maximum number of commands in an entry; merged acknowledgements count as one. Larger entries take long to apply.
 const COMMANDS_PER_ENTRY: usize = 256;
-/// Number of commands, without acknowledgements, that end a linger. They share the cost of an entry well enough, and waiting for more
-/// would lengthen the slowest transactions.
+/// Batch size that ends a linger, not counting acknowledgements. It amortizes the cost of an entry, and waiting for more would raise tail
+/// latency.
 const ENOUGH_COMMANDS: usize = 8;
 /// Maximum number of entries in flight.
 const ENTRIES_IN_FLIGHT: usize = 4;
@@ -39,7 +39,7 @@ type ReplyTo = oneshot::Sender<Result<CommandResult, ProposeError>>;
 
 struct QueuedCommand {
     command: Command,
-    /// The proposers of the command and of those that were merged into it.
+    /// The callers that wait for this command, or for a command that was merged into it.
     waiting: Vec<ReplyTo>,
     /// How long the command may wait to be batched.
     linger: Duration,
@@ -163,7 +163,8 @@ fn add(entry: &mut Vec<QueuedCommand>, next: QueuedCommand) {
     entry.push(next);
 }
 
-/// Collects commands until the linger of one expires, or the entry has enough. False once the queue is closed and no command is left.
+/// Collects commands until the earliest linger expires, or the batch is large enough. False once the queue is closed and no command is
+/// left.
 async fn collect(pending: &mut mpsc::Receiver<QueuedCommand>, entry: &mut Vec<QueuedCommand>) -> bool {
     let (mut due, mut awaited): (Option<Instant>, usize) = (None, 0);
     loop {

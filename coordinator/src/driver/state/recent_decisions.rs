@@ -65,8 +65,8 @@ impl RecentDecisions {
             .collect()
     }
 
-    /// The state, after starting a sample for this time if necessary. Samples start at multiples of [`SAMPLE_SECONDS`], so those of all
-    /// nodes match as far as their clocks agree.
+    /// The state, after starting a sample for this time if necessary. Samples start at multiples of [`SAMPLE_SECONDS`], so the samples of
+    /// all nodes align as far as their clocks agree.
     fn at(&self, now: Timestamp) -> MutexGuard<'_, DecisionSamples> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let from_unix_ms = now.unix_ms() / SAMPLE_MS * SAMPLE_MS;
@@ -125,7 +125,7 @@ mod tests {
             .map(|sample| (sample.from_unix_ms, sample.committed, sample.aborted));
         let counts: Vec<_> = counts.collect();
         assert_eq!(counts, [(at(0).unix_ms(), 4, 1), (at(5).unix_ms(), 0, 1)]);
-        // The histogram is precise to two digits.
+        // The histogram has two significant digits.
         assert!((1980..=2020).contains(&ended[0].median_us), "{ended:?}");
         assert!((990_000..=1_010_000).contains(&ended[0].p99_us), "{ended:?}");
         assert!(ended[1].p99_us >= LONGEST_US / 100 * 99, "{ended:?}");

@@ -1,4 +1,4 @@
-//! What the task of a new transaction starts from.
+//! The parameters of a new transaction's task.
 
 use std::time::Duration;
 

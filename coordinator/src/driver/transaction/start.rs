@@ -17,7 +17,7 @@ use crate::driver::state::active_transactions::TransactionResult;
 use crate::driver::state::table::ProposalOutcome;
 use crate::driver::transaction_usage::InFlightSlot;
 
-/// A transaction that was started, or was active.
+/// Whether a transaction was newly started, or was already active and is joined.
 pub(crate) enum StartResult {
     New(watch::Receiver<Option<TransactionResult>>),
     Joined {
@@ -42,7 +42,7 @@ impl DriverState {
         let slot = match new.admitted.take() {
             Some(slot) => slot,
             None => active.admit(new.operation_bytes, || {
-                self.participants.keep_others_waiting(&new.members)
+                self.participants.have_overdue_votes(&new.members)
             })?,
         };
         let (mut state, effects) = begin(self.time.wall_clock().after(new.voting_timeout));
@@ -57,7 +57,7 @@ impl DriverState {
         Ok(StartResult::New(answer))
     }
 
-    /// Delivers the decision that the table has after a proposal that uses no votes, and returns it.
+    /// Delivers and returns the recorded decision, after a proposal that does not depend on votes.
     pub(in crate::driver) fn deliver_without_votes(
         self: &Arc<Self>,
         transaction: TransactionId,
@@ -104,7 +104,7 @@ impl DriverState {
         members: &Members,
         operation_bytes: usize,
     ) -> Result<InFlightSlot, DriverError> {
-        let keep_others_waiting = || self.participants.keep_others_waiting(members);
-        self.running().admit(operation_bytes, keep_others_waiting)
+        let have_overdue_votes = || self.participants.have_overdue_votes(members);
+        self.running().admit(operation_bytes, have_overdue_votes)
     }
 }

@@ -27,7 +27,7 @@ use crate::driver::state::table::ProposalOutcome;
 use crate::driver::transaction_usage::InFlightSlot;
 use crate::metrics::{self, Alarm, IgnoredReply, Reply};
 
-/// A transaction that waits longer for a vote does not count against the in-flight limit of transactions of other members.
+/// A vote is overdue after this time. The transaction's in-flight slot is then available to transactions of other members.
 const VOTE_OVERDUE: Duration = Duration::from_secs(2);
 
 /// The linger of a decision is the time that its votes took, divided by this.
@@ -122,8 +122,7 @@ impl TransactionTask {
             deadline,
             epoch: term,
             watermark: None,
-            // A child of the span of the call that begins the transaction. A transaction that a new leader resumes has a trace
-            // of its own.
+            // The parent span is the call that begins the transaction. A transaction that a new leader resumes has a trace of its own.
             span: Span::current().child(
                 "transaction",
                 SpanKind::Server,
@@ -206,7 +205,7 @@ impl TransactionTask {
                 TaskEvent::VotesOverdue => self.mark_overdue_votes(),
                 TaskEvent::Outcomes => {}
             }
-            // Deliveries may have been left to the sweep, which should not repeat those that were acknowledged.
+            // Deliveries may have been left to the sweep, which should not repeat the acknowledged deliveries.
             if self.fan_out.is_done()
                 && matches!(self.transaction.phase(), TransactionPhase::Completing { .. })
             {
@@ -410,8 +409,8 @@ impl TransactionTask {
 }
 
 /// How long a decision lingers to share an entry of Raft's log. It does not linger with fewer than `LINGER_SHARE` transactions in flight,
-/// because another decision would seldom arrive in that time. It does not linger either if no other transaction is voting: then no other
-/// decision arrives, and those that linger are proposed with this one.
+/// because another decision would seldom arrive in that time. It does not linger either if no other transaction is voting: no further
+/// decision can arrive, so this one flushes the batch.
 fn linger(votes_took: Duration, in_flight: usize, voting: usize) -> Duration {
     let linger = votes_took / LINGER_SHARE;
     match in_flight >= LINGER_SHARE as usize && voting > 0 && linger >= *LINGER.start() {

@@ -27,7 +27,7 @@ pub(crate) struct BackupContents {
     pub(crate) nodes: BTreeMap<NodeId, String>,
     /// Every node that was ever a member.
     pub(crate) known_nodes: Vec<NodeId>,
-    /// Cluster time. The epoch if the cluster had none yet.
+    /// Cluster time. The Unix epoch if the cluster had no time yet.
     pub(crate) time: Timestamp,
     pub(crate) decisions: u64,
     /// Decisions that members have yet to acknowledge.

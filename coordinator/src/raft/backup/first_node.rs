@@ -77,7 +77,7 @@ impl FirstNode {
         voted.map_err(StartError::LogWrite)
     }
 
-    /// The state of the backup, with this node as the only member of another cluster.
+    /// The state of the backup, with this node as the only member of the new cluster.
     fn state(&self, lost: &AppliedState) -> AppliedState {
         let voters = BTreeSet::from([self.node.0]);
         let nodes = BTreeMap::from([(self.node.0, BasicNode::new(&self.address))]);

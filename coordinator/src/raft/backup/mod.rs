@@ -1,7 +1,7 @@
 //! Backups of the replicated state, and new clusters that continue with it.
 //!
-//! A backup is a [snapshot](super::snapshot) file. A cluster that is made from a backup has a new identity, and its first node an id that
-//! was never used. So neither nodes nor participants confuse it with the lost cluster.
+//! A backup is a [snapshot](super::snapshot) file. A cluster that is made from a backup has a new identity, and its first node has an
+//! unused id. So neither nodes nor participants confuse it with the lost cluster.
 
 mod contents;
 mod first_node;

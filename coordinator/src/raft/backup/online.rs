@@ -15,7 +15,7 @@ use crate::raft::snapshot::stream::read_piece;
 use crate::raft::{ProposeError, Replica, blocking};
 
 /// Timeout for openraft's metrics to show what the table has applied.
-const NOTICE_TIMEOUT: Duration = Duration::from_secs(60);
+const METRICS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The bytes of a backup, in order. An error ends the stream.
 pub(crate) type BackupPieces = BoxStream<'static, io::Result<Vec<u8>>>;
@@ -45,7 +45,7 @@ impl Replica {
     /// A snapshot that covers this entry.
     async fn snapshot_since(&self, reached: Option<LogId>) -> Result<SnapshotFile, ProposeError> {
         // `take_snapshot` relies on openraft's metrics, which lag behind the table.
-        let noticed = self.shared.raft.wait(Some(NOTICE_TIMEOUT));
+        let noticed = self.shared.raft.wait(Some(METRICS_TIMEOUT));
         let noticed = noticed.metrics(move |metrics| metrics.last_applied >= reached, "entries applied");
         noticed.await.map_err(|_| ProposeError::Busy)?;
         self.take_snapshot().await?;

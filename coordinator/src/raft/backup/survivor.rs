@@ -25,8 +25,8 @@ const CACHED_BYTES: usize = 4 * 1024 * 1024;
 
 /// The state of a node whose cluster has lost its majority, with its whole log applied.
 ///
-/// A majority may never have confirmed the last entries, and later leaders may have decided otherwise. So these are applied without their
-/// decisions, which are left to the members.
+/// A majority may never have confirmed the last entries, and later leaders may have decided otherwise. So entries after the commit position
+/// are applied without their decisions, and the members determine those outcomes.
 pub(crate) struct Survivor {
     /// A backup of the state.
     pub(crate) backup: Arc<dyn DiskFile>,

@@ -41,7 +41,7 @@ pub(super) struct LogIndex {
     pub(in crate::raft) purged: Option<LogId>,
     /// Entries that are not purged, without a gap.
     slots: VecDeque<Slot>,
-    /// The newest entries, for as many of the last slots.
+    /// The newest entries, aligned with the end of `slots`.
     cache: VecDeque<Entry>,
     cache_bytes: usize,
     max_cache_bytes: usize,

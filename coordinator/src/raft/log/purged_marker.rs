@@ -9,7 +9,7 @@ use openraft::EntryPayload;
 
 use crate::raft::adapter::type_config::{Entry, LogId, Membership};
 
-/// The marker for the entries from `start` on, of which those up to `purged` are purged.
+/// The marker for a read that begins at `start`, in a log that is purged up to `purged`.
 pub(in crate::raft) fn marker(start: u64, purged: &LogId) -> Entry {
     let mut log_id = *purged;
     log_id.index = start;

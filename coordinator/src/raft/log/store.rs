@@ -35,7 +35,7 @@ use crate::raft::error::StartError;
 use crate::raft::snapshot::store::SnapshotStore;
 
 /// Backoff while the journal's queue is full.
-const FULL_PAUSE: Duration = Duration::from_millis(1);
+const QUEUE_FULL_BACKOFF: Duration = Duration::from_millis(1);
 
 /// Clones share one log.
 #[derive(Clone)]
@@ -134,7 +134,7 @@ impl LogStore {
                 }
             }
             // Backpressure: waiting here slows the leader down, which bounds the queue.
-            tokio::time::sleep(FULL_PAUSE).await;
+            tokio::time::sleep(QUEUE_FULL_BACKOFF).await;
         }
     }
 
@@ -170,7 +170,7 @@ impl LogStore {
                 Err(AppendError::Full { .. }) => {}
                 Err(error) => return Err(io::Error::other(error)),
             }
-            tokio::time::sleep(FULL_PAUSE).await;
+            tokio::time::sleep(QUEUE_FULL_BACKOFF).await;
         }
     }
 
@@ -386,11 +386,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             log.purge(upto);
         }
         self.append_when_free(|log| {
-            // Appends need the index's lock, so the next position is that of the purge record.
+            // Appends need the index's lock, so the purge record gets the next position.
             let keep = log.first_sequence().unwrap_or(self.shared.journal.next());
             let journal = self.shared.journal.clone();
             self.shared.journal.append(log.purge_record(), move |result| {
-                // The released records hold the vote until the purge record, which repeats it, is durable.
+                // Old records are released only once the purge record is durable, because until then they may hold the only copy of the
+                // vote.
                 if result.is_ok() {
                     journal.release_before(keep);
                 }

@@ -64,11 +64,11 @@ impl Replica {
             .await
     }
 
-    /// As [`add_node`](Self::add_node), for a node that has to be a member already.
+    /// Like [`add_node`](Self::add_node), for a node that has to be a member already.
     ///
     /// # Errors
     ///
-    /// Also [`MembershipError::NoMember`].
+    /// The errors of [`add_node`](Self::add_node), and [`MembershipError::NoMember`].
     pub(crate) async fn update_member(
         &self,
         node: NodeId,
@@ -90,14 +90,14 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// [`MembershipError::NoMember`] for a node that never was one, and [`MembershipError::LastVoter`] for the only voter.
+    /// [`MembershipError::NoMember`] for a node that never was a member, and [`MembershipError::LastVoter`] for the only voter.
     pub(crate) async fn remove_node(&self, node: NodeId) -> Result<(), MembershipError> {
         self.change(move |replica| async move { replica.try_remove(node).await })
             .await
     }
 
-    /// Removes a learner that acknowledges no heartbeats, if its process `is_dead` as well: a node that installs a snapshot
-    /// acknowledges none either. Returns whether it was removed. `is_dead` runs after earlier changes have ended.
+    /// Removes a learner that acknowledges no heartbeats and whose process `is_dead`. Missing heartbeats alone prove nothing: the node may
+    /// be installing a snapshot. Returns whether it was removed. `is_dead` runs after earlier changes have ended.
     pub(crate) async fn remove_dead_learner(
         &self,
         node: NodeId,

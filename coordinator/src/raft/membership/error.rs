@@ -95,7 +95,7 @@ impl MembershipError {
     }
 }
 
-/// For a read barrier that fails before a change.
+/// Converts the error of a read barrier that fails before a change.
 impl From<ProposeError> for MembershipError {
     fn from(error: ProposeError) -> Self {
         match error {

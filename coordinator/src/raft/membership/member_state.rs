@@ -58,9 +58,9 @@ impl Replica {
 
     /// Whether the log proves that a removed node never was a voter.
     ///
-    /// The id of a removed voter is not reused, because the node may have voted, or confirmed entries that count as committed. A
-    /// learner has done neither. It became one under an unused id, so it is enough if the log has a membership with the
-    /// learner and none with the voter.
+    /// The id of a removed voter is not reused, because the node may have voted, or confirmed entries that count as committed. A learner
+    /// has done neither. A learner always joins under an unused id, so it suffices that the log lists the node as a learner and never as a
+    /// voter.
     async fn was_only_learner(&self, node: NodeId) -> Result<bool, MembershipError> {
         let mut log = self.shared.storage.log().clone();
         let (purged, last) = log.bounds();

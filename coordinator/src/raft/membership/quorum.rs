@@ -1,7 +1,7 @@
 //! Refuses membership changes after which the cluster would have no quorum.
 //!
-//! A membership is in force once the leader has appended it. If the reachable voters of the new membership are no majority of it,
-//! the cluster can commit nothing more, not even a change back.
+//! A membership is in force once the leader has appended it. If a majority of the new voters is not reachable, the cluster can commit
+//! nothing, not even the reverse change.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -32,7 +32,7 @@ fn apply(mut voters: BTreeSet<u64>, change: &ChangeMembers<u64, BasicNode>) -> B
     voters
 }
 
-/// Refuses voters of which no majority is `answering`.
+/// Fails unless a majority of the voters is `answering`.
 pub(in crate::raft) fn check(voters: &BTreeSet<u64>, answering: &BTreeSet<u64>) -> Result<(), NoMajority> {
     let silent: Vec<NodeId> = voters.difference(answering).copied().map(NodeId).collect();
     if (voters.len() - silent.len()) * 2 > voters.len() {

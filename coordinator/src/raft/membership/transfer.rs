@@ -14,7 +14,7 @@ use crate::raft::handle::Metrics;
 use crate::raft::replica::Replica;
 use crate::raft::types::NodeId;
 
-/// The largest lag, in entries, with which a node may become voter or leader. Replication makes up for it within moments.
+/// The largest lag, in entries, with which a node may become voter or leader. The node catches up on such a lag quickly.
 pub(super) const MAX_LAG: u64 = 1000;
 
 impl Replica {

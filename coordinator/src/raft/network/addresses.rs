@@ -1,4 +1,4 @@
-//! The addresses of other nodes: first the one in the membership, then the configured one.
+//! The addresses of other nodes: the address in the membership is tried before the configured address.
 //!
 //! If all nodes restart at new addresses, the replicated membership is stale everywhere, and nodes find each other only through their
 //! configurations. A wrong address does no harm: messages name their receiver, and other nodes refuse them. A stale copy of a member that

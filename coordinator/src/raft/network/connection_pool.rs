@@ -12,7 +12,8 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use unanimo_proto::internal::raft_client::RaftClient;
 
-/// Per node. openraft has four clients for a node at a time: for entries, heartbeats, votes and snapshots.
+/// Maximum number of idle connections per node. openraft has four clients for a node at a time: for entries, heartbeats, votes and
+/// snapshots.
 const IDLE_PER_NODE: usize = 4;
 
 pub(super) struct Connection {
@@ -27,7 +28,7 @@ pub(super) enum ConnectionState {
     /// No reply so far. Connecting may take long on a busy machine, and a new connection would start over.
     Connecting,
     Answering,
-    /// Has answered before, and a call since then has no reply.
+    /// The connection has worked before, but a later call has no reply yet.
     Silent {
         since: Instant,
     },
@@ -61,7 +62,7 @@ pub(super) struct ConnectionPool {
 }
 
 impl ConnectionPool {
-    /// The most recently used connection to this address. Closes dead ones, and those to other addresses of the node.
+    /// The most recently used connection to this address. Closes dead connections, and connections to other addresses of the node.
     pub(in crate::raft) fn take(&self, node: u64, address: &str, timeout: Duration) -> Option<Connection> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         let connections = idle.get_mut(&node)?;

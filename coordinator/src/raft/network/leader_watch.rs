@@ -42,7 +42,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 const LOG_TIMEOUT: Duration = Duration::from_millis(100);
 /// Maximum number of times that a voter reads the last log positions of the others.
 const LOG_READS: u32 = 5;
-/// Delay of an election for each voter that precedes this one, so that elections do not collide.
+/// Delay of an election for each voter that precedes this one, to avoid split votes.
 const STAGGER: Duration = Duration::from_millis(100);
 
 pub(in crate::raft) struct LeaderWatch {
@@ -69,8 +69,8 @@ struct Candidate {
 }
 
 impl Candidate {
-    /// The order of elections. A voter with a longer log comes first, because it refuses its vote to the others. If they ran first, it
-    /// could lose its own election, because they would already have voted in that term.
+    /// The order of elections. The voter with the longest log starts first, because it refuses its vote to voters with shorter logs. If
+    /// they started first, they would vote for themselves, and it could lose its election in that term.
     fn precedes(self, other: Self) -> bool {
         (self.last_log, Reverse(self.node)) > (other.last_log, Reverse(other.node))
     }
@@ -255,7 +255,7 @@ impl LeaderWatch {
     /// Whether the address refuses connections, or another node serves there.
     async fn is_dead(&self, leader: u64, address: &str) -> bool {
         for _ in 0..PROBES {
-            // A new channel, because an existing one may notice late.
+            // Uses a new channel, because an existing channel may detect the failure late.
             let Ok(channel) = self.connector.channel(address) else {
                 return false;
             };

@@ -169,8 +169,8 @@ impl RaftPeer {
     }
 }
 
-/// openraft backs off after `Unreachable`, and retries immediately after `Network`, which therefore is only for a broken connection that
-/// had worked.
+/// openraft backs off after `Unreachable`, and retries immediately after `Network`. So `Network` is only for an established connection that
+/// broke.
 fn rpc_error(status: &Status) -> RpcError {
     let reason = with_causes(status.message().to_owned(), status);
     if status.code() == Code::Cancelled {

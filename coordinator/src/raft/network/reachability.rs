@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::raft::types::NodeId;
 
 /// Failures that are further apart belong to different outages: a node sends vote requests only during elections.
-const MAX_PAUSE: Duration = Duration::from_secs(30);
+const OUTAGE_GAP: Duration = Duration::from_secs(30);
 
 /// The calls whose failures are tracked.
 #[derive(Clone, Copy)]
@@ -64,7 +64,7 @@ impl Reachability {
         let mut outages = self.lock();
         let now = Instant::now();
         if matches!(self.calls, Calls::Votes) {
-            outages.retain(|_, outage| now - outage.last_failure <= MAX_PAUSE);
+            outages.retain(|_, outage| now - outage.last_failure <= OUTAGE_GAP);
         }
         let outage = outages.entry(node).or_insert(Outage {
             failing_since: now,
@@ -132,7 +132,7 @@ mod tests {
                 advance(Duration::from_millis(400)).await;
             }
             assert_eq!(warnings, expected, "{requests} requests");
-            advance(MAX_PAUSE).await;
+            advance(OUTAGE_GAP).await;
         }
     }
 }

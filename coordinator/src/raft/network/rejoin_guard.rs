@@ -52,7 +52,7 @@ impl RejoinGuard {
         self.admitted.load(Ordering::Acquire)
     }
 
-    /// Has to run before every answer that binds this node: votes, and confirmations of entries and snapshots.
+    /// Has to run before every reply that commits this node to something: votes, and confirmations of entries and snapshots.
     pub(super) async fn before_answering(self: &Arc<Self>) -> Result<(), Status> {
         if self.marked.load(Ordering::Acquire) {
             return Ok(());
@@ -61,7 +61,7 @@ impl RejoinGuard {
         let writing = tokio::spawn(Arc::clone(self).mark());
         if let Err(error) = writing.await {
             self.failure
-                .report(format!("writing the marker of a used node: {error}"));
+                .report(format!("writing the membership marker: {error}"));
         }
         if self.marked.load(Ordering::Acquire) {
             return Ok(());
@@ -84,7 +84,7 @@ impl RejoinGuard {
         if let Err(error) = written.and_then(|written| written) {
             // R10. The node stays without a marker, so it answers no call either.
             self.failure
-                .report(format!("cannot write the marker of a used node: {error}"));
+                .report(format!("cannot write the membership marker: {error}"));
         } else {
             self.marked.store(true, Ordering::Release);
         }

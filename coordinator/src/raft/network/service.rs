@@ -125,7 +125,7 @@ impl RaftService {
         Ok(request)
     }
 
-    /// The requests of a stream up to the first refused one, whose error is stored in `refusal`.
+    /// Yields the requests of a stream until one is refused, and stores its error in `refusal`.
     fn requests(
         &self,
         stream: Streaming<wire::AppendRequest>,

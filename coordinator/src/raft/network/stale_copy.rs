@@ -5,7 +5,7 @@
 //! the metadata of its call. A node is a copy if its own log ends before that entry, and lists the node at the address where it runs. The
 //! copy refuses the call, so it neither votes nor confirms anything.
 //!
-//! A member that has just moved is no copy: its log lists it at another address than it has.
+//! A member that has just moved is not taken for a copy, because its log lists the old address and it runs at the new one.
 //!
 //! Left out: a caller whose log lacks the entry as well does not detect the copy.
 
@@ -90,8 +90,7 @@ impl Listing {
     }
 }
 
-/// Whether the configured address of a node should replace the listed one. A loopback address never replaces one that other
-/// machines can use.
+/// Whether the configured address of a node should replace the listed one. A loopback address never replaces a routable address.
 pub(in crate::raft) fn replaces(configured: &str, listed: &str) -> bool {
     let is_local = |address: &str| {
         address

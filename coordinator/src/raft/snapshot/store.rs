@@ -173,7 +173,7 @@ impl SnapshotStore {
         self.lock().as_ref().and_then(|newest| newest.state.last_applied)
     }
 
-    /// Writes and publishes a snapshot of this state. Returns a newer one instead if there is one.
+    /// Writes and publishes a snapshot of this state. If a newer snapshot exists, returns it instead.
     pub(in crate::raft) fn build(
         &self,
         state: &AppliedState,
@@ -204,7 +204,7 @@ impl SnapshotStore {
         })
     }
 
-    /// Replaces the newest snapshot, unless that covers as much, and returns the newest.
+    /// Publishes this snapshot, unless the current one covers as many entries. Returns the newest snapshot.
     pub(in crate::raft) fn publish(&self, snapshot: SnapshotFile) -> io::Result<SnapshotFile> {
         self.check_not_failed()?;
         self.latch(self.try_publish(snapshot))
@@ -307,8 +307,8 @@ impl SnapshotReceiver {
         Ok(())
     }
 
-    /// Syncs and verifies the snapshot. `InvalidData` blames the sender. Other errors come from this node's disk, or from an
-    /// unsupported level.
+    /// Syncs and verifies the snapshot. `InvalidData` means that the sender's snapshot is bad. Other errors come from this node's disk, or
+    /// from an unsupported level.
     pub(in crate::raft) fn finish(self) -> io::Result<SnapshotFile> {
         self.store.check_not_failed()?;
         let check = || {

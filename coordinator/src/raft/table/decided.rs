@@ -15,8 +15,8 @@ pub(crate) struct DecidedPage {
     pub(crate) selected: Vec<(TransactionId, DecisionRecord)>,
 }
 
-/// Selects among the first `limit` decided transactions after `after`. None at the end.
-pub(in crate::raft) fn decided(
+/// Scans up to `limit` decided transactions after `after`, and filters them with `selects`. None at the end.
+pub(in crate::raft) fn scan_decided(
     table: &dyn Table,
     after: Option<TransactionId>,
     limit: usize,

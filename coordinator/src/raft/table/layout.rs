@@ -13,7 +13,7 @@
 //! | `m/applied` | applied position of the log, written in one batch with the changes of the entries |
 //! | `m/installing` | exists while a snapshot replaces the contents; if it exists at the start, the installation is repeated |
 //!
-//! A slot is the idempotency key. For all clients but the first one to use the key, a zero byte and the client's name follow.
+//! A slot is the idempotency key. If another client used the key first, a zero byte and the client's name are appended.
 //!
 //! `u` and `t` are indexes, derived from the records and the `k` keys, and not part of snapshots. With them a leader finds
 //! unfinished transactions and expired idempotency keys without a full scan.

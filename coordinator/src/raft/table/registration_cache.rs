@@ -1,6 +1,6 @@
 //! Read-through cache of the participants' registrations.
 //!
-//! Every message to a participant needs its registration, and every decision those of its members. Once a change is
+//! Every message to a participant needs its registration, and every decision needs the registrations of its members. Once a change is
 //! confirmed, the cache never returns the earlier value. It has at most one entry for each participant.
 
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ pub(in crate::raft) struct RegistrationCache {
 #[derive(Default)]
 struct CachedRegistrations {
     registrations: BTreeMap<ParticipantId, Arc<Registration>>,
-    /// Counts updates, so that a read that overlapped one is not cached.
+    /// Counts updates, so that a read that raced with an update is not cached.
     version: u64,
 }
 

@@ -74,7 +74,7 @@ fn step_entry(term: u64, index: u64) -> Entry {
     }
 }
 
-/// The expected state after each record of the script, and the index of the last one for each step.
+/// The expected state after each record of the script, and for each step the index of its last state.
 fn model(script: &[Step]) -> (Vec<LogContents>, Vec<usize>) {
     let mut states = vec![LogContents::default()];
     let mut after_step = Vec::new();

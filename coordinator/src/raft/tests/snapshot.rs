@@ -72,7 +72,7 @@ async fn a_snapshot_is_consistent_while_entries_are_applied() {
     );
 }
 
-/// Returns small pages, so that much changes between them.
+/// Returns small pages, so that many writes interleave with a scan.
 struct SmallPages(MemoryTable);
 
 impl Table for SmallPages {

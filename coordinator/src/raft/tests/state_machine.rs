@@ -90,7 +90,7 @@ fn random_command(choice: &mut Choice) -> Command {
             return Command::Revoke {
                 serial: choice.below(4).to_string().parse().unwrap(),
                 revocation: Revocation {
-                    // The epoch undoes a revocation.
+                    // An expiry at the Unix epoch undoes a revocation.
                     expires: Timestamp::from_unix_ms(choice.below(4).min(1) * (4 + choice.below(8))),
                     by: (choice.below(2) == 0).then(|| "0A".parse().unwrap()),
                 },

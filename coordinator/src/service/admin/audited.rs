@@ -17,7 +17,7 @@ use crate::service::GrpcResult;
 use crate::service::access::{caller_name, is_node};
 
 /// How long the reply waits until its entry is in the trail. Without a leader the entry is recorded later.
-const LONGEST_DELAY: Duration = Duration::from_secs(1);
+const MAX_REPLY_DELAY: Duration = Duration::from_secs(1);
 
 /// [`AdminService`] with an audit trail.
 pub(crate) struct AuditedAdmin {
@@ -60,7 +60,7 @@ impl RunningCommand {
             let recording = self.driver.audit(caller, command, failure);
             // A refusal does not wait for its audit entry, because the wait would hold the connection.
             if let Some(recording) = recording.filter(|_| reply.is_ok()) {
-                drop(timeout(LONGEST_DELAY, recording).await);
+                drop(timeout(MAX_REPLY_DELAY, recording).await);
             }
         }
         reply

@@ -33,7 +33,7 @@ where
     reply
 }
 
-/// Counts the answers of a call with inquiries. Those that are refused also count as refusals.
+/// Counts the answers of a call with inquiries. Refused inquiries also count as refusals.
 pub(super) fn count_answers(answers: &[v1::InquiryAnswer]) {
     metrics::inquired(answers.iter().map(|answer| match answer.answer {
         Some(Answer::Committed(_)) => InquiryResult::Committed,

@@ -1,5 +1,5 @@
-//! Answers participants that are in doubt (R5). Each inquiry of a call is answered separately, so a malformed one keeps no other branch
-//! in doubt.
+//! Answers participants that are in doubt (R5). Each inquiry of a call is answered separately, so a malformed inquiry does not block the
+//! others.
 
 use tonic::{Request, Response, Status};
 use unanimo_core::access::Call;

@@ -1,4 +1,4 @@
-//! Single nodes outside a [`TestCluster`]: new ones that join it, and ones that must refuse to start.
+//! Single nodes outside a [`TestCluster`]: they either join the cluster, or must refuse to start.
 
 use std::future::pending;
 use std::path::Path;
@@ -15,7 +15,7 @@ use super::{TIMEOUT, TestCluster, admin, eventually, free_port, run_with_clock};
 /// may release them late: see [`listen`](super::listen) and [`open_parts`](super::open_parts).
 pub(crate) async fn refused(config: Config) -> String {
     eventually("an error of the node", async || {
-        let error = refused_at_once(config.clone()).await;
+        let error = refused_without_retry(config.clone()).await;
         let is_in_use = ["Address already in use", "is in use by another process"]
             .iter()
             .any(|says| error.contains(says));
@@ -25,7 +25,7 @@ pub(crate) async fn refused(config: Config) -> String {
 }
 
 /// As [`refused`], without retries.
-pub(crate) async fn refused_at_once(config: Config) -> String {
+pub(crate) async fn refused_without_retry(config: Config) -> String {
     let running = tokio::time::timeout(TIMEOUT, run(config, pending()));
     running.await.expect("the node ends").unwrap_err().to_string()
 }

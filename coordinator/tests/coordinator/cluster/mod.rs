@@ -32,7 +32,7 @@ use unanimo_table::TableError;
 
 use crate::authority::Authority;
 pub(crate) use crate::until::TIMEOUT;
-pub(crate) use joiner::{Joiner, joining, refused, refused_at_once};
+pub(crate) use joiner::{Joiner, joining, refused, refused_without_retry};
 pub(crate) use participant::{Behaviour, ReceivedMessage, TestParticipant};
 use ports::PortBlock;
 pub(crate) use test_metrics::{TestMetrics, once};
@@ -187,7 +187,7 @@ struct RunningNode {
 
 /// Long, so that leaders change only when a test wants it: a busy machine or disk may keep a leader silent for seconds.
 const LONG_ELECTION_MS: (u64, u64) = (2000, 4000);
-/// Longer than any stall, for tests that another leader would disturb and that need no second election.
+/// Longer than any stall, for tests that need a stable leader and only one election.
 const RARE_ELECTION_MS: (u64, u64) = (15_000, 30_000);
 /// Short, for tests without a majority: a node that stops waits several election timeouts for a majority.
 pub(crate) const SHORT_ELECTION_MS: (u64, u64) = (700, 1400);
@@ -532,7 +532,7 @@ pub(crate) fn submit_request(
         cluster: "test".to_owned(),
         transaction: transaction.to_string(),
         branches: branches.iter().map(branch).collect(),
-        // The longest, so that no vote misses the deadline because of a stall.
+        // The longest allowed timeout, so that no vote misses the deadline because of a stall.
         voting_timeout_ms: 60_000,
     }
 }

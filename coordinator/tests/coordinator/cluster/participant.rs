@@ -31,7 +31,7 @@ pub(crate) enum ReceivedMessage {
 }
 
 impl ReceivedMessage {
-    /// A Prepare with its operation, or one that asks for the vote again.
+    /// A Prepare. Without an operation it asks for the vote again.
     pub(crate) fn prepare(transaction: TransactionId, operation: Option<&str>) -> Self {
         Self::Prepare {
             transaction: transaction.to_string(),

@@ -1,6 +1,6 @@
 //! Real disk faults: a file system that fills up, and system calls that return errors.
 //!
-//! Both need root, and the second one `strace`. Without them the tests fail: a skipped test proves nothing.
+//! Both faults need root, and failing system calls also need `strace`. Without these the tests fail: a skipped test proves nothing.
 
 #![allow(dead_code, reason = "each test file uses what it needs")]
 

@@ -4,7 +4,7 @@ use futures::TryStreamExt as _;
 
 use super::upgrade::{at_the_first_level, driver_of, stop};
 
-/// The number is limited, because each backup keeps a snapshot on the disk, also if its receiver hangs.
+/// Concurrent backups are limited, because each keeps a snapshot on the disk, even if its receiver hangs.
 #[tokio::test]
 async fn a_few_backups_are_taken_at_the_same_time() {
     let replica = at_the_first_level(5000).await;

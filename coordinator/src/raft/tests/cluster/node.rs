@@ -175,7 +175,7 @@ impl RunningNode {
 
     /// Waits until this node has applied the whole log of the node `with`.
     pub(super) async fn until_caught_up(&self, with: &RunningNode) {
-        // The end of the log, because the applied position is updated after proposers are answered.
+        // Waits for the end of the log, because the applied position is updated after proposers are answered.
         let last = with.replica.status().last_log;
         self.until("caught up", |status| status.applied >= last).await;
     }

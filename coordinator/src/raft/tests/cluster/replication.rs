@@ -145,7 +145,7 @@ async fn leadership_is_transferred() {
     cluster.stop_all().await;
 }
 
-/// Confirmed proposals are applied, refused ones are not, and all nodes agree on those with an unknown outcome.
+/// Confirmed proposals are applied and refused ones are not. If the outcome is unknown, all nodes still agree.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn proposals_in_flight_at_a_leader_stop_are_applied_or_unknown() {
     let mut cluster = Cluster::form(3, |_| ()).await;
@@ -229,7 +229,7 @@ async fn a_follower_that_lacks_purged_entries_gets_a_snapshot() {
     cluster.stop_all().await;
 }
 
-/// R12: a key keeps its transaction after a change of leader, also if the new one got it from a snapshot.
+/// R12: a key keeps its transaction after a change of leader, even if the new leader got the key from a snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_restored_from_a_snapshot_has_the_keys_of_undecided_transactions() {
     let mut cluster = Cluster::form(3, small_snapshots).await;
