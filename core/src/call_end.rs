@@ -15,7 +15,7 @@ pub enum EarlierCall {
     SameId,
 }
 
-/// How the cluster refused the last attempt of a call. A refused attempt has started nothing.
+/// The refusal that ended a call, as opposed to a timeout after transient errors. A refused attempt has started nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LastRefusal {
     /// A retry gets the same refusal.

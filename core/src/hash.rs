@@ -93,7 +93,7 @@ mod tests {
         RequestHash::of_members(&names.map(|name| ParticipantId::new(name).unwrap()).collect())
     }
 
-    /// All requests that differ from this request by a single edit.
+    /// Requests that differ from this request by a single edit, for each part and each byte position.
     fn neighbours(branches: &Branches) -> impl Iterator<Item = Branches> {
         let mut neighbours = Vec::new();
         let mut changed = |change: &dyn Fn(&mut Branches)| {

@@ -131,7 +131,7 @@ fn next_time(known: Timestamp, low: Timestamp, elapsed: Duration, window: Durati
     low.min(known.after(step)).max(known)
 }
 
-/// Refuses a transaction without a record if its id is closed, or so far ahead that its record would outlast the retention window.
+/// Refuses a transaction without a record if its id is closed, or so far ahead that its record could not be forgotten in time.
 pub fn check_age(
     transaction: TransactionId,
     horizon: Horizon,

@@ -26,7 +26,7 @@ pub enum Refusal {
     },
     /// The leader has yet to read the clocks of a majority. Nothing was started; a retry succeeds soon.
     TimeUnknown,
-    /// The id or the key belongs to another request. This request has no effect, now or later (R12).
+    /// The id or the key belongs to another request. This request has no effect under that id or key, now or later (R12).
     Mismatch {
         /// The transaction of the other request.
         transaction: TransactionId,

@@ -63,8 +63,8 @@ impl FinishedBranches {
             let committed = self.branches.mark_stored(&transactions);
             self.calls.ended.add(&committed);
             if self.calls.shared.is_some() {
-                // No confirmation is needed: the cluster accepts a copy of the database that has the promise only if it also has the mark
-                // of the commit.
+                // Confirmed without waiting for a registration: the cluster accepts a copy of the database that has the promise only if it
+                // also has the mark of the commit.
                 self.calls.ended.confirm(self.calls.ended.end());
             }
         }

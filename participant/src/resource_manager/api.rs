@@ -307,9 +307,10 @@ pub trait ResourceManager: Send + Sync + 'static {
         })
     }
 
-    /// Receives committed transactions for which no call will follow, even after a restart: the cluster refuses any older copy of the
-    /// participant's data. A resource manager that stores a mark for each commit, to detect duplicates, can delete these marks. Called
-    /// about every [30 times `retry_pause_max`](crate::ParticipantOptions::retry_pause_max). No other call waits for it.
+    /// Receives committed transactions for which no call will follow, even after a restart: the cluster refuses any copy of the
+    /// participant's data that lacks these commits. A resource manager that stores a mark for each commit, to detect duplicates, can delete
+    /// these marks. Called about every [30 times `retry_pause_max`](crate::ParticipantOptions::retry_pause_max). No other call waits for
+    /// it.
     ///
     /// Transactions that end just before a crash or a shutdown are left out. So delete the marks of earlier starts at the first call after
     /// a start, except the marks of transactions that [`restore`](Self::restore) has named.
