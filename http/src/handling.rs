@@ -259,7 +259,7 @@ impl<D: Database> RequestHandler<D> {
         }
     }
 
-    /// Claims the key again after this request's transaction has ended and released it.
+    /// Claims the key again after a rollback, or after a failed commit, whose transaction may still hold it.
     async fn claim_again(&self, identity: &Identity) -> Result<Claim<D::Connection>, Refusal> {
         self.claim(identity, self.deadline()).await
     }

@@ -12,7 +12,8 @@ use super::findings::Findings;
 #[serde(default, deny_unknown_fields)]
 pub struct LimitsConfig {
     /// Transactions that may be voting or deciding concurrently. Each is a task on the leader, with a few KiB and its operations.
-    /// Transactions with overdue votes free their slots, until twice the limit is in flight. The same holds for `in_flight_mib`.
+    /// Transactions with overdue votes free their slots for transactions of other members, until twice the limit is in flight. The same
+    /// holds for `in_flight_mib`.
     pub in_flight: usize,
     /// The total size of the operations of voting transactions, in MiB. They are held in memory until the decision, and 10 000 of
     /// the largest would take 30 GiB.

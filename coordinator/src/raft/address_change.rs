@@ -14,8 +14,8 @@ use super::types::NodeId;
 pub(crate) struct AddressMismatch {
     pub(crate) listed: String,
     pub(crate) this_node_leads: bool,
-    /// Addresses of the other voters, the leader's first. This node may not know a new leader, because the leader calls it at its old
-    /// address.
+    /// Addresses of the other voters, the leader's first. All voters are listed, because this node may not know a new leader: that
+    /// leader calls it at its old address.
     pub(crate) others: Vec<String>,
 }
 

@@ -114,7 +114,7 @@ impl<D: Database> Store<D> {
         in_time(claimed).await
     }
 
-    /// Seconds after which a committed key without a response is free again. Includes the timeout, because the key's handler may run until
+    /// Seconds after which a committed key without a response is free again. At least the timeout, because the key's handler may run until
     /// then.
     fn expiry(&self) -> i64 {
         self.retention.max(self.limit.as_secs_f64().ceil() as i64)

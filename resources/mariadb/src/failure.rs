@@ -63,7 +63,7 @@ impl Failure {
         Self::Refused(error_chain(&*error))
     }
 
-    /// Converts an error of the guard statements that this library runs before and after an operation.
+    /// Converts an error of this library's own statements, such as the guard before and after an operation.
     pub(crate) fn of_guard(error: mysql_async::Error) -> Self {
         match code(&error) {
             Some(NO_SAVEPOINT | WRONG_STATE) => Self::Ended,

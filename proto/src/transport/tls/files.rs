@@ -42,7 +42,7 @@ pub enum CredentialsError {
     Unusable {
         /// The file.
         file: PathBuf,
-        /// The reason, which never quotes the file's content.
+        /// The reason. It may quote a name from a certificate, but no PEM text.
         problem: String,
     },
     /// A name of another authority's certificates, or its role, is malformed.

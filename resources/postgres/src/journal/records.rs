@@ -22,8 +22,8 @@ const MAX_BATCH: usize = 256;
 /// time is up to three milliseconds, because tokio's timers have a resolution of one millisecond.
 const LINGER: Duration = Duration::from_millis(2);
 
-/// A record lingers only if at least this many other branches are about to write theirs (like PostgreSQL's `commit_siblings`). With fewer,
-/// the wait would cost more than the batch saves.
+/// A record lingers only if at least this many other branches have a running call and no record (like PostgreSQL's
+/// `commit_siblings`). With fewer, the wait would cost more than the batch saves.
 const LINGER_MIN_SIBLINGS: usize = 5;
 
 #[derive(Default)]
@@ -111,8 +111,8 @@ impl Records {
         }
     }
 
-    /// The end of the next batch's linger. None if the batch need not wait: too few other branches were running when its oldest record was
-    /// queued, or as many records as it expected have arrived since then.
+    /// The end of the next batch's linger. None if the batch need not wait: too few running branches lacked a record when its oldest record
+    /// was queued, or that many records have been queued since then.
     fn lingers_until(&self) -> Option<Instant> {
         let queue = self.queue();
         let oldest = queue.first()?;
