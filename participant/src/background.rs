@@ -10,7 +10,7 @@ use unanimo_proto::exchange::yield_to_ready_tasks;
 
 use crate::DiskExecutor;
 use crate::blocking::run_blocking;
-use crate::branch::{Branches, CommitSyncer, Dependencies, FinishedBranches};
+use crate::branch::{Branches, Dependencies, FinishedBranches};
 use crate::lifecycle::{Lifecycle, spawn_watched};
 use crate::resource_manager::ResourceCalls;
 use crate::statistics::Counters;
@@ -41,7 +41,6 @@ pub(crate) fn spawn_tasks(branches: &Arc<Branches>, dependencies: &Dependencies,
     spawn_watched(lifecycle, cancel_on_stop(branches.clone(), lifecycle.clone()));
     spawn_watched(lifecycle, expire_waiters(branches.clone(), lifecycle.clone()));
     spawn_watched(lifecycle, flush_prepared(store.clone(), lifecycle.clone()));
-    spawn_watched(lifecycle, CommitSyncer::new(branches, dependencies).run());
     spawn_watched(lifecycle, finished.clone().flush_finished());
     spawn_watched(lifecycle, forget_ended(calls.clone(), lifecycle.clone()));
     spawn_watched(lifecycle, finished.forget_closed());

@@ -49,7 +49,7 @@ struct Inner {
     shared_branches: Option<Arc<SharedBranches>>,
     router: Arc<MessageRouter>,
     set_aside: SetAsideBranches,
-    commit_syncer: CommitSyncer,
+    commit_syncer: Arc<CommitSyncer>,
     recovery: Arc<BranchRecovery>,
     in_doubt: Arc<BranchesInDoubt>,
     lifecycle: Arc<Lifecycle>,

@@ -1,24 +1,18 @@
 //! The branches of this participant. [`Branches`] owns their state machines and gives them inputs. Recovery, lookups in a shared journal,
 //! group commit and operators' actions are separate components on top of it.
 
-mod admission;
 mod dependencies;
 mod describe;
-mod dispatch;
-mod effects;
 mod entry;
 mod finished;
 mod in_doubt;
-mod in_flight;
 mod positions;
 mod recovery;
 mod registry;
 mod router;
 mod settle;
-mod shards;
 mod shared;
 mod sync_commits;
-mod watermark;
 
 pub(crate) use dependencies::Dependencies;
 pub(crate) use entry::{ReplyHandle, Requester, Waiter};

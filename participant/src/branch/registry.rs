@@ -1,5 +1,12 @@
 //! Runs the branches: gives each input to its state machine, and executes the effects.
 
+mod admission;
+mod dispatch;
+mod effects;
+mod in_flight;
+mod shards;
+mod watermark;
+
 use std::collections::btree_map;
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,16 +22,16 @@ use unanimo_core::{
 use unanimo_proto::BadContext;
 use unanimo_proto::transport::Clock;
 
-use super::admission::AdmissionControl;
+use self::admission::AdmissionControl;
+use self::dispatch::Dispatcher;
+use self::effects::EffectRunner;
+use self::in_flight::InFlightLimit;
+use self::shards::Shards;
+use self::watermark::SharedWatermark;
 use super::dependencies::Dependencies;
-use super::dispatch::Dispatcher;
-use super::effects::EffectRunner;
 use super::entry::{Entry, Requester, ResourceCall};
 use super::in_doubt::BranchesInDoubt;
-use super::in_flight::InFlightLimit;
 use super::positions::JournalPositions;
-use super::shards::Shards;
-use super::watermark::SharedWatermark;
 use crate::StopReason;
 use crate::error::Refusal;
 use crate::lifecycle::{Lifecycle, spawn_watched};

@@ -30,12 +30,13 @@ impl MessageRouter {
     pub(crate) fn new(
         branches: &Arc<Branches>,
         shared: Option<Arc<SharedBranches>>,
+        set_aside: SetAsideBranches,
         dependencies: &Dependencies,
     ) -> Self {
         Self {
             branches: Arc::clone(branches),
             shared,
-            set_aside: SetAsideBranches::new(branches, dependencies),
+            set_aside,
             in_doubt: Arc::clone(&dependencies.in_doubt),
             calls: Arc::clone(&dependencies.calls),
             positions: JournalPositions::new(dependencies),

@@ -32,7 +32,7 @@ impl CommitSyncer {
     }
 
     /// Syncs commits in batches until the participant stops. The shutdown syncs the last ones.
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(self: Arc<Self>) {
         loop {
             // All are cancel-safe.
             tokio::select! {

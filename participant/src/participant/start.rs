@@ -285,7 +285,10 @@ impl Participant {
             };
             let branches = Arc::new(Branches::new(&dependencies));
             let shared_branches = SharedBranches::new(&branches, &dependencies).map(Arc::new);
+            let set_aside = SetAsideBranches::new(&branches, &dependencies);
+            let commit_syncer = Arc::new(CommitSyncer::new(&branches, &dependencies));
             spawn_tasks(&branches, &dependencies, parts.writing);
+            spawn_watched(&lifecycle, Arc::clone(&commit_syncer).run());
             spawn_watched(
                 &lifecycle,
                 observe(
@@ -307,10 +310,11 @@ impl Participant {
                     router: Arc::new(MessageRouter::new(
                         &branches,
                         shared_branches.clone(),
+                        set_aside.clone(),
                         &dependencies,
                     )),
-                    set_aside: SetAsideBranches::new(&branches, &dependencies),
-                    commit_syncer: CommitSyncer::new(&branches, &dependencies),
+                    set_aside,
+                    commit_syncer,
                     recovery: Arc::new(BranchRecovery::new(&branches, &dependencies)),
                     calls: dependencies.calls,
                     branches,

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use unanimo_core::{BranchInput, BranchPhase};
 
-use super::dependencies::Dependencies;
-use super::entry::{Entry, Requester};
 use super::in_flight::InFlightLimit;
 use crate::ParticipantOptions;
+use crate::branch::dependencies::Dependencies;
+use crate::branch::entry::{Entry, Requester};
 use crate::error::Refusal;
 use crate::lifecycle::Lifecycle;
 use crate::storage::Store;

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use unanimo_core::TransactionId;
 
-use super::entry::Entry;
 use crate::StopReason;
+use crate::branch::entry::Entry;
 use crate::lifecycle::Lifecycle;
 
 /// Number of locks. A lookup in the branch table may read the disk, and blocks one shard only.

@@ -10,10 +10,10 @@ use unanimo_core::{
 };
 use unanimo_proto::PrepareVote;
 
-use super::dependencies::Dependencies;
-use super::entry::{Entry, Requester};
-use super::in_doubt::BranchesInDoubt;
-use super::positions::JournalPositions;
+use crate::branch::dependencies::Dependencies;
+use crate::branch::entry::{Entry, Requester};
+use crate::branch::in_doubt::BranchesInDoubt;
+use crate::branch::positions::JournalPositions;
 use crate::error::Refusal;
 use crate::resource_manager::{PendingSync, ResourceCalls};
 use crate::statistics::Counters;

@@ -12,9 +12,9 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use unanimo_core::{BranchInput, TransactionId};
 use unanimo_trace::Span;
 
-use super::dependencies::Dependencies;
-use super::entry::{CallTask, ResourceCall};
 use super::shards::Shards;
+use crate::branch::dependencies::Dependencies;
+use crate::branch::entry::{CallTask, ResourceCall};
 use crate::lifecycle::{Lifecycle, watched};
 
 pub(super) struct Dispatcher {
