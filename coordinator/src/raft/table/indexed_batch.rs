@@ -14,8 +14,8 @@ use unanimo_core::table::{
 };
 use unanimo_core::{ParticipantId, TransactionId};
 use unanimo_proto::storage::{
-    decode_decision_record, encode_audit_entry, encode_binding, encode_decision_record, encode_horizon,
-    encode_registration, encode_revocation,
+    decode_binding, decode_decision_record, encode_audit_entry, encode_binding, encode_decision_record,
+    encode_horizon, encode_registration, encode_revocation,
 };
 use unanimo_table::{Batch, Table};
 
@@ -30,8 +30,6 @@ pub(in crate::raft) struct IndexedBatch<'a> {
     table: &'a dyn Table,
     cache: &'a RegistrationCache,
     registrations: RefCell<BTreeMap<ParticipantId, SeenRegistration>>,
-    /// None if released.
-    bindings: BTreeMap<KeySlot, Option<Binding>>,
     horizon: Cell<Option<Horizon>>,
     settings: Option<Settings>,
     lists: OperatorLists,
@@ -58,7 +56,6 @@ impl<'a> IndexedBatch<'a> {
             table,
             cache,
             registrations: RefCell::default(),
-            bindings: BTreeMap::new(),
             horizon: Cell::default(),
             settings,
             lists,
@@ -108,12 +105,10 @@ impl<'a> IndexedBatch<'a> {
                 let encoded = encode_binding(&binding);
                 self.bytes += SMALL_BYTES + encoded.len();
                 put_binding(&mut self.batch, binding_key(&slot), encoded, binding.transaction);
-                self.bindings.insert(slot, Some(binding));
             }
             Change::Released(slot, transaction) => {
                 self.bytes += SMALL_BYTES;
                 remove_binding(&mut self.batch, binding_key(&slot), transaction);
-                self.bindings.insert(slot, None);
             }
             // The caller stores the settings with the applied position.
             Change::Settings(settings) => self.settings = Some(settings),
@@ -219,8 +214,8 @@ impl View for IndexedBatch<'_> {
     }
 
     fn binding(&self, slot: &KeySlot) -> Result<Option<Binding>, ReadTableError> {
-        match self.bindings.get(slot) {
-            Some(known) => Ok(known.clone()),
+        match self.batch.change(binding_key(slot)) {
+            Some(encoded) => Ok(encoded.map(decode_binding).transpose()?),
             None => layout::binding(self.table, slot),
         }
     }
