@@ -20,7 +20,7 @@ use unanimo_proto::v1::{
 use super::answers::{Answers, MessageAnswer, MessageSituation};
 use super::recorded_calls::{Message, RecordedCall, RecordedCalls, SharedCalls};
 use super::to_coordinators::{CoordinatorEnvelope, ToCoordinator};
-use super::{TIMEOUT, channel, nodes, participants, to_coordinators, to_participants};
+use super::{FIRST_COMMIT_TIMEOUT, TIMEOUT, channel, nodes, participants, to_coordinators, to_participants};
 use crate::cluster::{Caller, Cluster, Member};
 use crate::late::{DeliveryKind, LateAnswers, Reaction};
 use crate::nemesis::{Fault, NemesisError};
@@ -51,7 +51,7 @@ impl OtherCluster {
     }
 
     async fn learn(&mut self, cluster: &Cluster) -> Result<(), NemesisError> {
-        let deadline = Instant::now() + Duration::from_secs(5);
+        let deadline = Instant::now() + FIRST_COMMIT_TIMEOUT;
         loop {
             self.memory.refresh(cluster).await?;
             let committed = |kept: &RecordedCall| matches!(kept.message, Message::Commit(_));

@@ -13,7 +13,8 @@ use tokio::time::Instant;
 
 use super::answers::Answers;
 use super::recorded_calls::{Message, RecordedCall, RecordedCalls, members_of};
-use super::{TAP_TIMEOUT, TIMEOUT, channels, to_participants};
+use super::tap_calls::call_tap;
+use super::{TIMEOUT, channels, to_participants};
 use crate::cluster::{CLUSTER, Caller, Cluster, Member};
 use crate::late::{DeliveryKind, LateAnswers};
 use crate::nemesis::{Fault, HEALTHY_TIMEOUT, NemesisError};
@@ -176,10 +177,11 @@ impl ActiveHold {
 /// Selects the calls to hold, at every process of a participant.
 pub(crate) async fn send_hold(cluster: &Cluster, at: Member, hold: HoldRequest) -> Result<(), NemesisError> {
     for channel in channels(cluster, &Caller::Client, at)? {
-        let mut request = tonic::Request::new(hold);
-        request.set_timeout(TAP_TIMEOUT);
-        let reply = TapClient::new(channel).hold(request).await;
-        reply.map_err(|status| NemesisError::Other(format!("{at}: {status}")))?;
+        let send = |request| {
+            let mut tap = TapClient::new(channel.clone());
+            async move { tap.hold(request).await }
+        };
+        call_tap(at, hold, send).await?;
     }
     Ok(())
 }

@@ -9,6 +9,7 @@ mod garbage;
 mod hold;
 mod recorded_calls;
 mod replay;
+mod tap_calls;
 mod to_coordinators;
 mod to_participants;
 
@@ -23,8 +24,8 @@ use crate::cluster::{Caller, Cluster, Member};
 
 /// Timeout of one message.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout of a call to a tap. On a busy machine a process may get no processor for seconds.
-const TAP_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for the first recorded Commit. On a busy machine a process may get no processor for seconds.
+const FIRST_COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Messages in flight.
 const CONCURRENT: usize = 16;
 

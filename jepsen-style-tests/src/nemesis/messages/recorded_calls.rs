@@ -8,6 +8,7 @@ use unanimo_core::{Members, ParticipantId};
 use unanimo_proto::{decode_members, v1};
 
 use super::answers::MessageSituation;
+use super::tap_calls::call_tap;
 use super::{channel, participants};
 use crate::cluster::{Caller, Cluster, Member};
 use crate::history::Tx;
@@ -222,16 +223,14 @@ pub(super) fn members_of(prepare: &v1::PrepareRequest) -> Members {
 
 /// Takes the calls that a participant has recorded since the last time.
 pub(super) async fn take(cluster: &Cluster, member: Member) -> Result<Vec<RecordedCall>, NemesisError> {
-    let mut tap = TapClient::new(channel(cluster, &Caller::Client, member)?);
+    let channel = channel(cluster, &Caller::Client, member)?;
+    let send = |request| {
+        let mut tap = TapClient::new(channel.clone());
+        async move { tap.take(request).await }
+    };
     let mut kept = Vec::new();
     loop {
-        let mut request = tonic::Request::new(TakeRequest {});
-        request.set_timeout(super::TAP_TIMEOUT);
-        let page = tap
-            .take(request)
-            .await
-            .map_err(|status| NemesisError::Other(format!("{member}: {status}")))?
-            .into_inner();
+        let page = call_tap(member, TakeRequest {}, send).await?;
         if page.calls.is_empty() {
             return Ok(kept);
         }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::answers::Answers;
 use super::recorded_calls::{Message, RecordedCall, RecordedCalls, SharedCalls};
-use super::{participants, to_coordinators, to_participants};
+use super::{FIRST_COMMIT_TIMEOUT, participants, to_coordinators, to_participants};
 use crate::cluster::{Cluster, Member};
 use crate::late::{DeliveryKind, LateAnswers};
 use crate::nemesis::{Fault, HEALTHY_TIMEOUT, NemesisError};
@@ -23,8 +23,9 @@ const ROUND: usize = 60;
 const REPEATED_TRANSACTIONS: usize = 8;
 /// A retention that expires during a run.
 const WINDOW: Duration = Duration::from_secs(20);
-/// Time until a transaction has expired everywhere: the retention window, and the propagation of the watermark.
-const EXPIRY_TIME: Duration = Duration::from_secs(40);
+/// Timeout for the first transaction to expire at every participant. Far above [`WINDOW`], because expiry follows cluster time, which stands
+/// still during elections and falls behind on a busy machine.
+const EXPIRY_TIMEOUT: Duration = Duration::from_secs(180);
 
 pub(super) struct Replay {
     after_forgetting: bool,
@@ -73,9 +74,9 @@ impl Replay {
     /// Waits until there are recorded calls to replay.
     async fn learn(&mut self, cluster: &Cluster) -> Result<(), NemesisError> {
         let within = if self.after_forgetting {
-            EXPIRY_TIME
+            EXPIRY_TIMEOUT
         } else {
-            Duration::from_secs(5)
+            FIRST_COMMIT_TIMEOUT
         };
         let deadline = Instant::now() + within;
         loop {
