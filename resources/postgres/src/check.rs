@@ -15,9 +15,6 @@ use crate::names::identifier;
 /// The first version with `pg_current_xact_id_if_assigned`.
 const VERSION: usize = 130_000;
 
-/// The tables whose clean-ups delete rows by `ctid`, which is unique within one partition only.
-const DELETED_BY_CTID: [&str; 3] = [marks::TABLE, "unanimo_promises", "unanimo_reservations"];
-
 /// The server cannot keep promises with its current settings.
 #[derive(Debug, Error)]
 pub enum ServerError {
@@ -38,7 +35,7 @@ pub enum ServerError {
         /// The missing statements.
         sql: String,
     },
-    /// The table of marks, promises or reservations is partitioned, or has child tables.
+    /// A table of the participant is partitioned, or has child tables.
     #[error(
         "the table {table} is partitioned or has child tables, so a clean-up could delete rows that are still needed. Copy its rows \
          into a plain table of this name"
@@ -114,10 +111,10 @@ pub(crate) async fn check(
             set fsync = on` and `select pg_reload_conf()`"
         );
     }
-    create(connection, marks::TABLE, marks::CREATE).await?;
+    create_unpartitioned(connection, marks::TABLE, marks::CREATE).await?;
     if shares_journal {
         for (table, statement) in tables::ALL {
-            create(connection, table, statement).await?;
+            create_unpartitioned(connection, table, statement).await?;
         }
     }
     Ok(CheckedServer {
@@ -168,7 +165,24 @@ pub(crate) async fn check_pooler(connection: &Connection, role: Option<&str>) ->
     }
 }
 
-/// Creates a table if it is missing, and checks that the role may use it, and that its clean-up is safe.
+/// Like [`create`], for a table of the participant. Their clean-ups delete rows by `ctid`, which is unique within one partition only.
+pub(crate) async fn create_unpartitioned(
+    connection: &Connection,
+    table: &'static str,
+    statement: &str,
+) -> Result<(), ServerError> {
+    create(connection, table, statement).await?;
+    let query = format!(
+        "select 1 from pg_class where oid = to_regclass('{table}') \
+         and (relkind = 'p' or exists (select from pg_inherits where inhparent = pg_class.oid))"
+    );
+    match connection.rows(&query).await?.is_empty() {
+        true => Ok(()),
+        false => Err(ServerError::Partitioned { table }),
+    }
+}
+
+/// Creates a table if it is missing, and checks that the role may use it.
 pub(crate) async fn create(
     connection: &Connection,
     table: &'static str,
@@ -181,14 +195,7 @@ pub(crate) async fn create(
             let allowed = ["select", "insert", "update", "delete"]
                 .map(|right| format!("has_table_privilege('{table}', '{right}')"))
                 .join(" and ");
-            let query = format!(
-                "select {allowed}, relkind = 'p' or exists (select from pg_inherits where inhparent = pg_class.oid) \
-                 from pg_class where oid = to_regclass('{table}')"
-            );
-            let rows = connection.rows(&query).await?;
-            if column(rows.first(), 1) == "t" && DELETED_BY_CTID.contains(&table) {
-                return Err(ServerError::Partitioned { table });
-            }
+            let rows = connection.rows(&format!("select {allowed}")).await?;
             if column(rows.first(), 0) == "t" {
                 return Ok(());
             }

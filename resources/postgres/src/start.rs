@@ -2,7 +2,7 @@
 
 use unanimo_participant::ResourceError;
 
-use crate::check::{ServerError, create};
+use crate::check::{ServerError, create_unpartitioned};
 use crate::connection::column;
 use crate::database::{Database, Promises};
 use crate::driver::Driver;
@@ -57,7 +57,7 @@ impl<D: Driver> Database<D> {
         statement: &str,
     ) -> Result<(), ResourceError> {
         let lease = self.server.connection().await?;
-        let created = create(&lease.connection.connection, table, statement).await;
+        let created = create_unpartitioned(&lease.connection.connection, table, statement).await;
         created.map_err(|error| match error {
             ServerError::Query(_) => ResourceError::unavailable(error),
             refused => ResourceError::failed(refused),
