@@ -48,7 +48,7 @@ pub struct CallKeys {
 ///
 /// Unlike `AsyncFn`, this trait can require that the future, which borrows both arguments, is `Send`.
 #[diagnostic::on_unimplemented(
-    message = "this is no function for a step of a saga",
+    message = "this is not a function for a step of a saga",
     note = "in an SQL transaction it is `async |sql: &mut CONNECTION, state: &mut STATE| -> Result<Progress, BoxError>`, and for a call \
             to an external service `async move |keys: CallKeys, state: &mut STATE| -> Result<Progress, BoxError>`"
 )]

@@ -23,7 +23,7 @@ const DENIED: [u16; 2] = [1142, 1044];
 pub enum ServerError {
     /// The server is not MariaDB.
     #[error(
-        "the server is no MariaDB; its version is {version}. MySQL ends XA transactions in another way, and is not supported"
+        "the server is not MariaDB; its version is {version}. MySQL ends XA transactions in another way, and is not supported"
     )]
     NotMariaDb {
         /// The server's version.

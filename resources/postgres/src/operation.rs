@@ -15,7 +15,7 @@ use crate::driver::BoxError;
 ///
 /// Unlike `AsyncFn`, this trait can require that the future, which borrows the connection, is `Send`.
 #[diagnostic::on_unimplemented(
-    message = "this is no function for an SQL transaction",
+    message = "this is not a function for an SQL transaction",
     note = "an operation is `async |sql: &mut CONNECTION, operation: O| -> Result<Vote, BoxError>`, and a method's queries are \
             `async move |sql: &mut CONNECTION| -> Result<T, BoxError>`",
     note = "the connection is `Sql`, or the one of the service's driver"

@@ -57,7 +57,7 @@ async fn wrong_settings_are_named_together_with_their_remedies() {
     server.set(&[("version", "8.0.36")]);
     server.start_again().unwrap();
     let error = refused(world.options()).await.to_string();
-    assert!(error.contains("no MariaDB; its version is 8.0.36"), "{error}");
+    assert!(error.contains("not MariaDB; its version is 8.0.36"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
