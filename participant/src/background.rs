@@ -12,7 +12,7 @@ use crate::DiskExecutor;
 use crate::blocking::run_blocking;
 use crate::branch::{Branches, Dependencies, FinishedBranches};
 use crate::lifecycle::{Lifecycle, spawn_watched};
-use crate::resource_manager::ResourceCalls;
+use crate::resource_manager::{EndedTransactions, ResourceCalls};
 use crate::statistics::Counters;
 use crate::storage::Store;
 
@@ -30,6 +30,7 @@ pub(crate) fn spawn_tasks(branches: &Arc<Branches>, dependencies: &Dependencies,
     let Dependencies {
         store,
         calls,
+        ended,
         lifecycle,
         ..
     } = dependencies;
@@ -42,7 +43,10 @@ pub(crate) fn spawn_tasks(branches: &Arc<Branches>, dependencies: &Dependencies,
     spawn_watched(lifecycle, expire_waiters(branches.clone(), lifecycle.clone()));
     spawn_watched(lifecycle, flush_prepared(store.clone(), lifecycle.clone()));
     spawn_watched(lifecycle, finished.clone().flush_finished());
-    spawn_watched(lifecycle, forget_ended(calls.clone(), lifecycle.clone()));
+    spawn_watched(
+        lifecycle,
+        forget_ended(calls.clone(), ended.clone(), lifecycle.clone()),
+    );
     spawn_watched(lifecycle, finished.forget_closed());
     let checking = check_unread(
         Arc::clone(store),
@@ -112,10 +116,10 @@ async fn flush_prepared(store: Arc<Store>, lifecycle: Arc<Lifecycle>) {
 
 /// Calls the resource manager's `forget` for committed transactions. This is a separate task, because the branch table must not wait for
 /// the resource manager.
-async fn forget_ended(calls: Arc<ResourceCalls>, lifecycle: Arc<Lifecycle>) {
+async fn forget_ended(calls: Arc<ResourceCalls>, ended: Arc<EndedTransactions>, lifecycle: Arc<Lifecycle>) {
     let forgetting = async {
         loop {
-            let transactions = calls.ended.next().await;
+            let transactions = ended.next().await;
             if calls.forget(&transactions).await.is_none() {
                 return;
             }

@@ -22,7 +22,7 @@ use crate::branch::{
     BranchRecovery, Branches, BranchesInDoubt, CommitSyncer, MessageRouter, SetAsideBranches, SharedBranches,
 };
 use crate::lifecycle::Lifecycle;
-use crate::resource_manager::ResourceCalls;
+use crate::resource_manager::{CallSupervisor, EndedTransactions, ResourceCalls, StuckBranches};
 use crate::statistics::Counters;
 use crate::storage::Store;
 use crate::{DiskExecutor, ParticipantOptions, StartError, Statistics};
@@ -44,6 +44,9 @@ struct Inner {
     reach: Position,
     store: Arc<Store>,
     calls: Arc<ResourceCalls>,
+    supervisor: Arc<CallSupervisor>,
+    stuck: Arc<StuckBranches>,
+    ended_transactions: Arc<EndedTransactions>,
     branches: Arc<Branches>,
     /// None with a data folder.
     shared_branches: Option<Arc<SharedBranches>>,

@@ -9,7 +9,9 @@ use unanimo_proto::transport::Clock;
 use super::in_doubt::BranchesInDoubt;
 use crate::ParticipantOptions;
 use crate::lifecycle::Lifecycle;
-use crate::resource_manager::{PendingSync, ResourceCalls};
+use crate::resource_manager::{
+    CallSupervisor, EndedTransactions, HoldRestorer, PendingSync, ResourceCalls, StuckBranches,
+};
 use crate::statistics::Counters;
 use crate::storage::Store;
 
@@ -19,6 +21,10 @@ pub(crate) struct Dependencies {
     pub(crate) start: Witness,
     pub(crate) store: Arc<Store>,
     pub(crate) calls: Arc<ResourceCalls>,
+    pub(crate) supervisor: Arc<CallSupervisor>,
+    pub(crate) restorer: Arc<HoldRestorer>,
+    pub(crate) stuck: Arc<StuckBranches>,
+    pub(crate) ended: Arc<EndedTransactions>,
     pub(crate) pending_sync: Arc<PendingSync>,
     pub(crate) in_doubt: Arc<BranchesInDoubt>,
     pub(crate) lifecycle: Arc<Lifecycle>,

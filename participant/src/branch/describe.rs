@@ -8,12 +8,13 @@ use unanimo_proto::v1::{self, lock_holder::Holder};
 
 use super::entry::Entry;
 use super::registry::Branches;
-use crate::resource_manager::{LockHolder, ResourceCalls, StuckCall};
+use crate::resource_manager::{LockHolder, ResourceCalls, StuckBranches, StuckCall};
 
 /// The state of a branch, and what it waits for.
 pub(super) async fn describe(
     branches: &Branches,
     calls: &ResourceCalls,
+    stuck: &StuckBranches,
     transaction: TransactionId,
 ) -> v1::BranchStatus {
     let known = branches.inspect(transaction, |entry| {
@@ -21,7 +22,7 @@ pub(super) async fn describe(
     });
     let (mut state, mut since) = known.unwrap_or((State::Unknown, Duration::ZERO));
     let mut last_error = String::new();
-    if let Some(stuck) = calls.stuck.find(transaction) {
+    if let Some(stuck) = stuck.find(transaction) {
         // While holds are missing, the branch is still in doubt.
         if stuck.set_aside && stuck.call != StuckCall::Restore {
             (state, since) = (State::SetAside, stuck.since);

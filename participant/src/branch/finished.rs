@@ -10,7 +10,7 @@ use super::positions::JournalPositions;
 use super::registry::Branches;
 use crate::blocking::run_blocking;
 use crate::lifecycle::Lifecycle;
-use crate::resource_manager::ResourceCalls;
+use crate::resource_manager::{EndedTransactions, ResourceCalls};
 use crate::storage::Store;
 use crate::{DiskExecutor, ParticipantOptions, StopReason};
 
@@ -19,6 +19,7 @@ pub(crate) struct FinishedBranches {
     store: Arc<Store>,
     positions: JournalPositions,
     calls: Arc<ResourceCalls>,
+    ended: Arc<EndedTransactions>,
     options: Arc<ParticipantOptions>,
     lifecycle: Arc<Lifecycle>,
     writing: DiskExecutor,
@@ -31,6 +32,7 @@ impl FinishedBranches {
             store: Arc::clone(&dependencies.store),
             positions: JournalPositions::new(dependencies),
             calls: Arc::clone(&dependencies.calls),
+            ended: Arc::clone(&dependencies.ended),
             options: Arc::clone(&dependencies.options),
             lifecycle: Arc::clone(&dependencies.lifecycle),
             writing,
@@ -61,11 +63,11 @@ impl FinishedBranches {
                 return Ok(());
             }
             let committed = self.branches.mark_stored(&transactions);
-            self.calls.ended.add(&committed);
-            if self.calls.shared.is_some() {
+            self.ended.add(&committed);
+            if self.calls.shared().is_some() {
                 // Confirmed without waiting for a registration: the cluster accepts a copy of the database that has the promise only if it
                 // also has the mark of the commit.
-                self.calls.ended.confirm(self.calls.ended.end());
+                self.ended.confirm(self.ended.end());
             }
         }
     }

@@ -23,7 +23,7 @@ impl JournalPositions {
         Self {
             start: dependencies.start,
             store: Arc::clone(&dependencies.store),
-            shared: dependencies.calls.shared.clone(),
+            shared: dependencies.calls.shared().cloned(),
             lifecycle: Arc::clone(&dependencies.lifecycle),
         }
     }

@@ -1,7 +1,6 @@
 //! Recovery of prepared branches from earlier generations (R3).
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
@@ -14,7 +13,7 @@ use super::dependencies::Dependencies;
 use super::entry::{Entry, Requester};
 use super::registry::Branches;
 use crate::lifecycle::{Lifecycle, spawn_watched, watched};
-use crate::resource_manager::ResourceCalls;
+use crate::resource_manager::{HoldRestorer, ResourceCalls};
 use crate::storage::Store;
 use crate::{ParticipantOptions, StartError};
 
@@ -24,6 +23,7 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct BranchRecovery {
     branches: Arc<Branches>,
     calls: Arc<ResourceCalls>,
+    restorer: Arc<HoldRestorer>,
     store: Arc<Store>,
     options: Arc<ParticipantOptions>,
     start: Witness,
@@ -36,6 +36,7 @@ impl BranchRecovery {
         Self {
             branches: Arc::clone(branches),
             calls: Arc::clone(&dependencies.calls),
+            restorer: Arc::clone(&dependencies.restorer),
             store: Arc::clone(&dependencies.store),
             options: Arc::clone(&dependencies.options),
             start: dependencies.start,
@@ -50,21 +51,18 @@ impl BranchRecovery {
         &self,
         promises: Vec<RecoveredBranch>,
     ) -> Option<Result<Vec<TransactionId>, StartError>> {
-        if let Some(shared) = &self.calls.shared {
+        if let Some(shared) = self.calls.shared() {
             // The database keeps the holds, and other running processes may serve the promises.
             let state = self.calls.attend(shared, &self.options.address).await?;
             shared.take(&state);
             self.branches.raise_watermark(state.closed);
             return Some(Ok(Vec::new()));
         }
-        self.calls.restore_all(&promises).await?;
+        self.restorer.restore_all(&promises).await?;
         for promise in promises {
             self.insert_recovered(promise);
         }
         let listed = self.calls.prepared().await?;
-        if listed.is_none() {
-            self.calls.lacks_prepared.store(true, Ordering::Relaxed);
-        }
         let mut unpromised = Vec::new();
         for transaction in listed.unwrap_or_default() {
             if self.branches.inspect(transaction, |entry| entry.is_some()) {
@@ -85,15 +83,15 @@ impl BranchRecovery {
                 Err(error) => return Some(Err(error)),
             }
         }
-        self.calls.set_missing_aside().await;
-        let calls = Arc::clone(&self.calls);
+        self.restorer.set_missing_aside().await;
+        let (restorer, lifecycle) = (Arc::clone(&self.restorer), Arc::clone(&self.lifecycle));
         // Spawned on the tracker, so that a shutdown waits for the task.
         self.tasks.spawn(watched(&self.lifecycle, async move {
             // Both are cancel-safe; dropping a call has the effect of a crash.
             tokio::select! {
                 biased;
-                _ = calls.lifecycle.stopped() => {}
-                _ = calls.keep_restoring() => {}
+                _ = lifecycle.stopped() => {}
+                _ = restorer.keep_restoring() => {}
             }
         }));
         Some(Ok(unpromised))

@@ -80,7 +80,7 @@ impl Branches {
             shards: Shards::new(Arc::clone(lifecycle)),
             in_flight: InFlightLimit::new(options.in_flight),
             in_doubt: Arc::clone(&dependencies.in_doubt),
-            stuck: Arc::clone(&dependencies.calls.stuck),
+            stuck: Arc::clone(&dependencies.stuck),
             read_only: Mutex::new(ReadOnlyBranches::new(options.read_only_remembered)),
             watermark: SharedWatermark::new(
                 store.closed_below(),

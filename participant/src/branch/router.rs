@@ -15,7 +15,7 @@ use super::registry::Branches;
 use super::settle::SetAsideBranches;
 use super::shared::SharedBranches;
 use crate::error::Refusal;
-use crate::resource_manager::{ResourceCalls, StuckCall};
+use crate::resource_manager::{ResourceCalls, StuckBranches, StuckCall};
 
 pub(crate) struct MessageRouter {
     branches: Arc<Branches>,
@@ -23,6 +23,7 @@ pub(crate) struct MessageRouter {
     set_aside: SetAsideBranches,
     in_doubt: Arc<BranchesInDoubt>,
     calls: Arc<ResourceCalls>,
+    stuck: Arc<StuckBranches>,
     positions: JournalPositions,
 }
 
@@ -39,6 +40,7 @@ impl MessageRouter {
             set_aside,
             in_doubt: Arc::clone(&dependencies.in_doubt),
             calls: Arc::clone(&dependencies.calls),
+            stuck: Arc::clone(&dependencies.stuck),
             positions: JournalPositions::new(dependencies),
         }
     }
@@ -75,7 +77,7 @@ impl MessageRouter {
 
     /// The state of a branch, for an operator.
     pub(crate) async fn describe(&self, transaction: TransactionId) -> v1::BranchStatus {
-        describe(&self.branches, &self.calls, transaction).await
+        describe(&self.branches, &self.calls, &self.stuck, transaction).await
     }
 
     /// The journal position for the acknowledgement of a commit. The cluster may forget the decision after the acknowledgement, so it needs

@@ -12,13 +12,17 @@ use super::registry::Branches;
 use crate::StopReason;
 use crate::error::Refusal;
 use crate::lifecycle::{Lifecycle, watched};
-use crate::resource_manager::{NotSetAside, Release, ResourceCalls, SettleError, StuckCall};
+use crate::resource_manager::{
+    HoldRestorer, NotSetAside, Release, ResourceCalls, SettleError, StuckBranches, StuckCall,
+};
 use crate::storage::Store;
 
 #[derive(Clone)]
 pub(crate) struct SetAsideBranches {
     branches: Arc<Branches>,
     calls: Arc<ResourceCalls>,
+    restorer: Arc<HoldRestorer>,
+    stuck: Arc<StuckBranches>,
     store: Arc<Store>,
     participant: ParticipantId,
     generation: Generation,
@@ -31,6 +35,8 @@ impl SetAsideBranches {
         Self {
             branches: Arc::clone(branches),
             calls: Arc::clone(&dependencies.calls),
+            restorer: Arc::clone(&dependencies.restorer),
+            stuck: Arc::clone(&dependencies.stuck),
             store: Arc::clone(&dependencies.store),
             participant: dependencies.options.name.clone(),
             generation: dependencies.start.generation,
@@ -41,7 +47,7 @@ impl SetAsideBranches {
 
     /// Retries the resource manager's call for a branch that was set aside.
     pub(crate) fn retry(&self, transaction: TransactionId) -> Result<(), NotSetAside> {
-        self.calls.stuck.release(transaction, Release::Retry)?;
+        self.stuck.release(transaction, Release::Retry)?;
         self.log_release(transaction, Release::Retry);
         Ok(())
     }
@@ -51,7 +57,7 @@ impl SetAsideBranches {
         if let Err(Refusal::Stopped(reason)) = self.lifecycle.check_running() {
             return Err(SettleError::Stopped(reason));
         }
-        self.calls.settle(transaction).await?;
+        self.restorer.settle(transaction).await?;
         self.log_release(transaction, Release::Settled);
         let (sender, settled) = oneshot::channel();
         let this = self.clone();
@@ -76,7 +82,7 @@ impl SetAsideBranches {
         transaction: TransactionId,
         decision: StuckCall,
     ) -> Result<(), Refusal> {
-        let stuck = self.calls.stuck.find(transaction);
+        let stuck = self.stuck.find(transaction);
         let stuck = stuck.filter(|branch| branch.set_aside && branch.call == decision);
         if stuck.is_none() {
             return Ok(());
@@ -94,7 +100,7 @@ impl SetAsideBranches {
         if self.lifecycle.check_running().is_err() {
             return;
         }
-        let mut untried = self.calls.stuck.untried();
+        let mut untried = self.stuck.untried();
         // A failure ends the loop, so each generation starts with another branch.
         let first = self.generation.starts() as usize % untried.len().max(1);
         untried.rotate_left(first);

@@ -17,7 +17,8 @@ use crate::error::Refusal;
 use crate::lifecycle::{Lifecycle, watched};
 use crate::peers::Answer;
 use crate::resource_manager::{
-    JournaledBranch, POLL_INTERVAL, Release, ResourceCalls, SharedCalls, StuckCall,
+    CallSupervisor, JournaledBranch, POLL_INTERVAL, Release, ResourceCalls, SharedCalls, StuckBranches,
+    StuckCall,
 };
 use crate::storage::Store;
 
@@ -29,6 +30,8 @@ pub(crate) struct SharedBranches {
     branches: Arc<Branches>,
     shared: Arc<SharedCalls>,
     calls: Arc<ResourceCalls>,
+    supervisor: Arc<CallSupervisor>,
+    stuck: Arc<StuckBranches>,
     store: Arc<Store>,
     participant: ParticipantId,
     lifecycle: Arc<Lifecycle>,
@@ -39,9 +42,11 @@ impl SharedBranches {
     /// None for a participant with a data folder.
     pub(crate) fn new(branches: &Arc<Branches>, dependencies: &Dependencies) -> Option<Self> {
         Some(Self {
-            shared: dependencies.calls.shared.clone()?,
+            shared: dependencies.calls.shared().cloned()?,
             branches: Arc::clone(branches),
             calls: Arc::clone(&dependencies.calls),
+            supervisor: Arc::clone(&dependencies.supervisor),
+            stuck: Arc::clone(&dependencies.stuck),
             store: Arc::clone(&dependencies.store),
             participant: dependencies.options.name.clone(),
             lifecycle: Arc::clone(&dependencies.lifecycle),
@@ -153,7 +158,7 @@ impl SharedBranches {
                         return Some(passed_on);
                     }
                     // The process has died. Until the server has ended its session, the transaction stays locked.
-                    self.calls.wait(POLL_INTERVAL).await?;
+                    self.supervisor.wait(POLL_INTERVAL).await?;
                 }
                 JournaledBranch::Committed { request_hash } => {
                     if let BranchInput::Commit { request_hash: asked } = input {
@@ -186,7 +191,7 @@ impl SharedBranches {
                         return Some(None);
                     }
                     // The branch can take over the promise once the call of this process has ended.
-                    self.calls.wait(backoff.next_pause()).await?;
+                    self.supervisor.wait(backoff.next_pause()).await?;
                 }
             }
         }
@@ -258,12 +263,12 @@ impl SharedBranches {
 
     /// Retries the commits that are set aside here, and that an operator has settled at another process. None if the participant stops.
     async fn retry_settled(&self) -> Option<()> {
-        let stuck = self.calls.stuck.list().into_iter();
+        let stuck = self.stuck.list().into_iter();
         let commits = stuck.filter(|branch| branch.set_aside && branch.call == StuckCall::Commit);
         for transaction in commits.map(|branch| branch.transaction) {
             if let JournaledBranch::Committed { .. } = self.calls.find(&self.shared, transaction).await? {
                 // An operator may have released it here as well.
-                let _ = self.calls.stuck.release(transaction, Release::Retry);
+                let _ = self.stuck.release(transaction, Release::Retry);
             }
         }
         Some(())

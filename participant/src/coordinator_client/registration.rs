@@ -13,7 +13,7 @@ use unanimo_proto::{ErrorReason, Registering};
 use crate::backoff::Jitter;
 use crate::branch::BranchRecovery;
 use crate::lifecycle::Lifecycle;
-use crate::resource_manager::ResourceCalls;
+use crate::resource_manager::EndedTransactions;
 use crate::storage::Store;
 use crate::{ParticipantOptions, StopReason};
 use unanimo_core::participant::Backoff;
@@ -116,7 +116,7 @@ pub(crate) struct Registrar {
     /// The end of the journal when this generation started: see [`Reach`](unanimo_core::Reach).
     pub(crate) reach: Position,
     pub(crate) store: Arc<Store>,
-    pub(crate) calls: Arc<ResourceCalls>,
+    pub(crate) ended: Arc<EndedTransactions>,
     pub(crate) recovery: Arc<BranchRecovery>,
     /// Transactions that the resource manager has prepared without a Prepared record.
     pub(crate) unpromised: Vec<TransactionId>,
@@ -204,7 +204,7 @@ impl Registrar {
                 continue;
             }
             // The position is read second, so that it covers every branch in `ended`.
-            let ended = self.calls.ended.end();
+            let ended = self.ended.end();
             let reached = self.store.durable();
             let registered = tokio::select! {
                 () = self.lifecycle.stopping() => return,
@@ -246,7 +246,7 @@ impl Registrar {
                     self.identity.set(identity);
                     early.reset();
                 }
-                Ok(_) => self.calls.ended.confirm(ended),
+                Ok(_) => self.ended.confirm(ended),
                 Err(_) => {}
             }
         }

@@ -21,7 +21,7 @@ use super::registration::{
 use crate::backoff::Jitter;
 use crate::branch::{Branches, SharedBranches};
 use crate::lifecycle::Lifecycle;
-use crate::resource_manager::{ResourceCalls, SharedCalls};
+use crate::resource_manager::{CallSupervisor, SharedCalls};
 use crate::shared_journal::SharedState;
 use crate::{ParticipantOptions, StopReason};
 
@@ -36,7 +36,7 @@ pub(crate) struct SharedRegistrar {
     pub(crate) identity: IdentityHeader,
     pub(crate) options: Arc<ParticipantOptions>,
     pub(crate) shared: Arc<SharedCalls>,
-    pub(crate) calls: Arc<ResourceCalls>,
+    pub(crate) supervisor: Arc<CallSupervisor>,
     pub(crate) branches: Arc<Branches>,
     pub(crate) shared_branches: Arc<SharedBranches>,
     pub(crate) lifecycle: Arc<Lifecycle>,
@@ -162,7 +162,7 @@ impl SharedRegistrar {
     /// generation is registered.
     async fn keep_adopting(&self) {
         while self.shared_branches.adopt_open_promises().await.is_some()
-            && self.calls.wait(HEARTBEAT_INTERVAL).await.is_some()
+            && self.supervisor.wait(HEARTBEAT_INTERVAL).await.is_some()
         {}
     }
 
@@ -202,7 +202,7 @@ impl SharedRegistrar {
         }
         let journal = &self.shared.journal;
         let confirm = || journal.confirm(generation, identity);
-        self.calls.retry_until_done("confirm", confirm).await?;
+        self.supervisor.retry_until_done("confirm", confirm).await?;
         note_replaced(&self.options, &self.identity, identity);
         self.belong_to(identity);
         // The server may have restarted meanwhile. Then the next round registers its data again.

@@ -9,7 +9,7 @@ impl Participant {
     /// Branches that the resource manager cannot finish. Any entry is an alarm; `docs/operations/runbook.md`, "Branches changed
     /// by hand", has the remedy.
     pub fn stuck_branches(&self) -> Vec<StuckBranch> {
-        self.inner.calls.stuck.list()
+        self.inner.stuck.list()
     }
 
     /// Retries a branch that was [set aside](StuckBranch::set_aside), after its data has been repaired.

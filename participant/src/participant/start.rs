@@ -1,6 +1,5 @@
 //! Opens a participant: its disk, its journal, and its background tasks.
 
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use futures::future::BoxFuture;
@@ -27,7 +26,7 @@ use crate::lifecycle::{Lifecycle, StartGuard, spawn_watched};
 use crate::observer::observe;
 use crate::peers::Peers;
 use crate::resource_manager::{
-    AnyResourceManager, EndedTransactions, FailureLog, PendingSync, ResourceCalls, SharedCalls, StuckBranches,
+    AnyResourceManager, CallSupervisor, HoldRestorer, PendingSync, ResourceCalls, SharedCalls, StuckBranches,
 };
 use crate::statistics::Counters;
 use crate::storage::{BranchTable, RecentEnds, Store, VolatileDisk};
@@ -250,32 +249,36 @@ impl Participant {
                 .iter()
                 .map(|promise| promise.branch.transaction());
             let stuck = StuckBranches::new(options.name.clone(), recovered.collect(), replayed.failed_before);
+            let stuck = Arc::new(stuck);
+            let max_backoff = options.retry_pause_max;
+            let supervisor =
+                CallSupervisor::new(&lifecycle, &counters, &jitter, max_backoff, &store, parts.writing);
+            let supervisor = Arc::new(supervisor);
+            let restorer = Arc::new(HoldRestorer::new(&manager, &supervisor, &stuck, &lifecycle));
+            let shared = journal.map(|journal| {
+                let (name, clock) = (options.name.clone(), Arc::clone(&parts.clock));
+                let (cluster, connector) = (options.cluster.clone(), Arc::clone(&parts.connector));
+                let peers = Peers::new(cluster, name.clone(), connector, Arc::clone(&clock));
+                Arc::new(SharedCalls::new(journal, peers, name, clock))
+            });
+            let calls = ResourceCalls::new(
+                manager,
+                shared,
+                &supervisor,
+                &restorer,
+                &stuck,
+                &lifecycle,
+                options.redo_bytes,
+            );
             let dependencies = Dependencies {
                 options: Arc::clone(&options),
                 start,
                 store: Arc::clone(&store),
-                calls: Arc::new(ResourceCalls {
-                    manager,
-                    shared: journal.map(|journal| {
-                        let (name, clock) = (options.name.clone(), Arc::clone(&parts.clock));
-                        let (cluster, connector) = (options.cluster.clone(), Arc::clone(&parts.connector));
-                        let peers = Peers::new(cluster, name.clone(), connector, Arc::clone(&clock));
-                        Arc::new(SharedCalls::new(journal, peers, name, clock))
-                    }),
-                    lifecycle: Arc::clone(&lifecycle),
-                    counters: Arc::clone(&counters),
-                    failures: FailureLog::default(),
-                    panics: FailureLog::default(),
-                    jitter: Arc::clone(&jitter),
-                    store: Arc::clone(&store),
-                    stuck: Arc::new(stuck),
-                    writing: parts.writing,
-                    redo_bytes: options.redo_bytes,
-                    retry_pause_max: options.retry_pause_max,
-                    lacks_prepared: AtomicBool::new(false),
-                    ended: EndedTransactions::default(),
-                    missing_holds: tokio::sync::Mutex::default(),
-                }),
+                calls: Arc::new(calls),
+                supervisor,
+                restorer,
+                stuck,
+                ended: Arc::default(),
                 pending_sync: Arc::new(PendingSync::new(options.in_flight)),
                 in_doubt: Arc::clone(&in_doubt),
                 lifecycle: Arc::clone(&lifecycle),
@@ -317,6 +320,9 @@ impl Participant {
                     commit_syncer,
                     recovery: Arc::new(BranchRecovery::new(&branches, &dependencies)),
                     calls: dependencies.calls,
+                    supervisor: dependencies.supervisor,
+                    stuck: dependencies.stuck,
+                    ended_transactions: dependencies.ended,
                     branches,
                     shared_branches,
                     in_doubt,

@@ -112,8 +112,8 @@ impl Inner {
     }
 
     async fn end(&self, writers: RunningWriter) {
-        let patience = self.options.shutdown_patience;
-        self.drain(Instant::now() + patience).await;
+        let shutdown_timeout = self.options.shutdown_patience;
+        self.drain(Instant::now() + shutdown_timeout).await;
         self.lifecycle.begin_shutdown();
         self.tasks.close();
         let ending = async {
@@ -125,7 +125,7 @@ impl Inner {
             self.calls.leave().await;
         };
         // A separate timeout, because a single branch in doubt uses up the timeout of the drain.
-        if timeout(patience, ending).await.is_err() {
+        if timeout(shutdown_timeout, ending).await.is_err() {
             let (participant, calls) = (&self.options.name, self.tasks.len());
             tracing::warn!(%participant, calls, "shutdown timeout: calls of the resource manager are still running");
         }

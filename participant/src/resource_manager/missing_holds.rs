@@ -9,7 +9,7 @@ const MAX_FAILED_ROUNDS: u32 = 10;
 
 /// Prepared branches of earlier generations without their holds, in the order of their records.
 #[derive(Default)]
-pub(crate) struct MissingHolds {
+pub(super) struct MissingHolds {
     pub(super) promises: Vec<MissingHold>,
     /// Whether this generation has restored a hold.
     pub(super) is_one_restored: bool,

@@ -10,10 +10,11 @@ use bytes::Bytes;
 use unanimo_core::participant::{Backoff, RecoveredBranch};
 use unanimo_core::{TransactionId, error_chain};
 
+use super::any_resource_manager::AnyResourceManager;
 use super::missing_holds::{MissingHold, MissingHolds};
-use super::retry::{BoxError, CallFailure, INITIAL_BACKOFF, ResourceCalls};
-use super::stuck::{NotSetAside, RESTORE_FAILED, Release, StuckCall};
-use crate::blocking::run_blocking;
+use super::stuck::{NotSetAside, RESTORE_FAILED, Release, StuckBranches, StuckCall};
+use super::supervisor::{BoxError, CallFailure, CallSupervisor};
+use crate::lifecycle::Lifecycle;
 
 /// Panics of `restore` that are retried in one start; the next one counts as a failure. With the backoff they
 /// take some seconds.
@@ -23,7 +24,32 @@ const MAX_PANICS: u32 = 10;
 const REMEDY: &str = "repair the storage of the resource manager; if the service does not recover by itself then, restart it; \
                       docs/operations/runbook.md, \"No promise can be restored\", says more";
 
-impl ResourceCalls {
+/// Restores holds, and tracks those that are still missing.
+pub(crate) struct HoldRestorer {
+    manager: Arc<dyn AnyResourceManager>,
+    supervisor: Arc<CallSupervisor>,
+    stuck: Arc<StuckBranches>,
+    lifecycle: Arc<Lifecycle>,
+    /// Locked while `restore` runs, so that `settle` waits for it.
+    missing_holds: tokio::sync::Mutex<MissingHolds>,
+}
+
+impl HoldRestorer {
+    pub(crate) fn new(
+        manager: &Arc<dyn AnyResourceManager>,
+        supervisor: &Arc<CallSupervisor>,
+        stuck: &Arc<StuckBranches>,
+        lifecycle: &Arc<Lifecycle>,
+    ) -> Self {
+        Self {
+            manager: Arc::clone(manager),
+            supervisor: Arc::clone(supervisor),
+            stuck: Arc::clone(stuck),
+            lifecycle: Arc::clone(lifecycle),
+            missing_holds: tokio::sync::Mutex::default(),
+        }
+    }
+
     /// Restores all holds. A storage failure stops the participant, unless the same branch has stopped an earlier start. None
     /// if the participant stops.
     pub(crate) async fn restore_all(&self, promises: &[RecoveredBranch]) -> Option<()> {
@@ -55,7 +81,7 @@ impl ResourceCalls {
             return self.fail_start(new).await;
         }
         drop(missing);
-        let mut backoff = Backoff::new(INITIAL_BACKOFF, self.retry_pause_max);
+        let mut backoff = self.supervisor.backoff();
         while self.missing_holds.lock().await.may_be_restored() {
             self.restore_round(&mut backoff).await?;
         }
@@ -69,33 +95,25 @@ impl ResourceCalls {
         redo: &Bytes,
         panics: &mut u32,
     ) -> Option<Result<(), CallFailure>> {
-        let mut backoff = Backoff::new(INITIAL_BACKOFF, self.retry_pause_max);
+        let mut backoff = self.supervisor.backoff();
         loop {
             match self.try_restore(transaction, redo).await {
                 Err(CallFailure::Unavailable(_)) => {}
                 Err(CallFailure::Panicked(_)) if *panics < MAX_PANICS => *panics += 1,
                 ended => return Some(ended),
             }
-            self.wait(self.jitter.of(backoff.next_pause())).await?;
+            self.supervisor.back_off(&mut backoff).await?;
         }
     }
 
     async fn try_restore(&self, transaction: TransactionId, redo: &Bytes) -> Result<(), CallFailure> {
         let call = async { self.manager.restore(transaction, redo.clone()).await };
-        self.attempt(transaction, "restore", call).await?;
+        self.supervisor.attempt(transaction, "restore", call).await?;
         if self.stuck.failed_restore_before(transaction) {
-            self.remove_failure(transaction).await;
+            self.supervisor.remove_failure(transaction).await;
         }
         self.stuck.restored(transaction);
         Ok(())
-    }
-
-    /// Removes the record of a resolved failure, so that a new failure of the branch stops a start again.
-    async fn remove_failure(&self, transaction: TransactionId) {
-        let store = Arc::clone(&self.store);
-        if let Err(error) = run_blocking(self.writing, move || store.remove_failure(transaction)).await {
-            tracing::warn!(%transaction, %error, "cannot remove the record of an earlier failure");
-        }
     }
 
     /// Stops the participant because of branches that fail for the first time, and records them for the next start.
@@ -105,8 +123,8 @@ impl ResourceCalls {
             tracing::error!(%transaction, %error, "cannot restore the holds of a promise; restart the service");
             (*transaction, format!("{RESTORE_FAILED}{error}"))
         });
-        self.record_failures(noted.collect()).await;
-        self.fail_stop(failures.swap_remove(0).1)
+        self.supervisor.record_failures(noted.collect()).await;
+        self.supervisor.fail_stop(failures.swap_remove(0).1)
     }
 
     /// Sets aside the branches without holds. If their data may be intact, new operations are refused: they could take the
@@ -130,7 +148,7 @@ impl ResourceCalls {
 
     /// Retries `restore` in the background, and admits operations once they are safe. None if the participant stops.
     pub(crate) async fn keep_restoring(&self) -> Option<()> {
-        let mut backoff = Backoff::new(INITIAL_BACKOFF, self.retry_pause_max);
+        let mut backoff = self.supervisor.backoff();
         loop {
             let missing = self.missing_holds.lock().await;
             if missing.are_at_fault() {
@@ -146,7 +164,7 @@ impl ResourceCalls {
 
     /// Calls `restore` once for each missing hold, after a backoff. None if the participant stops.
     async fn restore_round(&self, backoff: &mut Backoff) -> Option<()> {
-        self.wait(self.jitter.of(backoff.next_pause())).await?;
+        self.supervisor.back_off(backoff).await?;
         let mut missing = self.missing_holds.lock().await;
         missing.failed_rounds += 1;
         let mut at = 0;

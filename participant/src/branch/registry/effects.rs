@@ -65,7 +65,7 @@ impl EffectRunner {
             match effect {
                 BranchEffect::Prepare(operation) => {
                     let calls = Arc::clone(&self.calls);
-                    if let (Some(shared), Some(request)) = (&self.calls.shared, entry.branch.voting_on()) {
+                    if let (Some(shared), Some(request)) = (self.calls.shared(), entry.branch.voting_on()) {
                         let (shared, request) = (Arc::clone(shared), request.clone());
                         entry.next_call = Some(Box::pin(async move {
                             let promised = calls.prepare_and_promise(&shared, tx, &operation, request);
@@ -98,7 +98,7 @@ impl EffectRunner {
                 }
                 BranchEffect::RequestVote { redo } => {
                     let calls = Arc::clone(&self.calls);
-                    if let (Some(shared), Some(request)) = (&self.calls.shared, entry.branch.voting_on()) {
+                    if let (Some(shared), Some(request)) = (self.calls.shared(), entry.branch.voting_on()) {
                         let (shared, request) = (Arc::clone(shared), request.clone());
                         entry.next_call = Some(Box::pin(async move {
                             let promised = calls.promise(&shared, tx, redo, request);

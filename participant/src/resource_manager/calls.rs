@@ -1,87 +1,38 @@
-//! Retries failed calls of the resource manager. A decision is retried until it is applied, or an operator has settled the branch.
+//! The calls of the resource manager for a branch. A decision is retried until it is applied, or an operator has settled the branch.
 
-use std::any::Any;
-use std::error::Error;
-use std::panic::AssertUnwindSafe;
+mod lock_holders;
+mod shared;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use unanimo_core::{BUSY, Operation, Resolution, TransactionId, error_chain};
+use unanimo_core::{Operation, Resolution, TransactionId, error_chain};
 
+pub(crate) use self::shared::{JournaledBranch, POLL_INTERVAL};
 use super::any_resource_manager::AnyResourceManager;
-use super::ended::EndedTransactions;
-use super::failure_log::FailureLog;
-use super::missing_holds::MissingHolds;
+use super::restore::HoldRestorer;
 use super::shared_calls::{LOCKED, SharedCalls};
 use super::stuck::{Release, StuckBranches, StuckCall};
-use crate::backoff::Jitter;
-use crate::blocking::run_blocking;
+use super::supervisor::{CallFailure, CallSupervisor, truncated};
 use crate::lifecycle::Lifecycle;
-use crate::resource_error::{LostPromise, OtherHolder};
-use crate::statistics::Counters;
-use crate::storage::Store;
-use crate::{DiskExecutor, Durable, Preparation, ResourceError, StopReason};
-use unanimo_core::participant::Backoff;
+use crate::resource_error::OtherHolder;
+use crate::{Durable, Preparation, ResourceError};
 
-/// Initial backoff: short, because a lock may be released any moment.
-pub(super) const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
-
-/// Maximum length of the reason of a No, which is stored in the journal and the branch table, and sent to the
-/// initiator.
-const REASON_BYTES: usize = 1024;
-
-/// Calls the resource manager, and handles its errors and panics. Callers drop a running call when the
-/// participant has stopped.
+/// Calls the resource manager. Callers drop a running call when the participant has stopped.
 pub(crate) struct ResourceCalls {
-    pub(crate) manager: Arc<dyn AnyResourceManager>,
-    /// The journal in the database, for a participant without a data folder.
-    pub(crate) shared: Option<Arc<SharedCalls>>,
-    pub(crate) lifecycle: Arc<Lifecycle>,
-    pub(crate) counters: Arc<Counters>,
-    pub(crate) failures: FailureLog,
-    /// Rate-limited separately, so that an outage hides no panic.
-    pub(crate) panics: FailureLog,
-    pub(crate) jitter: Arc<Jitter>,
-    pub(crate) store: Arc<Store>,
-    pub(crate) stuck: Arc<StuckBranches>,
-    pub(crate) writing: DiskExecutor,
-    pub(crate) redo_bytes: usize,
-    pub(crate) retry_pause_max: Duration,
+    manager: Arc<dyn AnyResourceManager>,
+    shared: Option<Arc<SharedCalls>>,
+    supervisor: Arc<CallSupervisor>,
+    restorer: Arc<HoldRestorer>,
+    stuck: Arc<StuckBranches>,
+    lifecycle: Arc<Lifecycle>,
+    redo_bytes: usize,
     /// Whether to warn that the resource manager does not implement [`prepared`](crate::ResourceManager::prepared). Reset by the first
     /// warning.
-    pub(crate) lacks_prepared: AtomicBool,
-    /// Transactions that the resource manager may forget.
-    pub(crate) ended: EndedTransactions,
-    /// Holds that this start has yet to restore. Locked while `restore` runs, so that `settle` waits for it.
-    pub(crate) missing_holds: tokio::sync::Mutex<MissingHolds>,
-}
-
-/// The error of a resource manager.
-pub(super) type BoxError = Box<dyn Error + Send + Sync>;
-
-/// A failed call.
-pub(super) enum CallFailure {
-    /// Temporary: the call is retried.
-    Unavailable(String),
-    /// The call panicked. It is retried.
-    Panicked(String),
-    /// Permanent, for this transaction only.
-    PromiseLost(String),
-    /// The storage of the resource manager is broken.
-    Failed(BoxError),
-}
-
-impl CallFailure {
-    pub(super) fn into_error(self) -> BoxError {
-        match self {
-            Self::Unavailable(error) | Self::Panicked(error) | Self::PromiseLost(error) => error.into(),
-            Self::Failed(failure) => failure,
-        }
-    }
+    lacks_prepared: AtomicBool,
 }
 
 /// Why the retries of an unapplied decision end.
@@ -93,6 +44,32 @@ enum Interruption {
 }
 
 impl ResourceCalls {
+    pub(crate) fn new(
+        manager: Arc<dyn AnyResourceManager>,
+        shared: Option<Arc<SharedCalls>>,
+        supervisor: &Arc<CallSupervisor>,
+        restorer: &Arc<HoldRestorer>,
+        stuck: &Arc<StuckBranches>,
+        lifecycle: &Arc<Lifecycle>,
+        redo_bytes: usize,
+    ) -> Self {
+        Self {
+            manager,
+            shared,
+            supervisor: Arc::clone(supervisor),
+            restorer: Arc::clone(restorer),
+            stuck: Arc::clone(stuck),
+            lifecycle: Arc::clone(lifecycle),
+            redo_bytes,
+            lacks_prepared: AtomicBool::new(false),
+        }
+    }
+
+    /// The journal in the database. None for a participant with a data folder.
+    pub(crate) fn shared(&self) -> Option<&Arc<SharedCalls>> {
+        self.shared.as_ref()
+    }
+
     /// Calls `prepare`. None if the participant stops; the result is unknown then.
     pub(crate) async fn prepare(
         &self,
@@ -109,7 +86,7 @@ impl ResourceCalls {
 
     /// As [`prepare`](Self::prepare), but returns an error if another process of the participant may have promised the branch: because
     /// that process works on it, or because the resource manager is unavailable.
-    pub(super) async fn try_prepare(
+    async fn try_prepare(
         &self,
         transaction: TransactionId,
         operation: &Operation,
@@ -121,7 +98,7 @@ impl ResourceCalls {
                 prepared => prepared.map(Ok),
             }
         };
-        let prepared = match self.attempt(transaction, "prepare", call).await {
+        let prepared = match self.supervisor.attempt(transaction, "prepare", call).await {
             Ok(Err(elsewhere)) => return Some(Err(elsewhere.to_string())),
             Ok(Ok(prepared)) => Ok(prepared),
             Err(failure) => Err(failure),
@@ -138,7 +115,7 @@ impl ResourceCalls {
             Ok(Preparation::No { reason }) => reason,
             Err(failure) => {
                 let is_unavailable = matches!(failure, CallFailure::Unavailable(_));
-                let reason = self.reason_if_survivable(failure)?;
+                let reason = self.supervisor.reason_if_survivable(failure)?;
                 // The branch's holds are unknown after the failure.
                 Box::pin(self.abort_unprepared(transaction, None)).await?;
                 if is_unavailable {
@@ -172,12 +149,12 @@ impl ResourceCalls {
                 extended => extended,
             }
         };
-        let reason = match self.attempt(transaction, "extend", call).await {
+        let reason = match self.supervisor.attempt(transaction, "extend", call).await {
             Ok(Preparation::Yes { redo }) if redo.len() > self.redo_bytes => self.oversized_redo(&redo),
             Ok(Preparation::Yes { redo }) => return Some(Resolution::Yes { redo }),
             Ok(Preparation::ReadOnly) => return Some(Resolution::ReadOnly),
             Ok(Preparation::No { reason }) => reason,
-            Err(failure) => self.reason_if_survivable(failure)?,
+            Err(failure) => self.supervisor.reason_if_survivable(failure)?,
         };
         Some(Resolution::No {
             reason: truncated(reason),
@@ -188,7 +165,7 @@ impl ResourceCalls {
     pub(crate) async fn vote(&self, transaction: TransactionId, held: Bytes) -> Option<Resolution> {
         let redo = held.clone();
         let call = async { self.manager.vote(transaction, redo).await };
-        let (reason, redo) = match self.attempt(transaction, "vote", call).await {
+        let (reason, redo) = match self.supervisor.attempt(transaction, "vote", call).await {
             Ok(Preparation::Yes { redo }) if redo.len() > self.redo_bytes => {
                 (self.oversized_redo(&redo), redo)
             }
@@ -203,7 +180,7 @@ impl ResourceCalls {
             Ok(Preparation::ReadOnly) => return Some(Resolution::ReadOnly),
             Ok(Preparation::No { reason }) => (reason, held),
             // The branch's holds are unknown after the failure, so `abort` has to release any that exist.
-            Err(failure) => (self.reason_if_survivable(failure)?, held),
+            Err(failure) => (self.supervisor.reason_if_survivable(failure)?, held),
         };
         Some(Resolution::NoWithHolds {
             reason: truncated(reason),
@@ -237,7 +214,9 @@ impl ResourceCalls {
         if let Some(shared) = &self.shared {
             return self.sync_shared(shared).await;
         }
-        self.retry_until_done("sync", || self.manager.sync()).await
+        self.supervisor
+            .retry_until_done("sync", || self.manager.sync())
+            .await
     }
 
     /// Calls `abort` until it succeeds. None if the participant stops, or if an operator has applied it.
@@ -261,29 +240,19 @@ impl ResourceCalls {
 
     /// Calls `forget` until it succeeds. None if the participant stops.
     pub(crate) async fn forget(&self, transactions: &[TransactionId]) -> Option<()> {
-        self.retry_until_done("forget", || self.manager.forget(transactions))
+        self.supervisor
+            .retry_until_done("forget", || self.manager.forget(transactions))
             .await
     }
 
     /// The transactions that the resource manager has prepared, if it lists them. None if the participant stops.
     pub(crate) async fn prepared(&self) -> Option<Option<Vec<TransactionId>>> {
-        self.retry_until_done("list", || self.manager.prepared()).await
-    }
-
-    /// Retries a call that concerns all transactions until it succeeds or the participant stops.
-    pub(crate) async fn retry_until_done<'a, T>(
-        &'a self,
-        what: &'static str,
-        call: impl Fn() -> BoxFuture<'a, Result<T, ResourceError>>,
-    ) -> Option<T> {
-        let mut backoff = Backoff::new(INITIAL_BACKOFF, self.retry_pause_max);
-        loop {
-            match self.attempt("all", what, async { call().await }).await {
-                Ok(done) => return Some(done),
-                Err(failure) => _ = self.reason_if_survivable(failure)?,
-            }
-            self.wait(self.jitter.of(backoff.next_pause())).await?;
-        }
+        let listed = self
+            .supervisor
+            .retry_until_done("list", || self.manager.prepared())
+            .await?;
+        self.lacks_prepared.store(listed.is_none(), Ordering::Relaxed);
+        Some(listed)
     }
 
     /// Applies a decision. After a failure it retries or waits for an operator, and never gives up.
@@ -297,9 +266,10 @@ impl ResourceCalls {
         if !self.stuck.is_empty() {
             Box::pin(self.unblock(transaction, what, redo)).await?;
         }
-        let mut backoff = Backoff::new(INITIAL_BACKOFF, self.retry_pause_max);
+        let mut backoff = self.supervisor.backoff();
         loop {
             let failure = match self
+                .supervisor
                 .attempt(transaction, what.name(), async { call().await })
                 .await
             {
@@ -311,7 +281,7 @@ impl ResourceCalls {
                 }
                 Err(failure) => failure,
             };
-            let pause = self.jitter.of(backoff.next_pause());
+            let pause = self.supervisor.next_pause(&mut backoff);
             Box::pin(self.wait_for_retry(transaction, what, redo, failure, pause)).await?;
         }
     }
@@ -328,7 +298,7 @@ impl ResourceCalls {
                 .await?;
         }
         while redo.is_some() && self.stuck.is_unrestored(transaction) {
-            if !self.restore_for(transaction, what).await {
+            if !self.restorer.restore_for(transaction, what).await {
                 self.wait_for_release(transaction).await?;
             }
         }
@@ -347,7 +317,7 @@ impl ResourceCalls {
         match failure {
             CallFailure::Unavailable(error) | CallFailure::Panicked(error) => {
                 self.stuck.failed_attempt(transaction, what, error);
-                self.wait(pause).await.ok_or(Interruption::Stopping)
+                self.supervisor.wait(pause).await.ok_or(Interruption::Stopping)
             }
             CallFailure::PromiseLost(error) => self.wait_for_operator(transaction, what, error).await,
             CallFailure::Failed(failure) => {
@@ -359,9 +329,9 @@ impl ResourceCalls {
                 if self.stuck.is_recovered(transaction) || !self.lifecycle.is_registered() {
                     tracing::error!(%transaction, call = %what, %error,
                         "resource manager failed on a branch of an earlier start; the next start sets the branch aside and serves the others");
-                    self.record_failures(vec![(transaction, error)]).await;
+                    self.supervisor.record_failures(vec![(transaction, error)]).await;
                 }
-                self.fail_stop(failure).ok_or(Interruption::Stopping)
+                self.supervisor.fail_stop(failure).ok_or(Interruption::Stopping)
             }
         }
     }
@@ -372,20 +342,8 @@ impl ResourceCalls {
             return false;
         }
         let listing = async { self.manager.prepared().await };
-        let listed = self.attempt(transaction, "list", listing).await;
+        let listed = self.supervisor.attempt(transaction, "list", listing).await;
         matches!(listed, Ok(Some(listed)) if !listed.contains(&transaction))
-    }
-
-    /// Records failures of branches from earlier generations, so that each branch stops the participant once, and not at every start.
-    pub(super) async fn record_failures(&self, failures: Vec<(TransactionId, String)>) {
-        let store = Arc::clone(&self.store);
-        let noted = run_blocking(self.writing, move || {
-            let failures = failures.into_iter();
-            store.record_failures(failures.map(|(transaction, error)| (transaction, truncated(error))))
-        });
-        if let Err(error) = noted.await {
-            tracing::warn!(%error, "cannot record a failure; the next start may stop for the same reason");
-        }
     }
 
     /// Sets the branch aside until an operator releases it.
@@ -438,99 +396,12 @@ impl ResourceCalls {
                 }
             }
         };
-        match self.attempt(transaction, what.name(), call).await {
+        match self.supervisor.attempt(transaction, what.name(), call).await {
             Ok(()) => Some(true),
             Err(CallFailure::Failed(_)) => None,
             Err(CallFailure::Unavailable(_) | CallFailure::Panicked(_) | CallFailure::PromiseLost(_)) => {
                 Some(false)
             }
         }
-    }
-
-    /// Sleeps. None if the participant stops.
-    pub(crate) async fn wait(&self, pause: Duration) -> Option<()> {
-        // Both are cancel-safe.
-        tokio::select! {
-            () = self.lifecycle.stopping() => None,
-            () = tokio::time::sleep(pause) => Some(()),
-        }
-    }
-
-    /// The reason for a No, if the participant can continue after the failure.
-    pub(super) fn reason_if_survivable(&self, failure: CallFailure) -> Option<String> {
-        match failure {
-            // The same operation may succeed later.
-            CallFailure::Unavailable(error) => Some(format!("{BUSY} {error}")),
-            CallFailure::Panicked(error) | CallFailure::PromiseLost(error) => Some(error),
-            CallFailure::Failed(failure) => self.fail_stop(failure),
-        }
-    }
-
-    /// Stops the participant, because the state of the resource manager's disk is unknown (R10).
-    pub(super) fn fail_stop<T>(&self, failure: BoxError) -> Option<T> {
-        let source = failure.into();
-        self.lifecycle.stop(StopReason::ResourceManagerFailed { source });
-        None
-    }
-
-    /// Makes one call. A panic of the resource manager counts as an error of this call, and does not affect other transactions.
-    pub(super) async fn attempt<T>(
-        &self,
-        transaction: impl std::fmt::Display,
-        what: &'static str,
-        call: impl Future<Output = Result<T, ResourceError>>,
-    ) -> Result<T, CallFailure> {
-        let failure = match AssertUnwindSafe(call).catch_unwind().await {
-            Ok(Ok(done)) => return Ok(done),
-            Ok(Err(error @ ResourceError::Unavailable { .. })) => CallFailure::Unavailable(error.to_string()),
-            Ok(Err(ResourceError::Failed { source })) if source.is::<LostPromise>() => {
-                return Err(CallFailure::PromiseLost(error_chain(&*source)));
-            }
-            Ok(Err(ResourceError::Failed { source })) => return Err(CallFailure::Failed(source)),
-            Err(panic) => {
-                let said = panic_text(panic.as_ref());
-                CallFailure::Panicked(format!("the resource manager panicked: {said}"))
-            }
-        };
-        self.counters.resource_manager_errors.increment();
-        let logged = match &failure {
-            CallFailure::Unavailable(error) => Some((error, &self.failures)),
-            CallFailure::Panicked(error) => Some((error, &self.panics)),
-            CallFailure::PromiseLost(_) | CallFailure::Failed(_) => None,
-        };
-        if let Some((error, log)) = logged
-            && let Some(omitted) = log.admit()
-        {
-            tracing::warn!(%transaction, call = what, %error, omitted, "resource manager call failed");
-        }
-        Err(failure)
-    }
-}
-
-fn panic_text(panic: &(dyn Any + Send)) -> &str {
-    let text = panic.downcast_ref::<&str>().copied();
-    text.or_else(|| panic.downcast_ref::<String>().map(String::as_str))
-        .unwrap_or("without a message")
-}
-
-pub(super) fn truncated(mut reason: String) -> String {
-    if reason.len() > REASON_BYTES {
-        let boundary = (0..=REASON_BYTES).rev().find(|at| reason.is_char_boundary(*at));
-        reason.truncate(boundary.unwrap_or(0));
-        reason.push('…');
-    }
-    reason
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_long_reason_is_cut_between_characters() {
-        assert_eq!(truncated("insufficient funds".to_owned()), "insufficient funds");
-        let cut = truncated(format!("x{}", "ä".repeat(1000)));
-        assert_eq!(cut.len(), 1 + 511 * 2 + "…".len());
-        assert!(cut.ends_with("ä…"));
     }
 }

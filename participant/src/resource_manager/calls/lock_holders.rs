@@ -5,8 +5,8 @@ use std::time::Duration;
 use tokio::time::timeout;
 use unanimo_core::TransactionId;
 
-use super::api::LockHolder;
-use super::retry::ResourceCalls;
+use super::ResourceCalls;
+use crate::LockHolder;
 
 /// Short, because an operator waits for the answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -18,7 +18,10 @@ impl ResourceCalls {
     /// timeout.
     pub(crate) async fn lock_holders(&self, transaction: TransactionId) -> Vec<LockHolder> {
         let call = async { self.manager.lock_holders(transaction).await };
-        let asked = timeout(TIMEOUT, self.attempt(transaction, "lock_holders", call));
+        let asked = timeout(
+            TIMEOUT,
+            self.supervisor.attempt(transaction, "lock_holders", call),
+        );
         let mut holders = match asked.await {
             Ok(Ok(holders)) => holders,
             Ok(Err(_)) | Err(_) => Vec::new(),

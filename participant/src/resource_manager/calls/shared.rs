@@ -11,11 +11,12 @@ use unanimo_core::{
 use unanimo_proto::PrepareVote;
 use unanimo_proto::storage::{decode_participant_record, encode_participant_record};
 
-use super::retry::{ResourceCalls, truncated};
-use super::shared_calls::{LOCKED, SharedCalls};
+use super::ResourceCalls;
 use crate::ResourceError;
 use crate::peers::Answer;
 use crate::resource_error::OtherHolder;
+use crate::resource_manager::shared_calls::{LOCKED, SharedCalls};
+use crate::resource_manager::supervisor::truncated;
 use crate::shared_journal::{Lookup, Promise, SharedState};
 
 /// Poll interval while another process works on a transaction.
@@ -68,7 +69,7 @@ impl ResourceCalls {
                 };
                 return Some(Resolution::No { reason });
             }
-            self.wait(POLL_INTERVAL).await?;
+            self.supervisor.wait(POLL_INTERVAL).await?;
         }
     }
 
@@ -143,10 +144,10 @@ impl ResourceCalls {
             }
         };
         let redo = Bytes::from_static(LOCKED);
-        let reason = match self.attempt(transaction, "lock", call).await {
+        let reason = match self.supervisor.attempt(transaction, "lock", call).await {
             Ok(Ok(())) => return Some(Resolution::Yes { redo }),
             Ok(Err(elsewhere)) => elsewhere,
-            Err(failure) => truncated(self.reason_if_survivable(failure)?),
+            Err(failure) => truncated(self.supervisor.reason_if_survivable(failure)?),
         };
         Some(Resolution::NoWithHolds { reason, redo })
     }
@@ -157,12 +158,12 @@ impl ResourceCalls {
             return Some(Ok(()));
         };
         let call = async { shared.journal.unlock(transaction).await };
-        Some(match self.attempt(transaction, "unlock", call).await {
+        Some(match self.supervisor.attempt(transaction, "unlock", call).await {
             Ok(true) => Ok(()),
             Ok(false) => Err(format!(
                 "{BUSY} the connection that kept the transaction for this process was lost"
             )),
-            Err(failure) => Err(truncated(self.reason_if_survivable(failure)?)),
+            Err(failure) => Err(truncated(self.supervisor.reason_if_survivable(failure)?)),
         })
     }
 
@@ -186,14 +187,14 @@ impl ResourceCalls {
         let record = Record::Prepared(transaction, promise.clone());
         let record = encode_participant_record(&shared.participant, &record);
         let call = async { shared.journal.promise(transaction, hash, record).await };
-        let reason = match self.attempt(transaction, "promise", call).await {
+        let reason = match self.supervisor.attempt(transaction, "promise", call).await {
             Ok(Promise::Yes(witness)) => return Some(Resolution::Promised { promise, witness }),
             Ok(Promise::ReadOnly) => return Some(Resolution::ReadOnly),
             Ok(Promise::No { reason }) => return Some(Resolution::NoWithHolds { reason, redo: held }),
             Ok(Promise::Elsewhere) => {
                 format!("{BUSY} another process of the participant works on the transaction")
             }
-            Err(failure) => self.reason_if_survivable(failure)?,
+            Err(failure) => self.supervisor.reason_if_survivable(failure)?,
         };
         // After a failed call the promise may exist nevertheless, and another process may have voted Yes since.
         let asking = self.resolution_elsewhere(shared, transaction);
@@ -228,6 +229,7 @@ impl ResourceCalls {
         transaction: TransactionId,
     ) -> Option<JournaledBranch> {
         let found = self
+            .supervisor
             .retry_until_done("find", || shared.journal.find(transaction))
             .await?;
         Some(match found {
@@ -253,7 +255,8 @@ impl ResourceCalls {
 
     /// Sends a heartbeat, and returns the state that the processes share. None if the participant stops.
     pub(crate) async fn attend(&self, shared: &SharedCalls, address: &str) -> Option<SharedState> {
-        self.retry_until_done("attend", || shared.journal.attend(address))
+        self.supervisor
+            .retry_until_done("attend", || shared.journal.attend(address))
             .await
     }
 
@@ -262,7 +265,8 @@ impl ResourceCalls {
         let Some(shared) = &self.shared else {
             return Some(());
         };
-        self.retry_until_done("close", || shared.journal.close_below(below))
+        self.supervisor
+            .retry_until_done("close", || shared.journal.close_below(below))
             .await
     }
 
@@ -279,7 +283,7 @@ impl ResourceCalls {
             return Some(());
         };
         let settle = || shared.journal.settle(*transaction, *request_hash);
-        self.retry_until_done("settle", settle).await?;
+        self.supervisor.retry_until_done("settle", settle).await?;
         // The acknowledgement needs a position that covers the operator's changes.
         self.sync_shared(shared).await
     }
@@ -288,13 +292,16 @@ impl ResourceCalls {
     pub(crate) async fn leave(&self) {
         if let Some(shared) = &self.shared {
             let call = async { shared.journal.leave().await };
-            let _ = self.attempt("all", "leave", call).await;
+            let _ = self.supervisor.attempt("all", "leave", call).await;
         }
     }
 
     /// Makes all earlier commits durable. None if the participant stops.
     pub(super) async fn sync_shared(&self, shared: &SharedCalls) -> Option<()> {
-        let witness = self.retry_until_done("sync", || shared.journal.sync()).await?;
+        let witness = self
+            .supervisor
+            .retry_until_done("sync", || shared.journal.sync())
+            .await?;
         shared.synced(witness);
         Some(())
     }

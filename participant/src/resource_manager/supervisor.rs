@@ -1,0 +1,225 @@
+//! Handles what can go wrong in any call of the resource manager: errors, panics, retries with backoff, and fail-stop (R10).
+
+use std::any::Any;
+use std::error::Error;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use unanimo_core::participant::Backoff;
+use unanimo_core::{BUSY, TransactionId, error_chain};
+
+use super::failure_log::FailureLog;
+use crate::backoff::Jitter;
+use crate::blocking::run_blocking;
+use crate::lifecycle::Lifecycle;
+use crate::resource_error::LostPromise;
+use crate::statistics::Counters;
+use crate::storage::Store;
+use crate::{DiskExecutor, ResourceError, StopReason};
+
+/// Initial backoff: short, because a lock may be released any moment.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
+
+/// Maximum length of the reason of a No, which is stored in the journal and the branch table, and sent to the
+/// initiator.
+const REASON_BYTES: usize = 1024;
+
+/// The error of a resource manager.
+pub(super) type BoxError = Box<dyn Error + Send + Sync>;
+
+/// A failed call.
+pub(super) enum CallFailure {
+    /// Temporary: the call is retried.
+    Unavailable(String),
+    /// The call panicked. It is retried.
+    Panicked(String),
+    /// Permanent, for this transaction only.
+    PromiseLost(String),
+    /// The storage of the resource manager is broken.
+    Failed(BoxError),
+}
+
+impl CallFailure {
+    pub(super) fn into_error(self) -> BoxError {
+        match self {
+            Self::Unavailable(error) | Self::Panicked(error) | Self::PromiseLost(error) => error.into(),
+            Self::Failed(failure) => failure,
+        }
+    }
+}
+
+/// Runs calls of the resource manager and of its shared journal.
+pub(crate) struct CallSupervisor {
+    lifecycle: Arc<Lifecycle>,
+    counters: Arc<Counters>,
+    failures: FailureLog,
+    /// Rate-limited separately, so that an outage hides no panic.
+    panics: FailureLog,
+    jitter: Arc<Jitter>,
+    max_backoff: Duration,
+    store: Arc<Store>,
+    writing: DiskExecutor,
+}
+
+impl CallSupervisor {
+    pub(crate) fn new(
+        lifecycle: &Arc<Lifecycle>,
+        counters: &Arc<Counters>,
+        jitter: &Arc<Jitter>,
+        max_backoff: Duration,
+        store: &Arc<Store>,
+        writing: DiskExecutor,
+    ) -> Self {
+        Self {
+            lifecycle: Arc::clone(lifecycle),
+            counters: Arc::clone(counters),
+            failures: FailureLog::default(),
+            panics: FailureLog::default(),
+            jitter: Arc::clone(jitter),
+            max_backoff,
+            store: Arc::clone(store),
+            writing,
+        }
+    }
+
+    /// Retries a call that concerns all transactions until it succeeds or the participant stops.
+    pub(crate) async fn retry_until_done<'a, T>(
+        &'a self,
+        what: &'static str,
+        call: impl Fn() -> BoxFuture<'a, Result<T, ResourceError>>,
+    ) -> Option<T> {
+        let mut backoff = self.backoff();
+        loop {
+            match self.attempt("all", what, async { call().await }).await {
+                Ok(done) => return Some(done),
+                Err(failure) => _ = self.reason_if_survivable(failure)?,
+            }
+            self.back_off(&mut backoff).await?;
+        }
+    }
+
+    /// The backoff for the retries of one call.
+    pub(super) fn backoff(&self) -> Backoff {
+        Backoff::new(INITIAL_BACKOFF, self.max_backoff)
+    }
+
+    /// The next pause of a backoff, with jitter.
+    pub(super) fn next_pause(&self, backoff: &mut Backoff) -> Duration {
+        self.jitter.of(backoff.next_pause())
+    }
+
+    /// Sleeps for the next pause of a backoff. None if the participant stops.
+    pub(super) async fn back_off(&self, backoff: &mut Backoff) -> Option<()> {
+        self.wait(self.next_pause(backoff)).await
+    }
+
+    /// Records failures of branches from earlier generations, so that each branch stops the participant once, and not at every start.
+    pub(super) async fn record_failures(&self, failures: Vec<(TransactionId, String)>) {
+        let store = Arc::clone(&self.store);
+        let noted = run_blocking(self.writing, move || {
+            let failures = failures.into_iter();
+            store.record_failures(failures.map(|(transaction, error)| (transaction, truncated(error))))
+        });
+        if let Err(error) = noted.await {
+            tracing::warn!(%error, "cannot record a failure; the next start may stop for the same reason");
+        }
+    }
+
+    /// Removes the record of a resolved failure, so that a new failure of the branch stops a start again.
+    pub(super) async fn remove_failure(&self, transaction: TransactionId) {
+        let store = Arc::clone(&self.store);
+        if let Err(error) = run_blocking(self.writing, move || store.remove_failure(transaction)).await {
+            tracing::warn!(%transaction, %error, "cannot remove the record of an earlier failure");
+        }
+    }
+
+    /// Sleeps. None if the participant stops.
+    pub(crate) async fn wait(&self, pause: Duration) -> Option<()> {
+        // Both are cancel-safe.
+        tokio::select! {
+            () = self.lifecycle.stopping() => None,
+            () = tokio::time::sleep(pause) => Some(()),
+        }
+    }
+
+    /// The reason for a No, if the participant can continue after the failure.
+    pub(super) fn reason_if_survivable(&self, failure: CallFailure) -> Option<String> {
+        match failure {
+            // The same operation may succeed later.
+            CallFailure::Unavailable(error) => Some(format!("{BUSY} {error}")),
+            CallFailure::Panicked(error) | CallFailure::PromiseLost(error) => Some(error),
+            CallFailure::Failed(failure) => self.fail_stop(failure),
+        }
+    }
+
+    /// Stops the participant, because the state of the resource manager's disk is unknown (R10).
+    pub(super) fn fail_stop<T>(&self, failure: BoxError) -> Option<T> {
+        let source = failure.into();
+        self.lifecycle.stop(StopReason::ResourceManagerFailed { source });
+        None
+    }
+
+    /// Makes one call. A panic of the resource manager counts as an error of this call, and does not affect other transactions.
+    pub(super) async fn attempt<T>(
+        &self,
+        transaction: impl std::fmt::Display,
+        what: &'static str,
+        call: impl Future<Output = Result<T, ResourceError>>,
+    ) -> Result<T, CallFailure> {
+        let failure = match AssertUnwindSafe(call).catch_unwind().await {
+            Ok(Ok(done)) => return Ok(done),
+            Ok(Err(error @ ResourceError::Unavailable { .. })) => CallFailure::Unavailable(error.to_string()),
+            Ok(Err(ResourceError::Failed { source })) if source.is::<LostPromise>() => {
+                return Err(CallFailure::PromiseLost(error_chain(&*source)));
+            }
+            Ok(Err(ResourceError::Failed { source })) => return Err(CallFailure::Failed(source)),
+            Err(panic) => {
+                let said = panic_text(panic.as_ref());
+                CallFailure::Panicked(format!("the resource manager panicked: {said}"))
+            }
+        };
+        self.counters.resource_manager_errors.increment();
+        let logged = match &failure {
+            CallFailure::Unavailable(error) => Some((error, &self.failures)),
+            CallFailure::Panicked(error) => Some((error, &self.panics)),
+            CallFailure::PromiseLost(_) | CallFailure::Failed(_) => None,
+        };
+        if let Some((error, log)) = logged
+            && let Some(omitted) = log.admit()
+        {
+            tracing::warn!(%transaction, call = what, %error, omitted, "resource manager call failed");
+        }
+        Err(failure)
+    }
+}
+
+fn panic_text(panic: &(dyn Any + Send)) -> &str {
+    let text = panic.downcast_ref::<&str>().copied();
+    text.or_else(|| panic.downcast_ref::<String>().map(String::as_str))
+        .unwrap_or("without a message")
+}
+
+pub(super) fn truncated(mut reason: String) -> String {
+    if reason.len() > REASON_BYTES {
+        let boundary = (0..=REASON_BYTES).rev().find(|at| reason.is_char_boundary(*at));
+        reason.truncate(boundary.unwrap_or(0));
+        reason.push('…');
+    }
+    reason
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_reason_is_cut_between_characters() {
+        assert_eq!(truncated("insufficient funds".to_owned()), "insufficient funds");
+        let cut = truncated(format!("x{}", "ä".repeat(1000)));
+        assert_eq!(cut.len(), 1 + 511 * 2 + "…".len());
+        assert!(cut.ends_with("ä…"));
+    }
+}
