@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-use crate::counters::{Counters, ResourceUsage};
+use crate::system::counters::{Counters, ResourceUsage};
 
 /// The measurement of one slice of time.
 pub(crate) struct Slice {

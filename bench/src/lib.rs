@@ -4,56 +4,41 @@
 //! alternately as plain calls to the banks and as transactions. `figures` has the throughput, latency and resource usage of each.
 //! Figures are reported only if the balances add up at the end.
 
-mod alone;
-mod chart;
-mod coordinator;
-mod counters;
-mod cpu_steal;
+mod cluster;
 mod databases;
-mod disk;
+mod experiments;
 mod figures;
 mod floor;
-mod in_turns;
-mod leader_kill;
 mod load;
-mod observer;
-mod page;
-mod point;
-mod probe;
-mod promise_writes;
 mod ratio;
+mod report;
 mod run;
-mod stage;
 mod summary;
-mod syncs;
-mod table;
-mod tls_cost;
-mod usage;
+mod system;
 mod vault;
-mod world;
 
 pub mod against;
 pub mod retained;
 pub mod single_point;
 pub mod sql_comparison;
 
-pub use alone::AloneTurn;
-pub use coordinator::{CoordinatorError, serve as serve_coordinator};
+pub use cluster::coordinator::{CoordinatorError, serve as serve_coordinator};
+pub use cluster::stage::StageError;
+pub use cluster::world::{MAX_MEMBERS, Place, Size};
 pub use databases::{DatabaseUrl, PoolSizes, Storage};
-pub use disk::{NoDisk, folder_on_disk};
+pub use experiments::alone::AloneTurn;
+pub use experiments::in_turns::MembersTurn;
+pub use experiments::leader_kill::{Kill, LeaderKills};
+pub use experiments::point::{Point, PointResult, Turns};
+pub use experiments::tls_cost::TlsCost;
 pub use figures::{Cost, Figures, Latency};
 pub use floor::Floor;
-pub use in_turns::MembersTurn;
-pub use leader_kill::{Kill, LeaderKills};
 pub use load::{Pace, Way};
-pub use point::{Point, PointResult, Turns};
 pub use ratio::Ratio;
 pub use run::{Plan, Results, RunError, run};
-pub use stage::StageError;
 pub use summary::Summary;
-pub use tls_cost::TlsCost;
+pub use system::disk::{NoDisk, folder_on_disk};
 pub use vault::{ServingError, VaultConfig, serve as serve_bank};
-pub use world::{MAX_MEMBERS, Place, Size};
 
 /// The messages and services of `proto/bench.proto`.
 #[allow(missing_docs, unreachable_pub, clippy::all)]

@@ -6,10 +6,10 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::in_turns::in_turns;
+use crate::cluster::stage::{Problem, Stage, StageError, on_stage};
+use crate::cluster::world::{Place, Role, Size};
+use crate::experiments::in_turns::in_turns;
 use crate::load::{Pace, Way};
-use crate::stage::{Problem, Stage, StageError, on_stage};
-use crate::world::{Place, Role, Size};
 use crate::{Figures, Turns};
 
 /// Load while throughput is measured.

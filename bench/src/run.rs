@@ -5,15 +5,13 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use crate::cpu_steal::ProcessorTime;
-use crate::in_turns::measure_members;
-use crate::leader_kill::{self, LeaderKills};
-use crate::stage::StageError;
+use crate::cluster::stage::StageError;
+use crate::experiments::in_turns::measure_members;
+use crate::experiments::leader_kill::{self, LeaderKills};
+use crate::experiments::{alone, tls_cost};
 use crate::summary::find;
-use crate::{
-    AloneTurn, Figures, MembersTurn, Pace, Place, Point, PointResult, Size, Summary, Turns, Way, alone,
-    tls_cost,
-};
+use crate::system::cpu_steal::ProcessorTime;
+use crate::{AloneTurn, Figures, MembersTurn, Pace, Place, Point, PointResult, Size, Summary, Turns, Way};
 
 /// The plan of a run.
 #[derive(Clone, Debug)]

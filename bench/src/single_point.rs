@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::stage::{StageError, on_stage};
+use crate::cluster::stage::{StageError, on_stage};
 use crate::{Figures, Pace, Place, Size, Way};
 
 /// A single point.

@@ -8,13 +8,13 @@ use serde::Serialize;
 use thiserror::Error;
 use unanimo_postgres::BoxError;
 
-use crate::cpu_steal::ProcessorTime;
+use crate::cluster::stage::{StageError, on_stage};
+use crate::experiments::promise_writes::count_promise_writes;
 use crate::figures::Slice;
-use crate::promise_writes::count_promise_writes;
 use crate::ratio::{Ratio, write_ratios};
+use crate::report::table::{point_lines, write_points};
 use crate::run::Plan;
-use crate::stage::{StageError, on_stage};
-use crate::table::{point_lines, write_points};
+use crate::system::cpu_steal::ProcessorTime;
 use crate::{Figures, Pace, Place, Point, PointResult, Way};
 
 /// The results: the figures of each way, and the ratios.

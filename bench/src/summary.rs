@@ -2,11 +2,11 @@
 
 use serde::Serialize;
 
-use crate::alone::over_floor;
+use crate::experiments::alone::over_floor;
+use crate::experiments::in_turns::ten_over_two;
+use crate::experiments::leader_kill::LeaderKills;
+use crate::experiments::tls_cost::TlsCost;
 use crate::figures::median;
-use crate::in_turns::ten_over_two;
-use crate::leader_kill::LeaderKills;
-use crate::tls_cost::TlsCost;
 use crate::{AloneTurn, Figures, Floor, MembersTurn, Pace, PointResult, Size, Way};
 
 /// The last line of the output of `--json`. Figures that were not measured are `null`.

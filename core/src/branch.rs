@@ -30,7 +30,7 @@ pub use phase::{Finish, Phase, Work};
 
 use crate::mutants::{self, Mutant};
 use crate::record::Contradiction;
-use crate::refusal::{ABORTED, NEVER_SAW, OTHER_REQUEST, TOO_LATE};
+use crate::values::refusal::{ABORTED, NEVER_SAW, OTHER_REQUEST, TOO_LATE};
 use crate::{
     Decision, IgnoreReason, Prepared, Record, RequestHash, Timestamp, TransactionId, Violation, Vote,
 };

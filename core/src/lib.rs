@@ -24,54 +24,43 @@
 //! Out of scope: the drivers implement timers and retries, and the resource managers isolate transactions from each other.
 
 pub mod access;
-mod address;
 mod branch;
 mod call_end;
 pub mod coordinator;
 mod decision;
-mod error_chain;
-mod hash;
 mod hold;
-mod id;
-mod key;
-mod members;
 #[doc(hidden)]
 pub mod mutants;
-mod name;
-mod operation;
 pub mod participant;
 mod promise;
 mod record;
-mod refusal;
-mod request;
-mod secret;
 pub mod table;
-mod terminal;
-mod time;
+mod text;
 mod transaction;
+mod values;
 mod vote;
 
-pub use address::{Address, AddressError};
 pub use branch::{
     Branch, BranchEffect, BranchEffects, BranchInput, Finish, JoinAnswer, JoinRequest, Phase as BranchPhase,
     PrepareRequest, Resolution, Work,
 };
 pub use call_end::{CallEnd, EarlierCall, LastRefusal};
 pub use decision::{AbortReason, BUSY, Decision, IgnoreReason, Violation};
-pub use error_chain::{error_chain, with_causes};
-pub use hash::RequestHash;
 pub use hold::{Hold, holds_of};
-pub use id::{
-    ClientId, ClusterId, Generation, HoldId, IdError, OperatorId, ParticipantId, Position, TransactionId,
-};
-pub use key::{IdempotencyKey, KeyError};
-pub use members::Members;
-pub use operation::Operation;
 pub use promise::{PromiseReports, PromiseState};
 pub use record::{Contradiction, Prepared, Reach, Record};
-pub use request::{Limits, Request, RequestError};
-pub use secret::trim_secret;
-pub use terminal::{in_one_line, is_interpreted, printable};
-pub use time::Timestamp;
+pub use text::address::{Address, AddressError};
+pub use text::error_chain::{error_chain, with_causes};
+pub use text::secret::trim_secret;
+pub use text::terminal::{in_one_line, is_interpreted, printable};
 pub use transaction::{Transaction, TransactionEffect, TransactionInput, TransactionPhase};
+pub use values::hash::RequestHash;
+pub use values::id::{
+    ClientId, ClusterId, Generation, HoldId, IdError, OperatorId, ParticipantId, Position, TransactionId,
+};
+pub use values::key::{IdempotencyKey, KeyError};
+pub use values::members::Members;
+pub use values::operation::Operation;
+pub use values::request::{Limits, Request, RequestError};
+pub use values::time::Timestamp;
 pub use vote::{Tally, Verdict, Vote};

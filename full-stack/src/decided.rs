@@ -8,8 +8,8 @@ use unanimo_core::{Decision, TransactionId};
 use unanimo_proto::storage::decode_decision_record;
 use unanimo_table::{Batch, Entry, Table, TableError};
 
-use crate::disk::WatchedDisk;
-use crate::failure::FailingTable;
+use crate::environment::disk::WatchedDisk;
+use crate::environment::failure::FailingTable;
 use crate::notes::Notes;
 
 /// Key prefix of decision records; defined by the coordinator.
@@ -170,8 +170,8 @@ mod tests {
     use unanimo_journal::Disk;
 
     use super::*;
-    use crate::clock::EPOCH;
-    use crate::failure::{Failure, Part};
+    use crate::environment::clock::EPOCH;
+    use crate::environment::failure::{Failure, Part};
 
     fn decided() -> (DecisionObserver, TransactionId) {
         let decided = DecisionObserver::new(

@@ -111,8 +111,8 @@ mod tests {
     use unanimo_proto::storage::encode_participant_record;
 
     use super::*;
-    use crate::disk::WatchedDisk;
-    use crate::failure::{Failure, Part};
+    use crate::environment::disk::WatchedDisk;
+    use crate::environment::failure::{Failure, Part};
     use crate::notes::Notes;
 
     fn tx(number: u64) -> TransactionId {

@@ -1,27 +1,16 @@
 //! The `unanimo-full-stack` command: see `full-stack/README.md`.
 
-mod bank;
 mod batch;
-mod clock;
+mod cluster;
 mod decided;
-mod disk;
 mod draw;
-mod failure;
-mod history;
-mod hosts;
+mod environment;
 #[cfg(feature = "mutants")]
 mod hunt;
-mod initiator;
 mod journals;
-mod ledger;
-mod links;
-mod machine;
-mod network;
 mod notes;
-mod observer;
 mod outcome;
 mod plan;
-mod process_clock;
 mod run;
 mod run_checker;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::draw::Draw;
-use crate::failure::Part;
+use crate::environment::failure::Part;
 
 /// Short enough for most transactions to expire during a run.
 pub(crate) const SHORT_WINDOW_SECONDS: u64 = 8;

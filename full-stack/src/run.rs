@@ -9,21 +9,21 @@ use std::time::{Duration, SystemTime};
 
 use turmoil::Sim;
 
-use crate::bank::Vault;
-use crate::clock::EPOCH;
+use crate::cluster::bank::Vault;
+use crate::cluster::hosts::{coordinate, participate};
+use crate::cluster::initiator::{Initiator, Signals};
+use crate::cluster::ledger::Ledger;
+use crate::cluster::machine::Machine;
+use crate::cluster::observer::observe;
 use crate::decided::DecisionObserver;
 use crate::draw::Draw;
-use crate::failure::Part;
-use crate::hosts::{coordinate, participate};
-use crate::initiator::{Initiator, Signals};
-use crate::ledger::Ledger;
-use crate::links::{LinkFault, Links};
-use crate::machine::Machine;
+use crate::environment::clock::EPOCH;
+use crate::environment::failure::Part;
+use crate::environment::links::{LinkFault, Links};
+use crate::environment::process_clock;
 use crate::notes::Notes;
-use crate::observer::observe;
 use crate::outcome::Outcome;
 use crate::plan::{Fault, Plan};
-use crate::process_clock;
 use crate::run_checker::{OpenItems, RunChecker};
 
 /// Simulated time limit for resolving everything after the faults. It covers an election, the backoff of all retries, and the keepalive

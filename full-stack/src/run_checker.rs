@@ -9,14 +9,14 @@ use unanimo_core::{Decision, TransactionId};
 use unanimo_proto::storage::{decode_decision_record, decode_horizon};
 use unanimo_table::{Entry, Table, TableError};
 
-use crate::bank::Vault;
-use crate::clock::EPOCH;
+use crate::cluster::bank::Vault;
+use crate::cluster::history::Answer;
+use crate::cluster::history::{Evidence, ParticipantState};
+use crate::cluster::ledger::{Ledger, RequestedTransaction};
+use crate::cluster::machine::Machine;
 use crate::decided::{DecisionObserver, transaction_of};
-use crate::history::Answer;
-use crate::history::{Evidence, ParticipantState};
+use crate::environment::clock::EPOCH;
 use crate::journals::Promises;
-use crate::ledger::{Ledger, RequestedTransaction};
-use crate::machine::Machine;
 use crate::notes::Notes;
 use crate::plan::Plan;
 
@@ -198,8 +198,8 @@ impl RunChecker<'_> {
                     continue;
                 }
                 let branches = asked.get(transaction).map(|asked| &asked.branches);
-                let changes =
-                    branches.and_then(|branches| branches.get(&crate::initiator::named(&machine.name)));
+                let changes = branches
+                    .and_then(|branches| branches.get(&crate::cluster::initiator::named(&machine.name)));
                 for (account, by) in changes.iter().flat_map(|changes| &changes.0) {
                     *expected.entry(*account).or_default() += by;
                 }
@@ -389,10 +389,10 @@ mod tests {
     use unanimo_table::Batch;
 
     use super::*;
-    use crate::bank::Changes;
-    use crate::disk::WatchedDisk;
-    use crate::failure::{Failure, Part};
-    use crate::initiator::named;
+    use crate::cluster::bank::Changes;
+    use crate::cluster::initiator::named;
+    use crate::environment::disk::WatchedDisk;
+    use crate::environment::failure::{Failure, Part};
 
     /// Two banks and a transfer of 5 from p1 to p2, with an outcome chosen by the test.
     struct Case {

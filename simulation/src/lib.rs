@@ -21,7 +21,6 @@
 
 mod bank;
 mod chance;
-mod command;
 mod coordinator;
 mod counters;
 mod event;
@@ -32,20 +31,18 @@ mod journal;
 mod log;
 mod log_message;
 mod message;
-mod mutants;
 mod names;
 mod node;
 mod participant;
 mod run;
+mod runner;
 mod schedule;
 mod script;
-mod set;
-mod shrink;
 mod state;
 mod watch;
 mod world;
 
-pub use command::{MutantsArguments, SimulateArguments};
+pub use runner::command::{MutantsArguments, SimulateArguments};
+pub use runner::set::{Report, simulate};
 pub use script::{ScriptError, replay};
-pub use set::{Report, simulate};
 pub use watch::BrokenInvariant;

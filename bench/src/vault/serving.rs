@@ -17,8 +17,8 @@ use unanimo_table::{Checkpointer, PackedTable, SledOptions, SledTable, Table, Ta
 
 use super::{MariaDbVault, PostgresVault, Vault};
 use crate::databases::{DatabaseUrl, IN_FLIGHT, PoolSizes};
-use crate::probe::Probe;
-use crate::syncs::Syncs;
+use crate::system::probe::Probe;
+use crate::system::syncs::Syncs;
 use crate::wire::probe_server::ProbeServer;
 use crate::wire::vault_server::{self, VaultServer};
 

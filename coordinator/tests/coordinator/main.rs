@@ -38,7 +38,7 @@ mod page;
 mod participant_health;
 mod paused_leader;
 mod process;
-#[path = "../../../local-processes/src/python.rs"]
+#[path = "../../../local-processes/src/servers/python.rs"]
 mod python;
 mod recovery;
 mod reflection;

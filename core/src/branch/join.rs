@@ -9,7 +9,7 @@ use super::{
     BranchEffect, BranchEffects, JoinAnswer, JoinRequest, Phase, PrepareRequest, Resolution, Transition, Work,
 };
 use super::{finish_aborted, ignored, no, release_holds};
-use crate::refusal::{ABORTED, TOO_LATE};
+use crate::values::refusal::{ABORTED, TOO_LATE};
 use crate::{IgnoreReason, RequestHash, Timestamp, TransactionId, Vote};
 
 const UNFINISHED: &str = "an operation was still running when the commit was requested";

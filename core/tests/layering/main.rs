@@ -478,27 +478,27 @@ fn every_violation_is_found() {
                 "core",
                 "unanimo-core",
                 &[],
-                ("core/src/id.rs", "use std::{fmt, fs};"),
+                ("core/src/values/id.rs", "use std::{fmt, fs};"),
             ),
-            Some("core/src/id.rs names fs"),
+            Some("core/src/values/id.rs names fs"),
         ),
         (
             made_up(
                 "core",
                 "unanimo-core",
                 &[],
-                ("core/src/id.rs", "std::time::Instant::now()"),
+                ("core/src/values/id.rs", "std::time::Instant::now()"),
             ),
-            Some("core/src/id.rs names Instant"),
+            Some("core/src/values/id.rs names Instant"),
         ),
         (
             made_up(
                 "core",
                 "unanimo-core",
                 &[],
-                ("core/src/id.rs", "let m: HashMap<u8, u8>;"),
+                ("core/src/values/id.rs", "let m: HashMap<u8, u8>;"),
             ),
-            Some("core/src/id.rs names HashMap"),
+            Some("core/src/values/id.rs names HashMap"),
         ),
         (
             made_up(

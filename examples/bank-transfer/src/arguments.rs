@@ -10,10 +10,10 @@ use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 use local_processes::duration;
 use unanimo_core::{Address, ClusterId, IdError};
 
-use crate::bank_process::BankConfig;
-use crate::cluster::CLUSTER;
-use crate::input::MAX_ROWS;
-use crate::tls_change::TlsChange;
+use crate::banks::bank_process::BankConfig;
+use crate::harness::cluster::CLUSTER;
+use crate::harness::tls_change::TlsChange;
+use crate::workload::input::MAX_ROWS;
 use crate::{AccountError, BankName};
 
 /// One hour: the audit keeps a few hundred bytes in memory for every transfer.

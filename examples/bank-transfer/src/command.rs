@@ -11,12 +11,14 @@ use tempfile::TempDir;
 use unanimo_coordinator::{export_metrics, until_terminated};
 
 use crate::arguments::{Arguments, Command, RunArguments};
-use crate::cluster::Programs;
-use crate::load::{LoadOptions, Work};
-use crate::progress::Progress;
+use crate::banks::bank_process;
+use crate::harness::cluster::Programs;
+use crate::harness::schedule::Schedule;
 use crate::report::Report;
-use crate::schedule::Schedule;
-use crate::{Options, RunError, RunbookOptions, bank_process, follow_runbook, generate, input};
+use crate::workload::load::{LoadOptions, Work};
+use crate::workload::progress::Progress;
+use crate::workload::{generate, input};
+use crate::{Options, RunError, RunbookOptions, follow_runbook};
 
 /// Timeout of one transfer, long enough for many elections.
 const TIMEOUT: Duration = Duration::from_secs(60);

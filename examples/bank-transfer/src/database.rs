@@ -14,7 +14,7 @@ use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_mariadb::mysql_async::{self, Conn};
 use unanimo_postgres::tokio_postgres::{self, NoTls, SimpleQueryMessage};
 
-use crate::postgres_bank::IN_FLIGHT;
+use crate::banks::postgres_bank::IN_FLIGHT;
 use crate::{AccountId, BankName, Cents, Operation, opening_balances};
 
 /// Last lines of the server's log in a report of a failure.
@@ -204,8 +204,8 @@ impl Database {
 
     async fn open_accounts(&self) -> Result<(), DatabaseError> {
         let schema = match self.product {
-            Product::Postgres => include_str!("schema.sql"),
-            Product::MariaDb => include_str!("schema_mariadb.sql"),
+            Product::Postgres => include_str!("banks/schema.sql"),
+            Product::MariaDb => include_str!("banks/schema_mariadb.sql"),
         };
         let accounts: Vec<String> = opening_balances(self.bank)
             .map(|(account, balance)| format!("('{account}', {})", balance.get()))

@@ -16,70 +16,44 @@
 //! status, [`load`] submits transfers, [`alerts`] watches them, [`auditor`] audits during the run and [`audit`](mod@audit) after it, and
 //! [`report`] prints the result. [`follow_runbook`] has the same load and audit, and follows the operators' manual.
 
-pub mod alerts;
-pub mod audit;
-pub mod auditor;
-pub mod bank_process;
-pub mod cluster;
 pub mod database;
-pub mod distribution;
-pub mod faults;
-pub mod generate;
-pub mod input;
-pub mod load;
-pub mod observer;
 pub mod operation;
-pub mod progress;
-mod promise_log;
 pub mod report;
-pub mod schedule;
-pub mod tls_change;
 
 mod account;
 mod amount;
-mod application;
 mod arguments;
-mod audit_evidence;
-mod audit_locks;
-mod bank;
-mod bank_error;
-mod bank_files;
-mod bank_request;
-mod books;
-mod certificates;
+mod banks;
+mod checks;
 mod command;
-mod decision_log;
-mod evidence;
-mod holds;
-mod in_doubt;
-mod mariadb_bank;
-mod postgres_bank;
-mod resource_manager;
+mod harness;
 mod run;
 mod runbook;
-mod service;
-mod sums;
 mod table;
-mod violation;
+mod workload;
 
 pub use account::{ACCOUNTS_PER_BANK, AccountError, AccountId, BankName, HOT_ACCOUNT, opening_balances};
 pub use amount::{AmountError, Cents};
-pub use application::Application;
-pub use bank::Bank;
-pub use bank_error::BankError;
-pub use bank_files::{BankFiles, BankFilesError};
-pub use bank_request::{BankRequest, Redo};
-pub use books::{MAX_PAGE, Totals};
+pub use banks::bank::Bank;
+pub use banks::bank_error::BankError;
+pub use banks::bank_files::{BankFiles, BankFilesError};
+pub use banks::bank_process;
+pub use banks::bank_request::{BankRequest, Redo};
+pub use banks::books::{MAX_PAGE, Totals};
+pub use banks::decision_log::DecisionLog;
+pub use banks::holds::Refusal;
+pub use banks::service::BankService;
+pub use checks::audit;
+pub use checks::evidence::EvidenceError;
+pub use checks::in_doubt::InDoubtSummary;
 pub use command::command;
-pub use decision_log::DecisionLog;
-pub use evidence::EvidenceError;
-pub use holds::Refusal;
-pub use in_doubt::InDoubtSummary;
-pub use input::Transfer;
+pub use harness::{alerts, cluster, faults, observer, schedule, tls_change};
 pub use operation::Operation;
 pub use run::{Options, Problem, RunError, run};
 pub use runbook::{RunbookOptions, follow_runbook};
-pub use service::BankService;
+pub use workload::application::Application;
+pub use workload::input::Transfer;
+pub use workload::{auditor, distribution, generate, input, load, progress};
 
 /// The messages and the service of `proto/bank.proto`.
 #[allow(missing_docs, unreachable_pub, clippy::all)]

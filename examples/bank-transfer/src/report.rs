@@ -7,11 +7,11 @@ use serde::Serialize;
 use unanimo_coordinator::RaftConfig;
 use unanimo_core::{AbortReason, BUSY, Decision};
 
-use crate::audit::Audit;
-use crate::distribution::Quantiles;
-use crate::faults::InjectedFaults;
-use crate::in_doubt::{InDoubtSummary, InDoubtTimes};
-use crate::load::{Load, SubmitOutcome, SubmittedTransfer};
+use crate::checks::audit::Audit;
+use crate::checks::in_doubt::{InDoubtSummary, InDoubtTimes};
+use crate::harness::faults::InjectedFaults;
+use crate::workload::distribution::Quantiles;
+use crate::workload::load::{Load, SubmitOutcome, SubmittedTransfer};
 
 /// Maximum number of violations in the text; all are counted.
 const MAX_VIOLATIONS_SHOWN: usize = 20;

@@ -12,22 +12,22 @@ use unanimo_core::IdError;
 use unanimo_proto::transport::{BadAddress, Clock as _, PlainText, SystemClock, TcpConnector, TlsConnector};
 
 use crate::BankName;
-use crate::alerts::AlertWatch;
-use crate::application::Application;
-use crate::audit::audit;
-use crate::auditor::audit_periodically;
-use crate::certificates::{self, APPLICATION};
-use crate::cluster::{CLUSTER, Cluster, Programs, Tls};
+use crate::checks::audit::audit;
+use crate::checks::evidence::{EvidenceError, collect, early_promises, load_accounts, read_bank_files};
+use crate::checks::in_doubt::InDoubtTimes;
 use crate::database::{Database, DatabaseError, Databases, Product};
-use crate::evidence::{EvidenceError, collect, early_promises, load_accounts, read_bank_files};
-use crate::faults::{FaultError, Faults, InjectedFaults};
-use crate::in_doubt::InDoubtTimes;
-use crate::load::{LoadOptions, Work, submit_all};
-use crate::observer::{Observer, POLL_EVERY};
-use crate::progress::Progress;
+use crate::harness::alerts::AlertWatch;
+use crate::harness::certificates::{self, APPLICATION};
+use crate::harness::cluster::{CLUSTER, Cluster, Programs, Tls};
+use crate::harness::faults::{FaultError, Faults, InjectedFaults};
+use crate::harness::observer::{Observer, POLL_EVERY};
+use crate::harness::schedule::{Extent, Schedule};
+use crate::harness::tls_change::{ChangeUnderLoad, TlsChange, TlsChangeError};
 use crate::report::{Findings, Report};
-use crate::schedule::{Extent, Schedule};
-use crate::tls_change::{ChangeUnderLoad, TlsChange, TlsChangeError};
+use crate::workload::application::Application;
+use crate::workload::auditor::audit_periodically;
+use crate::workload::load::{LoadOptions, Work, submit_all};
+use crate::workload::progress::Progress;
 
 /// Timeout of the cluster's start. It takes about two seconds.
 const START_TIMEOUT: Duration = Duration::from_secs(60);

@@ -3,8 +3,8 @@
 use std::fmt;
 
 use crate::InDoubtSummary;
-use crate::distribution::Quantiles;
 use crate::report::{ElectionTimeout, Report};
+use crate::workload::distribution::Quantiles;
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

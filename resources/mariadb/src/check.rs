@@ -6,7 +6,7 @@ use thiserror::Error;
 use unanimo_core::error_chain;
 use unanimo_participant::database::{WrongSetting, join_settings};
 
-use crate::failure::code;
+use crate::connections::failure::code;
 use crate::journal::tables;
 use crate::table::{CREATE, TABLE};
 

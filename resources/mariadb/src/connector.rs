@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use mysql_async::Conn;
 
-use crate::connection::{ConnectionError, Target};
+use crate::connections::connection::{ConnectionError, Target};
 use crate::manager::{ConnectError, parse};
 
 /// Enables autocommit, whatever the server's default is. Lets the server end the transaction of a client whose machine or network has

@@ -53,41 +53,31 @@
 #[doc = include_str!("../../../docs/mariadb.md")]
 struct Page;
 
-mod branches;
+mod branch;
 mod check;
-mod closing;
-mod connection;
+mod connections;
 mod connector;
-mod database;
-mod failure;
 mod journal;
 mod manager;
 mod metrics;
 mod names;
 mod options;
-mod pool;
 mod reservation;
-mod session;
-mod shared_journal;
-mod sql;
-mod sweep;
 mod table;
-mod take_over;
-mod tls;
 mod xa;
 mod xa_branch;
 
 pub use check::ServerError;
-pub use connection::ConnectionError;
+pub use connections::connection::ConnectionError;
+pub use connections::failure::BoxError;
+pub use connections::sql::Sql;
+pub use connections::tls::TlsError;
 #[doc(hidden)]
 pub use connector::Connector;
-pub use failure::BoxError;
 pub use manager::{ConnectError, MariaDb};
 pub use mysql_async;
 pub use options::MariaDbOptions;
 pub use reservation::{Holds, Reservation, Reservations};
-pub use sql::Sql;
-pub use tls::TlsError;
 pub use unanimo_core::{HoldId, Vote};
 pub use unanimo_participant::database::WrongSetting;
 pub use xa::Xa;

@@ -8,14 +8,14 @@ use thiserror::Error;
 use unanimo_core::error_chain;
 use unanimo_participant::ParticipantOptions;
 
+use crate::branch::database::{Database, Promises};
+use crate::branch::sweep::keep_sweeping;
 use crate::check::{ServerError, check, check_xa};
-use crate::connection::{ConnectionError, Target};
-use crate::database::{Database, Promises};
+use crate::connections::connection::{ConnectionError, Target};
+use crate::connections::tls::{TlsError, tls};
 use crate::names::{Incarnation, Names};
 use crate::options::MariaDbOptions;
 use crate::reservation::{Reservation, Reservations};
-use crate::sweep::keep_sweeping;
-use crate::tls::{TlsError, tls};
 use crate::xa::Xa;
 
 /// The database cannot be used.

@@ -13,13 +13,13 @@ use unanimo_core::{HoldId, Vote, holds_of};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{Bytes, Durable, Preparation, ResourceError, ResourceManager, TransactionId};
 
-use crate::branches::Branch;
-use crate::database::{Database, answer, with_timeout};
-use crate::failure::{BoxError, Failure};
+use crate::branch::branches::Branch;
+use crate::branch::database::{Database, answer, with_timeout};
+use crate::connections::failure::{BoxError, Failure};
+use crate::connections::session::{RELEASE_GUARD, Session, Start};
+use crate::connections::sql::Sql;
 use crate::journal::tables;
 use crate::names::Redo;
-use crate::session::{RELEASE_GUARD, Session, Start};
-use crate::sql::Sql;
 use crate::table;
 pub use holds::Holds;
 

@@ -12,10 +12,10 @@ use unanimo_participant::{
     Bytes, Durable, Enlistment, JoinError, Preparation, ResourceError, ResourceManager, TransactionId,
 };
 
-use crate::database::Database;
-use crate::failure::BoxError;
+use crate::branch::database::Database;
+use crate::connections::failure::BoxError;
+use crate::connections::sql::Sql;
 use crate::names::Redo;
-use crate::sql::Sql;
 
 /// The service's function for operations, with any type of operation.
 type Run = Arc<dyn Fn(Sql, Bytes) -> BoxFuture<'static, Result<Vote, BoxError>> + Send + Sync>;

@@ -11,13 +11,13 @@ use tokio::time::{Instant, sleep, timeout_at};
 use unanimo_core::{BUSY, Vote};
 use unanimo_participant::{Durable, Preparation, ResourceError, TransactionId};
 
-use crate::branches::Branch;
-use crate::closing::{CLOSE_TIMEOUT, SECOND_STEP, list_open};
-use crate::database::{Database, answer, unavailable, with_timeout};
-use crate::failure::{BoxError, Failure};
+use crate::branch::branches::Branch;
+use crate::branch::closing::{CLOSE_TIMEOUT, SECOND_STEP, list_open};
+use crate::branch::database::{Database, answer, unavailable, with_timeout};
+use crate::connections::failure::{BoxError, Failure};
+use crate::connections::session::{RELEASE_GUARD, SET_GUARD, Session};
+use crate::connections::sql::Sql;
 use crate::names::{Incarnation, Redo};
-use crate::session::{RELEASE_GUARD, SET_GUARD, Session};
-use crate::sql::Sql;
 use crate::table;
 
 impl Database {

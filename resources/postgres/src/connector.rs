@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
-use crate::check::{ServerError, create};
-use crate::connection_string::ConnectionString;
-use crate::driver::Driver as _;
+use crate::checks::check::{ServerError, create};
+use crate::connections::connection_string::ConnectionString;
+use crate::connections::driver::Driver as _;
+use crate::connections::sql::{Sql, TokioPostgres};
+use crate::connections::target::{ConnectionError, Target};
 use crate::manager::ConnectError;
 use crate::replication::Replication;
-use crate::sql::{Sql, TokioPostgres};
-use crate::target::{ConnectionError, Target};
 
 /// Connects like a participant: with the TLS settings of the connection string, the current password, and settings with which the server
 /// ends the transactions of lost clients.

@@ -14,25 +14,25 @@ use unanimo_participant::{
     ResourceManager, TransactionId,
 };
 
-use crate::branches::Branches;
-use crate::check::{CheckedServer, ServerError, check, check_pooler};
-use crate::connection_string::{ConnectionString, UrlError};
-use crate::database::Database;
-use crate::driver::Driver;
+use crate::branch::branches::Branches;
+use crate::branch::database::Database;
+use crate::branch::operation::{self, BoxedQueries, Queries, Run};
+use crate::branch::settings::SessionSettings;
+use crate::checks::check::{CheckedServer, ServerError, check, check_pooler};
+use crate::checks::sweep::keep_sweeping;
+use crate::connections::connection_string::{ConnectionString, UrlError};
+use crate::connections::driver::Driver;
+use crate::connections::pool::Pool;
+use crate::connections::sql::TokioPostgres;
+use crate::connections::target::{ConnectionError, Target};
+use crate::connections::tls::TlsError;
 use crate::journal::Journal;
 use crate::limits::ProcessDemand;
 use crate::metrics::Metrics;
 use crate::names::{Incarnation, Names};
-use crate::operation::{self, BoxedQueries, Queries, Run};
 use crate::options::PostgresOptions;
-use crate::pool::Pool;
 use crate::reservation::{Reservation, Reservations};
 use crate::server::Server;
-use crate::settings::SessionSettings;
-use crate::sql::TokioPostgres;
-use crate::sweep::keep_sweeping;
-use crate::target::{ConnectionError, Target};
-use crate::tls::TlsError;
 
 /// The database cannot be used.
 #[derive(Debug, Error)]

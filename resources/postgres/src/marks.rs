@@ -7,8 +7,8 @@ use std::sync::LazyLock;
 use unanimo_core::RequestHash;
 use unanimo_participant::TransactionId;
 
+use crate::connections::statements::Statement;
 use crate::names::{Incarnation, Names, literal};
-use crate::statements::Statement;
 
 /// The name of the table. The server finds it by the connection's `search_path`.
 pub(crate) const TABLE: &str = "unanimo_marks";

@@ -11,13 +11,13 @@ use tokio_postgres::{Row, SimpleQueryRow};
 use unanimo_core::error_chain;
 use unanimo_participant::{ResourceError, TransactionId};
 
-use crate::connection::column;
-use crate::driver::BoxError;
-use crate::failure::has_code;
+use crate::connections::connection::column;
+use crate::connections::driver::BoxError;
+use crate::connections::failure::has_code;
+use crate::connections::pool::{Lease, NoConnection, Pool};
+use crate::connections::sql::{Sql, TokioPostgres};
 use crate::marks;
 use crate::names::{Incarnation, Names, literal};
-use crate::pool::{Lease, NoConnection, Pool};
-use crate::sql::{Sql, TokioPostgres};
 
 /// Timeout of a statement. It is long, because a commit waits for the disk and the synchronous standbys. After a timeout the server still
 /// completes the statement, and the next attempt finds its effect.

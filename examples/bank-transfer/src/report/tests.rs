@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::BankFiles;
-use crate::audit::{AuditCounts, Violation};
-use crate::distribution::new_histogram;
-use crate::generate::generate;
+use crate::checks::audit::{AuditCounts, Violation};
+use crate::workload::distribution::new_histogram;
+use crate::workload::generate::generate;
 use unanimo_core::{Timestamp, TransactionId};
 
 fn voted_no(reason: &str) -> SubmitOutcome {

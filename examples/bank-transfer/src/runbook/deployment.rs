@@ -14,10 +14,10 @@ use unanimo_client::{Client, Credentials};
 use unanimo_proto::transport::{PlainText, TlsConnector};
 
 use super::release::Release;
-use crate::certificates::APPLICATION;
-use crate::cluster::{Addresses, CLUSTER, Role, STOP_TIMEOUT};
-use crate::evidence::read_folders;
-use crate::observer::Observer;
+use crate::checks::evidence::read_folders;
+use crate::harness::certificates::APPLICATION;
+use crate::harness::cluster::{Addresses, CLUSTER, Role, STOP_TIMEOUT};
+use crate::harness::observer::Observer;
 use crate::run::Problem;
 use crate::{BankFiles, BankName};
 

@@ -6,8 +6,8 @@ use super::deployment::Deployment;
 use super::operator::Operator;
 use super::traffic::Traffic;
 use crate::BankName;
-use crate::cluster::Role;
-use crate::faults::InjectedFaults;
+use crate::harness::cluster::Role;
+use crate::harness::faults::InjectedFaults;
 use crate::run::Problem;
 
 /// A cluster under load, and its operator.

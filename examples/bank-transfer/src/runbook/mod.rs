@@ -22,17 +22,17 @@ use unanimo_client::{Decision, TransactionId};
 use unanimo_proto::transport::{Clock as _, SystemClock};
 
 use crate::BankName;
-use crate::audit::audit;
-use crate::certificates::APPLICATION;
-use crate::cluster::{CLUSTER, NODES};
+use crate::checks::audit::audit;
+use crate::checks::evidence::{collect, early_promises, load_accounts};
+use crate::checks::in_doubt::InDoubtTimes;
 use crate::database::Databases;
-use crate::evidence::{collect, early_promises, load_accounts};
-use crate::faults::InjectedFaults;
-use crate::in_doubt::InDoubtTimes;
-use crate::load::{Load, SubmittedTransfer};
-use crate::progress::Progress;
+use crate::harness::certificates::APPLICATION;
+use crate::harness::cluster::{CLUSTER, NODES};
+use crate::harness::faults::InjectedFaults;
 use crate::report::{Findings, Report};
 use crate::run::{Problem, RunError};
+use crate::workload::load::{Load, SubmittedTransfer};
+use crate::workload::progress::Progress;
 use deployment::Deployment;
 use drill::Drill;
 use operator::Operator;
@@ -191,8 +191,8 @@ mod tests {
     use unanimo_core::{AbortReason, Timestamp};
 
     use super::*;
-    use crate::generate::generate;
-    use crate::load::SubmitOutcome;
+    use crate::workload::generate::generate;
+    use crate::workload::load::SubmitOutcome;
 
     #[test]
     fn what_a_lost_cluster_has_told_counts_unless_its_successor_contradicts_it() {

@@ -10,10 +10,10 @@ use super::drill::Drill;
 use super::release::Release;
 use super::traffic::Traffic;
 use crate::BankName;
-use crate::cluster::Role;
-use crate::load::Load;
-use crate::progress::Progress;
+use crate::harness::cluster::Role;
 use crate::run::Problem;
+use crate::workload::load::Load;
+use crate::workload::progress::Progress;
 
 /// Logged by a bank that registers with the successor of its lost cluster.
 const SUCCESSOR_LOG_TEXT: &str = "this cluster replaces a lost one";

@@ -8,10 +8,10 @@ use tokio::time::timeout;
 use unanimo_client::Client;
 
 use super::deployment::TIMEOUT;
-use crate::application::Application;
-use crate::load::{Load, LoadOptions, SubmitOutcome, Work, submit_all};
-use crate::progress::Progress;
 use crate::run::Problem;
+use crate::workload::application::Application;
+use crate::workload::load::{Load, LoadOptions, SubmitOutcome, Work, submit_all};
+use crate::workload::progress::Progress;
 
 /// Transfers in flight. Few, because the audit queries the outcome of each transfer.
 const IN_FLIGHT: usize = 8;

@@ -3,7 +3,7 @@
 use super::drill::Drill;
 use super::release::Release;
 use crate::BankName;
-use crate::cluster::Role;
+use crate::harness::cluster::Role;
 use crate::run::Problem;
 
 impl Drill<'_> {

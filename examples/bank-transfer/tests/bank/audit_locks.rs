@@ -247,7 +247,7 @@ async fn a_commit_lost_in_a_crash_is_repeated_under_the_lock() {
     assert_eq!(world.balances()[0], 70, "the state that the audit has read");
 }
 
-/// The argument in `src/audit_locks.rs` as a test: the audit reads at one bank after half of a transfer is applied, and waits at the
+/// The argument in `src/banks/audit_locks.rs` as a test: the audit reads at one bank after half of a transfer is applied, and waits at the
 /// other bank for the second half.
 #[tokio::test(start_paused = true)]
 async fn an_audit_of_two_banks_never_sees_half_a_transfer() {

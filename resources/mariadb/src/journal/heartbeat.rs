@@ -9,8 +9,8 @@ use unanimo_core::{Generation, Position};
 use unanimo_participant::shared_journal::SharedState;
 
 use super::{Journal, tables};
-use crate::connection::Target;
-use crate::failure::BoxError;
+use crate::connections::connection::Target;
+use crate::connections::failure::BoxError;
 use crate::names::Names;
 
 /// With read committed each statement sees the latest commits, even after it has waited for a lock.

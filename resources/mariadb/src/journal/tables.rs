@@ -150,7 +150,7 @@ pub(crate) fn refuse(names: &Names, transaction: TransactionId) -> String {
 
 /// Adds a promise with its operation. Fails if the generation has ended, or the transaction is closed.
 ///
-/// `latest_rows` is [`Session::latest_rows`](crate::session::Session::latest_rows). It is needed because the participant's row changes
+/// `latest_rows` is [`Session::latest_rows`](crate::connections::session::Session::latest_rows). It is needed because the participant's row changes
 /// every second, possibly between the first query of the operation and the promise.
 pub(crate) fn promise(names: &Names, liveness: &LivenessLock, latest_rows: &str) -> String {
     let participant = current_participant(names, liveness, "and (closed_below is null or closed_below <= ?)");

@@ -15,11 +15,11 @@ use unanimo_participant::database::HoldSearch;
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
 use super::{End, Reservation, Reservations, hold_table, unreadable};
+use crate::branch::database::{BATCH, Database, unavailable, with_timeout};
 use crate::check::create_table;
-use crate::database::{BATCH, Database, unavailable, with_timeout};
-use crate::failure::{BoxError, Failure};
-use crate::session::{BEGIN, RELEASE_GUARD};
-use crate::sql::Sql;
+use crate::connections::failure::{BoxError, Failure};
+use crate::connections::session::{BEGIN, RELEASE_GUARD};
+use crate::connections::sql::Sql;
 
 /// The columns that [`hold_table::lock`] reads.
 type Row = (Vec<u8>, Option<String>, bool);

@@ -6,9 +6,9 @@ use unanimo_core::Position;
 use unanimo_core::table::ClusterIdentity;
 use unanimo_participant::TransactionId;
 
+use crate::connections::statements::Statement;
 use crate::marks::{SETTING, array};
 use crate::names::{Incarnation, Names, literal};
-use crate::statements::Statement;
 
 /// Identifies one run of the server, by its start time. On a restored copy or a promoted standby this value always differs, unlike the
 /// system identifier and the timeline, which a copy has in common with the original.

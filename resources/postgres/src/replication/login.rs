@@ -13,7 +13,7 @@ use tokio_postgres::config::{ChannelBinding, Host, SslMode, TargetSessionAttrs};
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect as _};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use crate::driver::BoxError;
+use crate::connections::driver::BoxError;
 use crate::replication::{Replication, Socket, malformed, refusal};
 
 /// Timeout for a connection string without `connect_timeout`.

@@ -10,7 +10,7 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use postgres_protocol::message::frontend;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-use crate::driver::BoxError;
+use crate::connections::driver::BoxError;
 
 /// Minimum buffer for a read.
 const READ_BYTES: usize = 16 << 10;

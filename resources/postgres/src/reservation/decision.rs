@@ -9,14 +9,14 @@ use unanimo_core::participant::must_apply;
 use unanimo_participant::{ResourceError, TransactionId};
 
 use super::{Request, Reservation, Reservations, hold_table, table};
-use crate::connection::column;
-use crate::database::Database;
-use crate::driver::{BoxError, Cause, Driver};
-use crate::failure::Failure;
-use crate::pool::{NoConnection, Pool};
+use crate::branch::database::Database;
+use crate::branch::session::{Session, explained};
+use crate::branch::settings::SessionSettings;
+use crate::connections::connection::column;
+use crate::connections::driver::{BoxError, Cause, Driver};
+use crate::connections::failure::Failure;
+use crate::connections::pool::{NoConnection, Pool};
 use crate::server::TIMEOUT;
-use crate::session::{Session, explained};
-use crate::settings::SessionSettings;
 
 /// The settings for decisions and holds. After the lock timeout a decision is retried.
 const SETTINGS: SessionSettings = SessionSettings {

@@ -15,13 +15,13 @@ use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
 use super::decision::{End, roll_back, run, unreadable};
 use super::{BATCH, Reservation, Reservations, hold_table};
-use crate::connection::column;
-use crate::database::Database;
-use crate::driver::{BoxError, Driver};
-use crate::failure::Failure;
+use crate::branch::database::Database;
+use crate::branch::session::Session;
+use crate::connections::connection::column;
+use crate::connections::driver::{BoxError, Driver};
+use crate::connections::failure::Failure;
+use crate::connections::sql::TokioPostgres;
 use crate::server::TIMEOUT;
-use crate::session::Session;
-use crate::sql::TokioPostgres;
 
 /// Holds of a service's customers, which reserve resources before an order. Clones share their connections.
 ///

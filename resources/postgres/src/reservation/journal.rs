@@ -11,11 +11,11 @@ use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
 use super::decision::run;
 use super::{BATCH, table};
-use crate::database::Database;
-use crate::driver::Driver;
-use crate::failure::Failure;
+use crate::branch::database::Database;
+use crate::branch::shared_journal::{ORPHAN_AGE, no};
+use crate::connections::driver::Driver;
+use crate::connections::failure::Failure;
 use crate::journal::tables;
-use crate::shared_journal::{ORPHAN_AGE, no};
 
 pub(super) struct ReservationJournal<D: Driver>(pub(super) Arc<Database<D>>);
 

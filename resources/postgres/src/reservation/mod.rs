@@ -17,11 +17,11 @@ use unanimo_participant::{
     Bytes, Durable, LockHolder, Preparation, ResourceError, ResourceManager, TransactionId,
 };
 
-use crate::branches::Branch;
-use crate::database::{Database, end_reading, no, refuse};
-use crate::driver::{BoxError, Driver};
-use crate::failure::Failure;
-use crate::sql::{Sql, TokioPostgres};
+use crate::branch::branches::Branch;
+use crate::branch::database::{Database, end_reading, no, refuse};
+use crate::connections::driver::{BoxError, Driver};
+use crate::connections::failure::Failure;
+use crate::connections::sql::{Sql, TokioPostgres};
 use decision::End;
 pub use holds::Holds;
 use journal::ReservationJournal;

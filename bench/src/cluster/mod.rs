@@ -1,0 +1,6 @@
+//! The cluster under test: its processes, their status, and funded accounts.
+
+pub(crate) mod coordinator;
+pub(crate) mod observer;
+pub(crate) mod stage;
+pub(crate) mod world;

@@ -1,0 +1,238 @@
+//! A running cluster with funded accounts, whose balances are audited at the end.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use thiserror::Error;
+use tokio::time::Instant;
+use tonic::Status;
+use tonic::transport::Channel;
+use unanimo_client::{Client, ClientError, ClientOptions, Credentials, CredentialsError};
+use unanimo_core::{IdError, ParticipantId};
+use unanimo_proto::transport::{BadAddress, Connector, PlainText, TcpConnector, TlsConnector};
+
+use super::observer::{Observer, ObserverError};
+use super::world::{Addresses, CLUSTER, Place, Role, Size, World, WorldError};
+use crate::figures::Slice;
+use crate::floor::time_fdatasync;
+use crate::load::{AccountRange, Calls, Pace, PayError, Payer, Way};
+use crate::wire::vault_client::VaultClient;
+use crate::wire::{GetTotalsRequest, OpenAccountsRequest};
+
+/// Accounts at each bank: enough that payments seldom conflict.
+const ACCOUNTS: u32 = 10_000;
+/// Balance of each account: more than any run can withdraw.
+const OPENING_BALANCE: u64 = 1_000_000_000;
+/// A forced write below this time, in microseconds, has not reached a disk.
+const LEAST_FDATASYNC_US: f64 = 5.0;
+/// Warm-up at the start of each slice, which is not measured.
+const WARM_UP: Duration = Duration::from_millis(250);
+/// A slice without any payment is repeated with twice the duration, until the duration reaches this limit.
+const LONGEST_SLICE: Duration = Duration::from_secs(60);
+
+/// A running cluster with funded accounts.
+pub(crate) struct Stage<'a> {
+    pub(crate) world: &'a mut World,
+    pub(crate) observer: Observer,
+    pub(crate) payer: Payer,
+    /// Committed payments.
+    made: u64,
+}
+
+/// The failure of a cluster, with the last log lines of every process.
+#[derive(Debug, Error)]
+#[error("{problem}\n{logs}")]
+pub struct StageError {
+    #[source]
+    // Boxed, to keep `Result`s small.
+    problem: Box<Problem>,
+    logs: String,
+}
+
+/// The cause of a failure.
+#[derive(Debug, Error)]
+pub(crate) enum Problem {
+    #[error(transparent)]
+    World(#[from] WorldError),
+    #[error(transparent)]
+    Observer(#[from] ObserverError),
+    #[error(transparent)]
+    Pay(#[from] PayError),
+    #[error(transparent)]
+    Name(#[from] IdError),
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
+    #[error(transparent)]
+    BadAddress(#[from] BadAddress),
+    #[error("in the other cluster of the comparison: {0}")]
+    Beside(#[from] Box<StageError>),
+    #[error("{bank} does not open or add up its accounts: {status}")]
+    Bank { bank: String, status: Status },
+    #[error("cannot force writes: {0}")]
+    Floor(#[from] std::io::Error),
+    #[error(
+        "a forced write took {fdatasync_us:.1} us, so it did not reach a disk: no figures; name a folder on a disk with \
+         --data"
+    )]
+    NothingForced { fdatasync_us: f64 },
+    #[error("no payment was made within {lasting:?}")]
+    NothingPaid { lasting: Duration },
+    #[error("an empty call failed: {0}")]
+    Echo(Status),
+    #[error(
+        "audit failed, no figures: the balances add up to {found} instead of {expected}; each bank should have {made} \
+         changes, and they have {changes:?}"
+    )]
+    Money {
+        found: u64,
+        expected: u64,
+        made: u64,
+        changes: Vec<u64>,
+    },
+}
+
+/// Starts a cluster, runs `play` on it, and audits the balances. When this returns or is dropped, all processes have ended and
+/// their data is removed.
+pub(crate) async fn on_stage<T>(
+    place: &Place,
+    size: Size,
+    hot: bool,
+    play: impl AsyncFnOnce(&mut Stage<'_>) -> Result<T, Problem>,
+) -> Result<T, StageError> {
+    let started = World::start(place, size).await;
+    let mut world = started.map_err(|error| StageError {
+        problem: Box::new(error.into()),
+        logs: String::new(),
+    })?;
+    let played = async {
+        let mut stage = Stage::prepare(&mut world, hot).await?;
+        let played = play(&mut stage).await?;
+        stage.audit_balances().await?;
+        Ok(played)
+    };
+    let played = played.await;
+    played.map_err(|problem| StageError {
+        problem: Box::new(problem),
+        logs: world.log_tails(),
+    })
+}
+
+impl<'a> Stage<'a> {
+    async fn prepare(world: &'a mut World, hot: bool) -> Result<Self, Problem> {
+        let fdatasync_us = time_fdatasync(world.folder()).await?;
+        if fdatasync_us < LEAST_FDATASYNC_US {
+            return Err(Problem::NothingForced { fdatasync_us });
+        }
+        let [load, operator] = match world.callers() {
+            Some([load, operator]) => [with_tls(load)?, with_tls(operator)?],
+            None => [TcpConnector::shared(), TcpConnector::shared()],
+        };
+        let observer = Observer::new(world.addresses(), operator.as_ref())?;
+        observer.until_ready().await?;
+        let options = ClientOptions::new(CLUSTER.parse()?, world.addresses().coordinators());
+        let payer = Payer {
+            client: Client::new(options, load.as_ref())?,
+            banks: banks(world.addresses(), load.as_ref())?,
+            accounts: AccountRange { count: ACCOUNTS, hot },
+        };
+        for (bank, channel) in &payer.banks {
+            let request = OpenAccountsRequest {
+                accounts: ACCOUNTS,
+                balance: OPENING_BALANCE,
+            };
+            let opened = VaultClient::new(channel.clone()).open_accounts(request).await;
+            opened.map_err(|status| bank_failed(bank, status))?;
+        }
+        Ok(Self {
+            world,
+            observer,
+            payer,
+            made: 0,
+        })
+    }
+
+    /// Makes payments for this time, and returns when every decision is delivered. If no payment begins or ends in this time, for example
+    /// because the disk stalls, the slice is repeated with twice the duration.
+    pub(crate) async fn slice(
+        &mut self,
+        way: Way,
+        pace: Pace,
+        mut lasting: Duration,
+    ) -> Result<Slice, Problem> {
+        loop {
+            let before = self.observer.counters(self.world).await?;
+            let from = Instant::now() + WARM_UP;
+            let until = from + lasting;
+            let calls = pace.pay(&self.payer, way, until).await?;
+            self.note(&calls);
+            let (per_second, latencies) = (calls.per_second(from, until), calls.latencies(from, until));
+            if per_second > 0.0 && !latencies.is_empty() {
+                return Ok(Slice {
+                    per_second,
+                    latencies,
+                    made: calls.made.len() as u64,
+                    refused: calls.refused,
+                    used: self.observer.counters(self.world).await?.since(&before),
+                });
+            }
+            if lasting >= LONGEST_SLICE {
+                return Err(Problem::NothingPaid { lasting });
+            }
+            lasting *= 2;
+        }
+    }
+
+    /// Counts these payments for the audit.
+    pub(crate) fn note(&mut self, calls: &Calls) {
+        self.made += calls.made.len() as u64;
+    }
+
+    /// Checks that every payment was applied exactly once at every bank, and that the sum of the balances is unchanged.
+    async fn audit_balances(&self) -> Result<(), Problem> {
+        self.observer.wait_until_idle().await?;
+        let (mut found, mut changes) = (0, Vec::new());
+        for (bank, channel) in &self.payer.banks {
+            let totals = VaultClient::new(channel.clone())
+                .get_totals(GetTotalsRequest {})
+                .await;
+            let totals = totals.map_err(|status| bank_failed(bank, status))?.into_inner();
+            found += totals.balance;
+            changes.push(totals.changes);
+        }
+        let expected = changes.len() as u64 * u64::from(ACCOUNTS) * OPENING_BALANCE;
+        if found == expected && changes.iter().all(|&changes| changes == self.made) {
+            return Ok(());
+        }
+        Err(Problem::Money {
+            found,
+            expected,
+            made: self.made,
+            changes,
+        })
+    }
+}
+
+fn with_tls(certificate: PathBuf) -> Result<Arc<dyn Connector>, CredentialsError> {
+    let credentials = Credentials::open(certificate)?;
+    Ok(Arc::new(TlsConnector::new(credentials, PlainText::Refused)))
+}
+
+fn banks(addresses: &Addresses, connector: &dyn Connector) -> Result<Vec<(ParticipantId, Channel)>, Problem> {
+    let bank = |role: Role| {
+        let name: ParticipantId = role.to_string().parse()?;
+        let channel = connector.participant_channel(&name, &addresses.of(role))?;
+        Ok((name, channel))
+    };
+    let banks = addresses.roles().filter(|role| matches!(role, Role::Bank(_)));
+    banks.map(bank).collect()
+}
+
+fn bank_failed(bank: &ParticipantId, status: Status) -> Problem {
+    Problem::Bank {
+        bank: bank.to_string(),
+        status,
+    }
+}

@@ -1,0 +1,71 @@
+//! Latency of single transactions, compared with the hardware floor.
+
+use serde::Serialize;
+
+use crate::cluster::stage::{Problem, Stage, StageError, on_stage};
+use crate::figures::median;
+use crate::floor::{time_echo, time_fdatasync};
+use crate::{Floor, Pace, Place, Size, Turns, Way};
+
+/// One turn, in microseconds. Both values are measured within the same few seconds, so a slow machine affects both.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct AloneTurn {
+    /// The hardware floor, measured directly before the transactions.
+    pub floor: Floor,
+    /// Median latency of the transactions.
+    pub transaction: f64,
+}
+
+/// Measures some turns on a separate cluster.
+pub(crate) async fn measure(place: &Place, turns: Turns) -> Result<Vec<AloneTurn>, StageError> {
+    on_stage(place, Size::USUAL, false, async |stage| {
+        let mut alone = Vec::new();
+        for _ in 0..turns.count {
+            let floor = measure_floor(stage).await?;
+            let slice = stage
+                .slice(Way::Unanimo, Pace::InFlight(1), turns.lasting)
+                .await?;
+            let transaction = slice.median_us();
+            alone.push(AloneTurn { floor, transaction });
+        }
+        Ok(alone)
+    })
+    .await
+}
+
+/// Measures the floor. The cluster has to be idle.
+async fn measure_floor(stage: &Stage<'_>) -> Result<Floor, Problem> {
+    let (_, process) = &stage.payer.banks[0];
+    Ok(Floor {
+        fdatasync: time_fdatasync(stage.world.folder()).await?,
+        echo: time_echo(process.clone()).await.map_err(Problem::Echo)?,
+    })
+}
+
+/// Ratio of transaction latency to the hardware floor, median of the turns.
+pub(crate) fn over_floor(turns: &[AloneTurn]) -> f64 {
+    median(
+        turns
+            .iter()
+            .map(|turn| turn.transaction / turn.floor.of_a_transaction()),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_turn_is_compared_with_its_own_floor() {
+        let turn = |each, transaction| AloneTurn {
+            floor: Floor {
+                fdatasync: each,
+                echo: each,
+            },
+            transaction,
+        };
+        // The ratio of the medians would be 1.8.
+        let turns = [turn(100.0, 800.0), turn(100.0, 900.0), turn(800.0, 6000.0)];
+        assert_eq!(over_floor(&turns), 1.6);
+    }
+}

@@ -1,0 +1,82 @@
+//! Measures two clusters alternately: a machine's speed changes within minutes, so only adjacent measurements are comparable.
+
+use serde::Serialize;
+
+use crate::cluster::stage::{Problem, Stage, StageError, on_stage};
+use crate::figures::{Slice, median};
+use crate::{Pace, Place, Size, Turns, Way};
+
+/// The load when ten members are compared with two.
+const AMONG_MEMBERS: Pace = Pace::InFlight(16);
+
+/// Median latencies of one turn with 16 transactions in flight, in microseconds.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct MembersTurn {
+    /// With two members.
+    pub two: f64,
+    /// With ten members.
+    pub ten: f64,
+}
+
+/// Alternates between a cluster whose transactions have two members and a cluster whose transactions have ten.
+pub(crate) async fn measure_members(place: &Place, turns: Turns) -> Result<Vec<MembersTurn>, StageError> {
+    let size = |members| Size {
+        members,
+        ..Size::USUAL
+    };
+    on_stage(place, size(2), false, async |two| {
+        let compared = on_stage(place, size(10), false, async |ten| {
+            in_turns(two, ten, AMONG_MEMBERS, turns).await
+        });
+        let (two, ten) = compared.await.map_err(Box::new)?;
+        let turn = |(two, ten): (&Slice, &Slice)| MembersTurn {
+            two: two.median_us(),
+            ten: ten.median_us(),
+        };
+        Ok(two.iter().zip(&ten).map(turn).collect())
+    })
+    .await
+}
+
+/// Ratio of the latency with ten members to the latency with two, median of the turns.
+pub(crate) fn ten_over_two(turns: &[MembersTurn]) -> f64 {
+    median(turns.iter().map(|turn| turn.ten / turn.two))
+}
+
+/// Measures transactions on both clusters alternately.
+pub(crate) async fn in_turns(
+    one: &mut Stage<'_>,
+    other: &mut Stage<'_>,
+    pace: Pace,
+    turns: Turns,
+) -> Result<(Vec<Slice>, Vec<Slice>), Problem> {
+    let (mut ones, mut others) = (Vec::new(), Vec::new());
+    for turn in 0..turns.count {
+        // The order alternates, so that a machine that slows down favours neither cluster.
+        if turn % 2 == 0 {
+            ones.push(one.slice(Way::Unanimo, pace, turns.lasting).await?);
+        }
+        others.push(other.slice(Way::Unanimo, pace, turns.lasting).await?);
+        if turn % 2 == 1 {
+            ones.push(one.slice(Way::Unanimo, pace, turns.lasting).await?);
+        }
+    }
+    Ok((ones, others))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ten_members_are_compared_with_two_of_the_same_turn() {
+        let turn = |two, ten| MembersTurn { two, ten };
+        // The ratio of the medians would be 2.5.
+        let turns = [
+            turn(4000.0, 8000.0),
+            turn(4000.0, 10_000.0),
+            turn(9000.0, 18_000.0),
+        ];
+        assert_eq!(ten_over_two(&turns), 2.0);
+    }
+}

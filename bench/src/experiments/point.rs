@@ -1,0 +1,109 @@
+//! One point: ways of payment under the same load, measured alternately.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use serde::Serialize;
+
+use crate::cluster::stage::{StageError, on_stage};
+use crate::load::{Pace, Way};
+use crate::{Figures, Place, Size};
+
+/// The parameters of one point.
+#[derive(Clone, Debug, Serialize)]
+pub struct Point {
+    /// Closed or open loop.
+    pub pace: Pace,
+    /// Number of banks and of coordinators.
+    #[serde(flatten)]
+    pub size: Size,
+    /// Whether every payment debits the same (hot) account at the first bank.
+    pub hot: bool,
+    /// The compared ways of payment.
+    #[serde(skip)]
+    pub ways: Vec<Way>,
+}
+
+/// Number and length of turns.
+#[derive(Clone, Copy, Debug)]
+pub struct Turns {
+    /// Number of turns: figures are medians over them.
+    pub count: usize,
+    /// Time for each way in each turn.
+    pub lasting: Duration,
+}
+
+/// The results of a point.
+#[derive(Clone, Debug)]
+pub struct PointResult {
+    /// The point.
+    pub point: Point,
+    /// The figures of each way.
+    pub ways: BTreeMap<Way, Figures>,
+}
+
+impl Point {
+    /// Plain calls and transactions between two banks.
+    pub fn new(pace: Pace) -> Self {
+        Self {
+            pace,
+            size: Size::USUAL,
+            hot: false,
+            ways: vec![Way::Baseline, Way::Unanimo],
+        }
+    }
+
+    /// Measures the point on a cluster of its own.
+    pub(crate) async fn measure(&self, place: &Place, turns: Turns) -> Result<PointResult, StageError> {
+        on_stage(place, self.size, self.hot, async |stage| {
+            let mut slices = BTreeMap::new();
+            for _ in 0..turns.count {
+                for &way in &self.ways {
+                    let slice = stage.slice(way, self.pace, turns.lasting).await?;
+                    slices.entry(way).or_insert_with(Vec::new).push(slice);
+                }
+            }
+            let figures = |(way, slices): (Way, Vec<_>)| (way, Figures::of(&slices));
+            Ok(PointResult {
+                point: self.clone(),
+                ways: slices.into_iter().map(figures).collect(),
+            })
+        })
+        .await
+    }
+}
+
+impl fmt::Display for Point {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.pace {
+            Pace::InFlight(count) => write!(f, "{count} in flight")?,
+            Pace::PerSecond(rate) => write!(f, "{rate} begun a second")?,
+        }
+        write!(f, ", {} members", self.size.members)?;
+        if self.size.nodes != Size::USUAL.nodes {
+            write!(f, ", {} coordinators", self.size.nodes)?;
+        }
+        if self.hot {
+            write!(f, ", one hot account")?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_point_has_a_readable_name() {
+        let mut point = Point::new(Pace::InFlight(16));
+        assert_eq!(point.to_string(), "16 in flight, 2 members");
+        point.hot = true;
+        point.pace = Pace::PerSecond(800.0);
+        assert_eq!(
+            point.to_string(),
+            "800 begun a second, 2 members, one hot account"
+        );
+    }
+}

@@ -1,0 +1,120 @@
+//! Counts the forced writes of a database server for each promise of a bank, on a server that nothing else uses.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use unanimo_core::{RequestHash, Timestamp, TransactionId};
+use unanimo_mariadb::mysql_async::Conn;
+use unanimo_mariadb::mysql_async::prelude::Queryable as _;
+use unanimo_participant::shared_journal::Promise;
+use unanimo_participant::{Bytes, ParticipantOptions, Preparation, ResourceManager};
+use unanimo_postgres::BoxError;
+use unanimo_postgres::tokio_postgres::{Client, NoTls, connect};
+
+use crate::Place;
+use crate::cluster::world::{CLUSTER, new_folder};
+use crate::databases::{DatabaseServer, PoolSizes};
+use crate::vault::{Change, MariaDbVault, PostgresVault};
+
+/// High enough that the server's background writes, a few each second, add at most 1%.
+const PROMISES: u32 = 500;
+/// How long the server may take to end a closed connection.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The address of a participant that no coordinator calls.
+const NOWHERE: &str = "127.0.0.1:9";
+
+/// Forced writes of the server for each promise.
+pub(crate) async fn count_promise_writes(place: &Place) -> Result<f64, BoxError> {
+    let folder = new_folder(&place.folder)?;
+    let servers = place.storage.start_servers(folder.path(), 1).await?;
+    let writes = match servers.first() {
+        Some(DatabaseServer::Postgres(server)) => count_on_postgres(&server.url("postgres")).await?,
+        Some(DatabaseServer::MariaDb(server)) => count_on_mariadb(&server.url("main")).await?,
+        None => return Err("these banks have no database server".into()),
+    };
+    Ok(writes as f64 / f64::from(PROMISES))
+}
+
+async fn count_on_postgres(url: &str) -> Result<i64, BoxError> {
+    let (client, connection) = connect(url, NoTls).await?;
+    // The client reports errors of the connection. The task ends when the client is dropped.
+    tokio::spawn(connection);
+    let mut options =
+        ParticipantOptions::without_folder(CLUSTER.parse()?, "bank".parse()?, NOWHERE, [NOWHERE]);
+    options.in_flight = PROMISES as usize;
+    // Creates the tables first, so that their forced writes are not counted.
+    let bank = PostgresVault::connect(url, &options, PoolSizes::default()).await?;
+    bank.open_accounts(PROMISES, 1).await?;
+    drop(bank);
+    let before = forced_writes(&client).await?;
+    let bank = PostgresVault::connect(url, &options, PoolSizes::default())
+        .await?
+        .postgres;
+    let journal = bank
+        .shared_journal()
+        .ok_or("the bank has no journal in its database")?;
+    let standing = journal.attend(NOWHERE).await?;
+    journal.confirm(standing.witness.generation, None).await?;
+    for (transaction, change) in changes() {
+        prepare(&bank, transaction, change).await?;
+        let record = Bytes::from_static(&[0; 200]);
+        let promised = journal.promise(transaction, RequestHash::NONE, record).await?;
+        if !matches!(promised, Promise::Yes(_)) {
+            return Err(format!("the bank does not promise {change:?}: {promised:?}").into());
+        }
+    }
+    drop((bank, journal));
+    Ok(forced_writes(&client).await? - before)
+}
+
+async fn count_on_mariadb(url: &str) -> Result<i64, BoxError> {
+    // The options name a data folder, but no participant is started there.
+    let options = ParticipantOptions::new(CLUSTER.parse()?, "bank".parse()?, NOWHERE, [NOWHERE], "data");
+    let bank = MariaDbVault::connect(url, &options, PoolSizes::default()).await?;
+    bank.open_accounts(PROMISES, 1).await?;
+    let mut sql = Conn::from_url(url).await?;
+    let mut forced_writes = async || {
+        let query = "show global status like 'Innodb_data_fsyncs'";
+        let row: Option<(String, i64)> = sql.query_first(query).await?;
+        Ok::<_, BoxError>(row.ok_or("the server does not count its forced writes")?.1)
+    };
+    let before = forced_writes().await?;
+    for (transaction, change) in changes() {
+        prepare(&bank.accounts, transaction, change).await?;
+    }
+    Ok(forced_writes().await? - before)
+}
+
+/// A debit of each account.
+fn changes() -> impl Iterator<Item = (TransactionId, Change)> {
+    (0..PROMISES).map(|account| {
+        let transaction = TransactionId::new(Timestamp::from_unix_ms(1), account.into());
+        (transaction, Change { account, amount: -1 })
+    })
+}
+
+async fn prepare(
+    bank: &impl ResourceManager,
+    transaction: TransactionId,
+    change: Change,
+) -> Result<(), BoxError> {
+    match bank.prepare(transaction, change.encode()).await? {
+        Preparation::Yes { .. } => Ok(()),
+        refused => Err(format!("the bank does not prepare {change:?}: {refused:?}").into()),
+    }
+}
+
+/// The number of forced writes so far. The server may report a connection's writes only when the connection ends, so all other connections
+/// have to be closed first.
+async fn forced_writes(client: &Client) -> Result<i64, BoxError> {
+    let others = "select count(*) from pg_stat_activity where backend_type = 'client backend' and pid <> pg_backend_pid()";
+    let began = Instant::now();
+    while client.query_one(others, &[]).await?.try_get::<_, i64>(0)? > 0 {
+        if began.elapsed() > TIMEOUT {
+            return Err("the server does not end closed connections".into());
+        }
+        sleep(Duration::from_millis(5)).await;
+    }
+    let query = "select wal_sync from pg_stat_wal";
+    Ok(client.query_one(query, &[]).await?.try_get(0)?)
+}

@@ -1,0 +1,38 @@
+//! Measures what TLS costs, with transactions on two clusters in turn: one with TLS, and one in plain text.
+
+use serde::Serialize;
+
+use super::in_turns::in_turns;
+use crate::cluster::stage::{StageError, on_stage};
+use crate::figures::Slice;
+use crate::{Pace, Place, Ratio, Size, Turns};
+
+/// Transactions with TLS, relative to those in plain text.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+pub struct TlsCost {
+    /// Transactions a second, 256 in flight. Target: 0.9.
+    pub ratio_tls_throughput_256: Ratio,
+    /// Median latency of a single transaction. Target: 1.15.
+    pub ratio_tls_latency_1: Ratio,
+}
+
+/// Measures some turns on two clusters.
+pub(crate) async fn measure(place: &Place, turns: Turns) -> Result<TlsCost, StageError> {
+    let [secured, open] = [true, false].map(|tls| Place { tls, ..place.clone() });
+    on_stage(&secured, Size::USUAL, false, async |with_tls| {
+        let compared = on_stage(&open, Size::USUAL, false, async |plain| {
+            let alone = in_turns(with_tls, plain, Pace::InFlight(1), turns).await?;
+            let loaded = in_turns(with_tls, plain, Pace::InFlight(256), turns).await?;
+            Ok(TlsCost {
+                ratio_tls_throughput_256: ratio(&loaded, |slice| slice.per_second),
+                ratio_tls_latency_1: ratio(&alone, Slice::median_us),
+            })
+        });
+        Ok(compared.await.map_err(Box::new)?)
+    })
+    .await
+}
+
+fn ratio((with_tls, plain): &(Vec<Slice>, Vec<Slice>), of: impl Fn(&Slice) -> f64) -> Ratio {
+    Ratio::of(with_tls.iter().zip(plain).map(|(tls, plain)| of(tls) / of(plain)))
+}

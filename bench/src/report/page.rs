@@ -1,0 +1,142 @@
+//! The results as a self-contained HTML page with charts.
+
+use super::chart::{Axis, Chart, Series, escaped};
+use crate::{Figures, LeaderKills, Pace, Point, PointResult, Results, Size, Way};
+
+const STYLE: &str = include_str!("page.css");
+
+impl Results {
+    /// The page.
+    pub fn to_html(&self) -> String {
+        let steady: Vec<&PointResult> = self
+            .measured
+            .iter()
+            .filter(|measured| !measured.point.hot && measured.point.size.nodes == Size::USUAL.nodes)
+            .collect();
+        let among_two = sort_by_property(&steady, |point| {
+            (point.size.members == 2).then_some(in_flight(point)?)
+        });
+        let among_many = sort_by_property(&steady, |point| {
+            (in_flight(point)? == 16.0).then_some(f64::from(point.size.members))
+        });
+        let mut charts = Vec::new();
+        if among_two.len() > 1 {
+            charts.extend([throughput(&among_two), latency(&among_two)]);
+        }
+        if among_many.len() > 1 {
+            charts.push(members(&among_many));
+        }
+        charts.extend(self.kills.as_ref().map(death));
+        let charts: String = charts.iter().map(Chart::to_svg).collect();
+        let table = escaped(&self.to_string());
+        format!(
+            "<!doctype html>\n<html lang=\"en\"><meta charset=\"utf-8\"><title>Unanimo: what a transaction costs</title>\n\
+             <style>{STYLE}</style>\n<h1>What a transaction costs</h1>\n\
+             <p>The same changes to accounts at several banks: as plain calls (baseline), and as one transaction.</p>\n\
+             <div class=\"plots\">\n{charts}</div>\n<pre>{table}</pre>\n</html>\n"
+        )
+    }
+}
+
+/// Measured points, sorted by one of their properties.
+type SortedPoints<'a> = Vec<(f64, &'a PointResult)>;
+
+fn sort_by_property<'a>(
+    measured: &[&'a PointResult],
+    property: impl Fn(&Point) -> Option<f64>,
+) -> SortedPoints<'a> {
+    let mut along: SortedPoints<'a> = measured
+        .iter()
+        .filter_map(|measured| Some((property(&measured.point)?, *measured)))
+        .collect();
+    along.sort_by(|(one, _), (other, _)| one.total_cmp(other));
+    along
+}
+
+fn in_flight(point: &Point) -> Option<f64> {
+    match point.pace {
+        Pace::InFlight(count) => Some(count as f64),
+        Pace::PerSecond(_) => None,
+    }
+}
+
+/// One line for each way of payment.
+fn lines(along: &SortedPoints<'_>, place: impl Fn(f64, &Figures) -> (f64, f64)) -> Vec<Series> {
+    let line = |way: Way| {
+        let figures = along
+            .iter()
+            .filter_map(|(at, measured)| Some((*at, measured.ways.get(&way)?)));
+        Series {
+            name: way.name().to_owned(),
+            points: figures.map(|(at, figures)| place(at, figures)).collect(),
+        }
+    };
+    [Way::Baseline, Way::Unanimo, Way::Interactive]
+        .map(line)
+        .into_iter()
+        .filter(|series| !series.points.is_empty())
+        .collect()
+}
+
+fn highest(series: &[Series]) -> f64 {
+    let values = series.iter().flat_map(|series| &series.points);
+    values.map(|(_, y)| *y).fold(0.0, f64::max)
+}
+
+fn throughput(among_two: &SortedPoints<'_>) -> Chart {
+    let series = lines(among_two, |at, figures| (at, figures.per_second));
+    Chart {
+        title: "Throughput against payments in flight, 2 members",
+        x: Axis::logarithmic_at("in flight", among_two.iter().map(|(at, _)| *at).collect()),
+        y: Axis::linear("a second", highest(&series)),
+        series,
+        marks: Vec::new(),
+    }
+}
+
+fn latency(among_two: &SortedPoints<'_>) -> Chart {
+    let series = lines(among_two, |_, figures| {
+        (figures.per_second, figures.latency_us.p50 / 1000.0)
+    });
+    let points = || series.iter().flat_map(|series| &series.points);
+    let fastest = points().map(|(_, y)| *y).fold(f64::INFINITY, f64::min);
+    let busiest = points().map(|(x, _)| *x).fold(0.0, f64::max);
+    Chart {
+        title: "Median latency against throughput, 2 members",
+        x: Axis::linear("a second", busiest),
+        y: Axis::logarithmic("ms", fastest, highest(&series)),
+        series,
+        marks: Vec::new(),
+    }
+}
+
+fn members(among_many: &SortedPoints<'_>) -> Chart {
+    let series = lines(among_many, |at, figures| (at, figures.latency_us.p50 / 1000.0));
+    Chart {
+        title: "Median latency against members, 16 in flight",
+        x: Axis::linear("members", among_many.last().map_or(0.0, |(at, _)| *at)),
+        y: Axis::linear("ms", highest(&series)),
+        series,
+        marks: Vec::new(),
+    }
+}
+
+fn death(kills: &LeaderKills) -> Chart {
+    let series = vec![Series {
+        name: "transactions, 64 in flight".to_owned(),
+        points: kills.rate.clone(),
+    }];
+    Chart {
+        title: "The leader is killed",
+        x: Axis::linear("seconds", kills.rate.last().map_or(0.0, |(second, _)| *second)),
+        y: Axis::linear("a second", highest(&series)),
+        series,
+        // Later kills are outside the chart.
+        marks: kills
+            .kills
+            .first()
+            .map(|kill| kill.at_seconds)
+            .into_iter()
+            .collect(),
+    }
+}

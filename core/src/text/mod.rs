@@ -1,0 +1,6 @@
+//! Texts at the edge of a process: addresses, secrets, error chains, and output to a terminal.
+
+pub(crate) mod address;
+pub(crate) mod error_chain;
+pub(crate) mod secret;
+pub(crate) mod terminal;

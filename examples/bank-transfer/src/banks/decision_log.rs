@@ -1,0 +1,199 @@
+//! Records when a resource manager received a decision, to measure the time in doubt independently of the participant.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use unanimo_core::{Timestamp, TransactionId};
+use unanimo_participant::shared_journal::SharedJournal;
+use unanimo_participant::{Durable, LockHolder, Preparation, ResourceError, ResourceManager};
+use unanimo_proto::transport::{Clock as _, SystemClock};
+
+use super::promise_log::PromiseLog;
+
+/// Decorator that records each received decision as one line in a file: wall clock in milliseconds, and transaction.
+///
+/// Each line is a single write, so it survives `kill -9`. Decisions repeated after a restart are recorded again; the first line
+/// counts. The file serves measurement only, so it is never synced.
+pub struct DecisionLog<R> {
+    inner: R,
+    file: File,
+    /// The file of promises, if the participant has no data folder.
+    promises: Option<Arc<File>>,
+}
+
+impl<R> DecisionLog<R> {
+    /// Appends to this file.
+    pub fn new(inner: R, file: &Path) -> io::Result<Self> {
+        let file = File::options().create(true).append(true).open(file)?;
+        let promises = None;
+        Ok(Self {
+            inner,
+            file,
+            promises,
+        })
+    }
+
+    /// Also records the promises, in this file.
+    pub(crate) fn with_promises(self, file: &Path) -> io::Result<Self> {
+        let promises = Some(PromiseLog::open(file)?);
+        Ok(Self { promises, ..self })
+    }
+
+    fn note(&self, transaction: TransactionId) {
+        let line = format!("{} {transaction}\n", SystemClock.now().unix_ms());
+        if let Err(error) = (&self.file).write_all(line.as_bytes()) {
+            // The measurement reports missing decisions.
+            tracing::error!(%transaction, %error, "cannot record the time of the decision");
+        }
+    }
+}
+
+#[warn(
+    clippy::missing_trait_methods,
+    reason = "a default method would bypass the inner resource manager"
+)]
+impl<R: ResourceManager> ResourceManager for DecisionLog<R> {
+    async fn prepare(
+        &self,
+        transaction: TransactionId,
+        operation: Bytes,
+    ) -> Result<Preparation, ResourceError> {
+        self.inner.prepare(transaction, operation).await
+    }
+
+    async fn extend(
+        &self,
+        transaction: TransactionId,
+        redo: Bytes,
+        operation: Bytes,
+    ) -> Result<Preparation, ResourceError> {
+        self.inner.extend(transaction, redo, operation).await
+    }
+
+    async fn vote(&self, transaction: TransactionId, redo: Bytes) -> Result<Preparation, ResourceError> {
+        self.inner.vote(transaction, redo).await
+    }
+
+    async fn commit(&self, transaction: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {
+        self.note(transaction);
+        self.inner.commit(transaction, redo).await
+    }
+
+    async fn sync(&self) -> Result<(), ResourceError> {
+        self.inner.sync().await
+    }
+
+    async fn abort(&self, transaction: TransactionId, redo: Option<Bytes>) -> Result<(), ResourceError> {
+        self.note(transaction);
+        self.inner.abort(transaction, redo).await
+    }
+
+    async fn restore(&self, transaction: TransactionId, redo: Bytes) -> Result<(), ResourceError> {
+        self.inner.restore(transaction, redo).await
+    }
+
+    async fn prepared(&self) -> Result<Vec<TransactionId>, ResourceError> {
+        self.inner.prepared().await
+    }
+
+    async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
+        self.inner.forget(transactions).await
+    }
+
+    async fn lock_holders(&self, transaction: TransactionId) -> Result<Vec<LockHolder>, ResourceError> {
+        self.inner.lock_holders(transaction).await
+    }
+
+    fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {
+        let (inner, file) = (self.inner.shared_journal()?, self.promises.clone()?);
+        Some(Arc::new(PromiseLog { inner, file }))
+    }
+}
+
+/// The time of each transaction's first decision.
+pub(crate) fn read(file: &Path) -> io::Result<BTreeMap<TransactionId, Timestamp>> {
+    let text = fs::read_to_string(file)?;
+    let mut decisions = BTreeMap::new();
+    for line in text.lines() {
+        let entry = line.split_once(' ').and_then(|(time, transaction)| {
+            let time = Timestamp::from_unix_ms(time.parse().ok()?);
+            Some((transaction.parse().ok()?, time))
+        });
+        let Some((transaction, time)) = entry else {
+            let error = format!("{}: the line {line:?} is not a decision", file.display());
+            return Err(io::Error::new(io::ErrorKind::InvalidData, error));
+        };
+        decisions.entry(transaction).or_insert(time);
+    }
+    Ok(decisions)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_line_of_a_transaction_counts() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("decisions");
+        let [one, two] = [1, 2].map(|at| TransactionId::new(Timestamp::from_unix_ms(at), 0));
+        fs::write(&file, format!("100 {one}\n150 {two}\n900 {one}\n")).unwrap();
+        let [at_one, at_two] = [100, 150].map(Timestamp::from_unix_ms);
+        assert_eq!(
+            read(&file).unwrap(),
+            BTreeMap::from([(one, at_one), (two, at_two)])
+        );
+        fs::write(&file, format!("soon {one}\n")).unwrap();
+        assert!(read(&file).unwrap_err().to_string().contains("is not a decision"));
+    }
+
+    /// A resource manager without effects, which acknowledges everything.
+    struct Nothing;
+
+    impl ResourceManager for Nothing {
+        async fn prepare(&self, _: TransactionId, redo: Bytes) -> Result<Preparation, ResourceError> {
+            Ok(Preparation::Yes { redo })
+        }
+        async fn commit(&self, _: TransactionId, _: Bytes) -> Result<Durable, ResourceError> {
+            Ok(Durable::Already)
+        }
+        async fn abort(&self, _: TransactionId, _: Option<Bytes>) -> Result<(), ResourceError> {
+            Ok(())
+        }
+        async fn restore(&self, _: TransactionId, _: Bytes) -> Result<(), ResourceError> {
+            Ok(())
+        }
+    }
+
+    #[tokio::test]
+    async fn commits_and_aborts_are_recorded_across_restarts() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("decisions");
+        let transactions = [1, 2, 3].map(|at| TransactionId::new(Timestamp::from_unix_ms(at), 0));
+        let [committed, aborted, promised] = transactions;
+        let before = SystemClock.now();
+        for transaction in [committed, aborted] {
+            // Reopened each time, as after a kill.
+            let log = DecisionLog::new(Nothing, &file).unwrap();
+            log.prepare(promised, Bytes::new()).await.unwrap();
+            log.restore(promised, Bytes::new()).await.unwrap();
+            if transaction == committed {
+                log.commit(transaction, Bytes::new()).await.unwrap();
+            } else {
+                log.abort(transaction, None).await.unwrap();
+            }
+        }
+        let noted = read(&file).unwrap();
+        assert_eq!(noted.keys().copied().collect::<Vec<_>>(), [committed, aborted]);
+        assert!(
+            noted
+                .values()
+                .all(|time| (before..=SystemClock.now()).contains(time)),
+            "{noted:?}"
+        );
+    }
+}

@@ -1,0 +1,16 @@
+//! The participants: a bank with a journal, on PostgreSQL or on MariaDB, and its gRPC service.
+
+pub(crate) mod audit_locks;
+pub(crate) mod bank;
+pub(crate) mod bank_error;
+pub(crate) mod bank_files;
+pub mod bank_process;
+pub(crate) mod bank_request;
+pub(crate) mod books;
+pub(crate) mod decision_log;
+pub(crate) mod holds;
+pub(crate) mod mariadb_bank;
+pub(crate) mod postgres_bank;
+pub(crate) mod promise_log;
+pub(crate) mod resource_manager;
+pub(crate) mod service;

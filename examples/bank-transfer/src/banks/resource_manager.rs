@@ -1,0 +1,70 @@
+//! The bank's implementation of the participant library's resource manager.
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+use unanimo_core::TransactionId;
+use unanimo_participant::{Durable, LockHolder, Preparation, ResourceError, ResourceManager};
+use unanimo_table::TableError;
+
+use super::bank_request::{BankRequest, Redo};
+use crate::{Bank, BankError};
+
+impl ResourceManager for Bank {
+    async fn prepare(
+        &self,
+        transaction: TransactionId,
+        operation: Bytes,
+    ) -> Result<Preparation, ResourceError> {
+        Ok(match BankRequest::decode(&operation) {
+            Ok(BankRequest::Move(operation)) => self.prepare_move(transaction, operation).await?,
+            Ok(BankRequest::Check { account, at_least }) => self.check(account, at_least)?,
+            Ok(BankRequest::Audit { cut }) => self.prepare_audit(transaction, cut).await?,
+            Err(malformed) => Preparation::No {
+                reason: malformed.to_string(),
+            },
+        })
+    }
+
+    async fn commit(&self, transaction: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {
+        let newly_applied = match read_redo(transaction, &redo)? {
+            Redo::Move(operation) => self.apply(transaction, operation)?.then_some(operation),
+            Redo::Audited { total } => {
+                self.apply_audit(transaction, total)?;
+                None
+            }
+        };
+        let (sender, durable) = oneshot::channel();
+        let bank = self.clone();
+        // The callback settles the operation, because the future may be dropped before it completes. Lingering is safe: the
+        // participant's journal has the redo, and the initiator has its outcome.
+        self.checkpointer.durable_soon(move |result| {
+            if let (Some(operation), Ok(())) = (newly_applied, &result) {
+                bank.settle(operation);
+            }
+            let _ = sender.send(result);
+        });
+        let durable = durable.await.unwrap_or(Err(TableError::Closed));
+        durable.map_err(BankError::from)?;
+        Ok(Durable::Already)
+    }
+
+    async fn abort(&self, transaction: TransactionId, _redo: Option<Bytes>) -> Result<(), ResourceError> {
+        self.release(transaction);
+        Ok(())
+    }
+
+    async fn restore(&self, transaction: TransactionId, redo: Bytes) -> Result<(), ResourceError> {
+        Ok(self.restore_holds(transaction, read_redo(transaction, &redo)?)?)
+    }
+
+    async fn lock_holders(&self, transaction: TransactionId) -> Result<Vec<LockHolder>, ResourceError> {
+        let holders = self.holders_for(transaction).into_iter();
+        Ok(holders.map(LockHolder::Transaction).collect())
+    }
+}
+
+fn read_redo(transaction: TransactionId, redo: &[u8]) -> Result<Redo, BankError> {
+    Redo::decode(redo).map_err(|error| BankError::Mismatch {
+        what: format!("the redo of {transaction}: {error}"),
+    })
+}

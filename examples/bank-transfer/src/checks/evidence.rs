@@ -1,0 +1,278 @@
+//! Collects the evidence for the audit: over the wire, and from the files of the banks.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use local_processes::ProcessError;
+use thiserror::Error;
+use tokio::time::timeout;
+use tonic::{Response, Status};
+use unanimo_client::{CallError, Client, Decision, TransactionId};
+use unanimo_core::Timestamp;
+
+use super::audit::Evidence;
+use crate::database::{DatabaseError, Databases, Tables};
+use crate::harness::cluster::Cluster;
+use crate::harness::faults::InjectedFaults;
+use crate::harness::observer::Observer;
+use crate::workload::auditor::SubmittedAudit;
+use crate::workload::load::SubmittedTransfer;
+use crate::{
+    AccountId, BankFiles, BankFilesError, BankName, Cents, MAX_PAGE, Operation, opening_balances, wire,
+};
+
+/// Timeout of one query; a page of a ledger takes some milliseconds.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Concurrent queries of outcomes.
+const CONCURRENCY: usize = 64;
+
+/// The evidence is incomplete, so nothing can be concluded about any transfer.
+#[derive(Debug, Error)]
+pub enum EvidenceError {
+    /// A query of a bank failed, or its reply is malformed.
+    #[error("cannot query {bank}: {problem}")]
+    Bank {
+        /// The bank.
+        bank: BankName,
+        /// The problem.
+        problem: String,
+    },
+    /// A bank's database cannot be read.
+    #[error(transparent)]
+    Database(#[from] DatabaseError),
+    /// A bank cannot be terminated.
+    #[error(transparent)]
+    Process(#[from] ProcessError),
+    /// A bank's files cannot be read.
+    #[error("the files of {bank}: {source}")]
+    Files {
+        /// The bank.
+        bank: BankName,
+        /// The cause.
+        source: BankFilesError,
+    },
+    /// The coordinators do not answer.
+    #[error("cannot query the outcome of transaction {transaction}: {source}")]
+    Coordinators {
+        /// The transaction.
+        transaction: TransactionId,
+        /// The cause.
+        source: CallError,
+    },
+}
+
+/// Opens the accounts of the banks without a database.
+pub(crate) async fn load_accounts(observer: &Observer, databases: &Databases) -> Result<(), EvidenceError> {
+    for bank in BankName::ALL {
+        if databases.contains_key(&bank) {
+            continue;
+        }
+        let account = |(account, balance): (AccountId, Cents)| wire::Account {
+            account: account.to_string(),
+            balance_cents: balance.get(),
+        };
+        let request = wire::LoadAccountsRequest {
+            accounts: opening_balances(bank).map(account).collect(),
+        };
+        let mut client = observer.bank(bank);
+        ask(bank, client.load_accounts(request)).await?;
+    }
+    Ok(())
+}
+
+/// Queries all processes. All transactions have to be finished.
+pub(crate) async fn collect(
+    observer: &Observer,
+    client: &Client,
+    databases: &Databases,
+    submitted: Vec<SubmittedTransfer>,
+    audits: Vec<SubmittedAudit>,
+    injected: &InjectedFaults,
+) -> Result<Evidence, EvidenceError> {
+    let transfers = submitted.iter().map(|submitted| submitted.transaction);
+    let all = transfers
+        .chain(audits.iter().map(|audit| audit.transaction))
+        .collect();
+    let mut evidence = Evidence {
+        opening: BankName::ALL.into_iter().flat_map(opening_balances).collect(),
+        recorded: recorded(client, all).await?,
+        submitted,
+        audits,
+        ..Evidence::default()
+    };
+    for bank in BankName::ALL {
+        let tables = match databases.get(&bank) {
+            // Reads the database directly, not through the bank's program.
+            Some(database) => database.read().await?,
+            None => Tables {
+                accounts: accounts(observer, bank).await?,
+                ledger: ledger(observer, bank).await?,
+                sums: sums(observer, bank).await?,
+                ..Tables::default()
+            },
+        };
+        evidence.closing.extend(tables.accounts);
+        evidence.ledgers.insert(bank, tables.ledger);
+        evidence.sums.insert(bank, tables.sums);
+        evidence.repeated.insert(bank, tables.repeated);
+        let mut refused = injected.refused_messages.get(&bank).copied().unwrap_or(0);
+        for mut client in observer.processes_of(bank) {
+            let statistics = ask(bank, client.get_statistics(wire::GetStatisticsRequest {})).await?;
+            refused += statistics.violations;
+        }
+        evidence.refused_messages.insert(bank, refused);
+    }
+    Ok(evidence)
+}
+
+async fn recorded(
+    client: &Client,
+    transactions: Vec<TransactionId>,
+) -> Result<BTreeMap<TransactionId, Decision>, EvidenceError> {
+    let asked = transactions.into_iter().map(|transaction| async move {
+        let outcome = client.outcome(transaction, TIMEOUT).await;
+        let decision = outcome.map_err(|source| EvidenceError::Coordinators { transaction, source })?;
+        Ok(decision.map(|decision| (transaction, decision)))
+    });
+    let decided = stream::iter(asked).buffer_unordered(CONCURRENCY);
+    decided
+        .try_filter_map(async |decided| Ok(decided))
+        .try_collect()
+        .await
+}
+
+async fn accounts(observer: &Observer, bank: BankName) -> Result<BTreeMap<AccountId, Cents>, EvidenceError> {
+    let mut client = observer.bank(bank);
+    let mut accounts = BTreeMap::new();
+    let mut after = String::new();
+    loop {
+        let request = wire::ListAccountsRequest {
+            after,
+            limit: MAX_PAGE as u32,
+        };
+        let page = ask(bank, client.list_accounts(request)).await?.accounts;
+        let Some(last) = page.last() else {
+            return Ok(accounts);
+        };
+        after = last.account.clone();
+        for entry in page {
+            let account = entry.account.parse().map_err(|error| unreadable(bank, error))?;
+            let balance =
+                Cents::new(entry.balance_cents).ok_or_else(|| unreadable(bank, "a balance is too large"))?;
+            accounts.insert(account, balance);
+        }
+    }
+}
+
+async fn ledger(
+    observer: &Observer,
+    bank: BankName,
+) -> Result<BTreeMap<TransactionId, Operation>, EvidenceError> {
+    let mut client = observer.bank(bank);
+    let mut ledger = BTreeMap::new();
+    let mut after = String::new();
+    loop {
+        let request = wire::ListLedgerRequest {
+            after,
+            limit: MAX_PAGE as u32,
+        };
+        let page = ask(bank, client.list_ledger(request)).await?.entries;
+        let Some(last) = page.last() else {
+            return Ok(ledger);
+        };
+        after = last.transaction.clone();
+        for entry in page {
+            let transaction = entry
+                .transaction
+                .parse()
+                .map_err(|error| unreadable(bank, error))?;
+            let operation = entry
+                .operation
+                .ok_or_else(|| unreadable(bank, "an entry has no operation"))?;
+            ledger.insert(
+                transaction,
+                Operation::from_wire(&operation).map_err(|error| unreadable(bank, error))?,
+            );
+        }
+    }
+}
+
+async fn sums(observer: &Observer, bank: BankName) -> Result<BTreeMap<TransactionId, u64>, EvidenceError> {
+    let mut client = observer.bank(bank);
+    let mut sums = BTreeMap::new();
+    let mut after = String::new();
+    loop {
+        let request = wire::ListAuditsRequest {
+            after,
+            limit: MAX_PAGE as u32,
+        };
+        let page = ask(bank, client.list_audits(request)).await?.entries;
+        let Some(last) = page.last() else { return Ok(sums) };
+        after = last.transaction.clone();
+        for entry in page {
+            let transaction = entry.transaction.parse();
+            let transaction = transaction.map_err(|error| unreadable(bank, error))?;
+            sums.insert(transaction, entry.total_cents);
+        }
+    }
+}
+
+/// Terminates the banks and reads their files: prepared branches, and when they received the decisions.
+pub(crate) async fn read_bank_files(
+    cluster: &mut Cluster,
+) -> Result<BTreeMap<BankName, BankFiles>, EvidenceError> {
+    let mut files = BTreeMap::new();
+    for bank in BankName::ALL {
+        let mut folders = Vec::new();
+        for role in cluster.addresses().processes_of(bank) {
+            cluster.kill(role)?;
+            folders.push(cluster.data(role));
+        }
+        files.insert(bank, read_folders(bank, folders).await?);
+    }
+    Ok(files)
+}
+
+/// Reads the files in the folders of a bank's processes, which must not be running.
+pub(crate) async fn read_folders(bank: BankName, folders: Vec<PathBuf>) -> Result<BankFiles, EvidenceError> {
+    let mut files = BankFiles::default();
+    for folder in folders {
+        // Blocking: the files may have many megabytes.
+        let read = tokio::task::spawn_blocking(move || BankFiles::read(&folder)).await;
+        match read {
+            Ok(read) => files.add(read.map_err(|source| EvidenceError::Files { bank, source })?),
+            Err(error) => std::panic::resume_unwind(error.into_panic()),
+        }
+    }
+    Ok(files)
+}
+
+/// The branches that each bank had promised before any bank received a decision.
+pub(crate) fn early_promises(
+    files: &BTreeMap<BankName, BankFiles>,
+) -> BTreeMap<BankName, BTreeMap<TransactionId, Timestamp>> {
+    let promises = files.iter();
+    promises
+        .map(|(&bank, promises)| (bank, promises.before_decisions(files.values())))
+        .collect()
+}
+
+async fn ask<A>(
+    bank: BankName,
+    call: impl Future<Output = Result<Response<A>, Status>>,
+) -> Result<A, EvidenceError> {
+    match timeout(TIMEOUT, call).await {
+        Ok(Ok(reply)) => Ok(reply.into_inner()),
+        Ok(Err(status)) => Err(unreadable(bank, status.message())),
+        Err(_) => Err(unreadable(bank, format!("no answer within {TIMEOUT:?}"))),
+    }
+}
+
+fn unreadable(bank: BankName, problem: impl ToString) -> EvidenceError {
+    EvidenceError::Bank {
+        bank,
+        problem: problem.to_string(),
+    }
+}

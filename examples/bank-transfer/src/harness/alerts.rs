@@ -1,0 +1,94 @@
+//! A private Prometheus server that evaluates the alert rules during a run without faults, in which no alert may fire.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use local_processes::PrometheusServer;
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+use unanimo_coordinator::VERSION_AND_COMMIT;
+
+use crate::workload::progress::Progress;
+
+/// How long alerts may be active because the processes are starting.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_EVERY: Duration = Duration::from_millis(500);
+
+/// The alerts of a run.
+pub(crate) struct AlertWatch {
+    prometheus: PrometheusServer,
+    targets: usize,
+}
+
+impl AlertWatch {
+    /// Starts the server in this folder. It scrapes the targets, `host:port`, and evaluates the rules of a file.
+    pub(crate) fn start(rules: &Path, folder: &Path, targets: &[String]) -> Result<Self, String> {
+        let read = fs::read_to_string(rules);
+        let text = read.map_err(|error| format!("cannot read {} (--alerts): {error}", rules.display()))?;
+        let prometheus = PrometheusServer::start(&folder.join("prometheus"), targets, &text);
+        Ok(Self {
+            prometheus: prometheus.map_err(|error| error.to_string())?,
+            targets: targets.len(),
+        })
+    }
+
+    /// Watches until the load is over. Fails if an alert fires after the cluster has settled.
+    pub(crate) async fn stay_silent(&self, progress: &Progress) -> Result<(), String> {
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
+        while let Some(missing) = self.unsettled()? {
+            if progress.now().over || Instant::now() >= deadline {
+                return Err(format!("the cluster has not settled in time: {missing}"));
+            }
+            sleep(POLL_EVERY).await;
+        }
+        progress.say(&format!("no alert is active at {VERSION_AND_COMMIT}"));
+        while !progress.now().over {
+            let firing = alerts_in(&self.prometheus, &["firing"])?;
+            if !firing.is_empty() {
+                return Err(format!("alerts fire in a healthy cluster: {firing:?}"));
+            }
+            sleep(POLL_EVERY).await;
+        }
+        Ok(())
+    }
+
+    /// The reason why alerts do not count yet: a process is not scraped, or an alert is still active.
+    fn unsettled(&self) -> Result<Option<String>, String> {
+        let targets = ask(&self.prometheus, "targets")?;
+        let targets = targets["activeTargets"].as_array().into_iter().flatten();
+        let scraped = targets.filter(|target| target["health"] == "up").count();
+        if scraped < self.targets {
+            return Ok(Some(format!(
+                "{scraped} of {} processes are scraped",
+                self.targets
+            )));
+        }
+        let active = alerts_in(&self.prometheus, &["pending", "firing"])?;
+        Ok((!active.is_empty()).then(|| format!("these alerts are active: {active:?}")))
+    }
+}
+
+/// The alerts in one of these states, each with its subject.
+pub fn alerts_in(prometheus: &PrometheusServer, states: &[&str]) -> Result<BTreeSet<String>, String> {
+    let found = ask(prometheus, "alerts")?;
+    let alerts = found["alerts"].as_array().into_iter().flatten();
+    let in_state = alerts.filter(|alert| states.iter().any(|state| alert["state"] == *state));
+    let name = |alert: &Value| {
+        let labels = &alert["labels"];
+        let mut subjects = ["node", "participant", "consumer", "instance"].into_iter();
+        let subject = subjects.find_map(|label| labels[label].as_str());
+        let name = labels["alertname"].as_str().unwrap_or_default();
+        format!("{name} {}", subject.unwrap_or_default())
+    };
+    Ok(in_state.map(name).collect())
+}
+
+/// The `data` of a reply.
+fn ask(prometheus: &PrometheusServer, what: &str) -> Result<Value, String> {
+    let reply = prometheus.get(&format!("/api/v1/{what}"));
+    let reply = reply.ok_or("Prometheus does not answer")?;
+    let mut reply: Value = serde_json::from_str(&reply).map_err(|error| format!("{error}: {reply}"))?;
+    Ok(reply["data"].take())
+}

@@ -1,0 +1,280 @@
+//! Kills and restarts processes under load.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::panic::resume_unwind;
+use std::time::Duration;
+
+use local_processes::ProcessError;
+use thiserror::Error;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+use unanimo_core::Timestamp;
+use unanimo_proto::transport::{Clock as _, SystemClock};
+
+use super::cluster::{Cluster, Role};
+use super::observer::{Observer, POLL_EVERY};
+use super::schedule::{Extent, Fault, Schedule, Victim};
+use crate::BankName;
+use crate::database::{Database, DatabaseError};
+use crate::workload::progress::Progress;
+
+/// Timeout of an election, which usually takes less than a second.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often the processes are checked for exits.
+const CHECK_EVERY: Duration = Duration::from_millis(200);
+/// Delay before a postponed kill is retried.
+const KILL_RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// The injected faults.
+#[derive(Debug, Default)]
+pub struct InjectedFaults {
+    /// Leaders killed.
+    pub leader_kills: u64,
+    /// Banks killed.
+    pub participant_kills: u64,
+    /// Database servers killed.
+    pub database_kills: u64,
+    /// For each leader kill, the time without a leader.
+    pub without_leader: Vec<Duration>,
+    /// Start and end of each leader kill, by the wall clock.
+    pub leader_deaths: Vec<(Timestamp, Timestamp)>,
+    /// Protocol violations that each bank had counted when it was killed.
+    pub refused_messages: BTreeMap<BankName, u64>,
+}
+
+impl InjectedFaults {
+    /// Saves the number of violations that a process of a bank has counted, because a kill resets it. Violations after this
+    /// call are lost.
+    pub(crate) async fn keep_violations(&mut self, observer: &Observer, role: Role) {
+        let (Role::Bank(bank) | Role::FurtherBank(bank, _)) = role else {
+            return;
+        };
+        if let Some(statistics) = observer.statistics(role).await {
+            *self.refused_messages.entry(bank).or_default() += statistics.violations;
+        }
+    }
+}
+
+/// Faults could not be injected, or a process failed.
+#[derive(Debug, Error)]
+pub enum FaultError {
+    /// A process could not be started or killed, or exited unexpectedly.
+    #[error(transparent)]
+    Process(#[from] ProcessError),
+    /// A database server could not be started or killed.
+    #[error(transparent)]
+    Database(#[from] DatabaseError),
+    /// There is no leader to kill, or no new one was elected.
+    #[error("no leader within {LEADER_TIMEOUT:?}")]
+    NoLeader,
+}
+
+/// A killed process or database server that has not been restarted.
+enum KilledProcess {
+    Process(Role),
+    Database(Database),
+}
+
+impl KilledProcess {
+    /// Whether it is a process or the database server of a bank.
+    fn is_of_bank(&self) -> bool {
+        matches!(
+            self,
+            Self::Process(Role::Bank(_) | Role::FurtherBank(..)) | Self::Database(_)
+        )
+    }
+}
+
+impl fmt::Display for KilledProcess {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Process(role) => write!(f, "{role}"),
+            Self::Database(database) => write!(f, "the database of {}", database.bank()),
+        }
+    }
+}
+
+/// Carries out a schedule.
+pub struct Faults<'a> {
+    cluster: &'a mut Cluster,
+    observer: Observer,
+    schedule: Schedule,
+    progress: Progress,
+    extent: Extent,
+    started: Instant,
+    down: Vec<(Instant, KilledProcess)>,
+    /// The restarts of database servers, each until the server accepts connections.
+    database_restarts: JoinSet<Result<(), DatabaseError>>,
+    elections: JoinSet<Option<Duration>>,
+    injected: InjectedFaults,
+}
+
+impl<'a> Faults<'a> {
+    /// Prepares this schedule for a load of this extent, which starts with this call.
+    pub fn new(
+        cluster: &'a mut Cluster,
+        observer: Observer,
+        schedule: Schedule,
+        progress: Progress,
+        extent: Extent,
+    ) -> Self {
+        Self {
+            cluster,
+            observer,
+            schedule,
+            progress,
+            extent,
+            started: Instant::now(),
+            down: Vec::new(),
+            database_restarts: JoinSet::new(),
+            elections: JoinSet::new(),
+            injected: InjectedFaults::default(),
+        }
+    }
+
+    /// Kills and restarts until the load has ended and all processes run. Fails if a process exits unexpectedly.
+    pub async fn inject(mut self) -> Result<InjectedFaults, FaultError> {
+        let mut reached = self.progress.reached();
+        loop {
+            let now = *reached.borrow_and_update();
+            let percent = self.extent.percent(now.finished, self.started.elapsed());
+            while let Some(fault) = self.schedule.take_due(percent) {
+                self.kill(fault).await?;
+            }
+            if !now.over {
+                self.kill_again().await?;
+            }
+            self.restart_due()?;
+            self.cluster.check()?;
+            if now.over && self.down.is_empty() && self.database_restarts.is_empty() {
+                break;
+            }
+            let next_restart = self.down.iter().map(|(due, _)| *due).min();
+            // No kill follows the load, and one that is due would make the loop spin.
+            let next_kill = self.schedule.next_repeat().filter(|_| !now.over);
+            let next_kill = next_kill.map(|due| self.started + due);
+            let wake = [next_restart, next_kill]
+                .into_iter()
+                .flatten()
+                .fold(Instant::now() + CHECK_EVERY, Instant::min);
+            // Both futures are cancel-safe: the loop checks everything again.
+            tokio::select! {
+                changed = reached.changed(), if !now.over => {
+                    assert!(changed.is_ok(), "the progress holds the sender");
+                }
+                () = sleep_until(wake) => {}
+            }
+        }
+        while let Some(election) = self.elections.join_next().await {
+            let waited = election.ok().flatten().ok_or(FaultError::NoLeader)?;
+            self.injected.without_leader.push(waited);
+        }
+        Ok(self.injected)
+    }
+
+    /// Injects the repeated kills that are due, if enough other processes run.
+    async fn kill_again(&mut self) -> Result<(), FaultError> {
+        for victim in self.schedule.repeats_due(self.started.elapsed()) {
+            let can_spare = match victim {
+                Victim::Leader => self.observer.all_coordinators_caught_up().await,
+                Victim::Bank(_) | Victim::Database(_) => {
+                    self.database_restarts.is_empty()
+                        && !self.down.iter().any(|(_, killed)| killed.is_of_bank())
+                        && self.observer.all_banks_answer().await
+                }
+            };
+            // The current time, because the status queries take a while.
+            let now = self.started.elapsed();
+            if can_spare {
+                let fault = self.schedule.take_repeat(victim, now);
+                self.kill(fault).await?;
+            } else {
+                self.schedule.postpone(victim, now + KILL_RETRY_DELAY);
+            }
+        }
+        Ok(())
+    }
+
+    async fn kill(&mut self, fault: Fault) -> Result<(), FaultError> {
+        match fault.victim {
+            Victim::Leader => {
+                let role = Role::Coordinator(self.find_leader().await?);
+                let (observer, killed) = (self.observer.clone(), Instant::now());
+                let before = SystemClock.now();
+                self.kill_now(role, "the leader", fault.downtime)?;
+                self.injected.leader_deaths.push((before, SystemClock.now()));
+                self.injected.leader_kills += 1;
+                self.elections
+                    .spawn(async move { observer.until_leader(killed, LEADER_TIMEOUT).await });
+            }
+            Victim::Bank(bank) => {
+                // The processes of a bank are killed in turn.
+                let processes = self.cluster.addresses().processes_of(bank);
+                let role = processes[self.injected.participant_kills as usize / 2 % processes.len()];
+                self.injected.keep_violations(&self.observer, role).await;
+                self.kill_now(role, "a bank", fault.downtime)?;
+                self.injected.participant_kills += 1;
+            }
+            Victim::Database(bank) => {
+                if let Some(database) = self.cluster.databases().get(&bank).cloned() {
+                    database.kill().await?;
+                    self.killed(
+                        KilledProcess::Database(database),
+                        "a database server",
+                        fault.downtime,
+                    );
+                    self.injected.database_kills += 1;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn kill_now(&mut self, role: Role, what: &str, downtime: Duration) -> Result<(), FaultError> {
+        self.cluster.kill(role)?;
+        self.killed(KilledProcess::Process(role), what, downtime);
+        Ok(())
+    }
+
+    fn killed(&mut self, killed: KilledProcess, what: &str, downtime: Duration) {
+        let finished = self.progress.now().finished;
+        self.progress.say(&format!(
+            "after {finished} transfers: kill -9 of {killed}, {what}, for {downtime:?}"
+        ));
+        self.down.push((Instant::now() + downtime, killed));
+    }
+
+    /// Restarts what has been down long enough. A database server restarts in a task of its own, because its recovery may last
+    /// beyond the next kill.
+    fn restart_due(&mut self) -> Result<(), FaultError> {
+        let now = Instant::now();
+        let due: Vec<(Instant, KilledProcess)> = self.down.extract_if(.., |(due, _)| *due <= now).collect();
+        for (_, killed) in due {
+            self.progress.say(&format!("restarting {killed}"));
+            match killed {
+                KilledProcess::Process(role) => self.cluster.start_again(role)?,
+                KilledProcess::Database(database) => {
+                    self.database_restarts
+                        .spawn(async move { database.start_again().await });
+                }
+            }
+        }
+        while let Some(restarted) = self.database_restarts.try_join_next() {
+            restarted.unwrap_or_else(|panic| resume_unwind(panic.into_panic()))?;
+        }
+        Ok(())
+    }
+
+    /// Waits for a leader during an election.
+    async fn find_leader(&self) -> Result<u64, FaultError> {
+        let deadline = Instant::now() + LEADER_TIMEOUT;
+        while Instant::now() < deadline {
+            if let Some(leader) = self.observer.leader().await {
+                return Ok(leader.node);
+            }
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+        Err(FaultError::NoLeader)
+    }
+}

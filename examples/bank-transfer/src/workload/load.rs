@@ -1,0 +1,221 @@
+//! The initiator: submits every transfer and records the outcomes.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use hdrhistogram::Histogram;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use unanimo_client::{Client, Decision, SubmitError, TransactionId};
+use unanimo_core::{Operation, ParticipantId};
+
+use super::application::Application;
+use super::distribution::new_histogram;
+use super::generate::Generator;
+use super::progress::Progress;
+use crate::Transfer;
+use crate::operation::branches;
+
+/// The transfers to run.
+#[derive(Clone, Debug)]
+pub enum Work {
+    /// A list of transfers.
+    Listed(Vec<Transfer>),
+    /// Generated transfers, for a given time.
+    Generated {
+        /// The seed.
+        seed: u64,
+        /// How long new transfers are started.
+        lasting: Duration,
+    },
+}
+
+/// Options of the load.
+#[derive(Clone, Copy, Debug)]
+pub struct LoadOptions {
+    /// Transfers in flight.
+    pub in_flight: usize,
+    /// Timeout of one transfer, after which its outcome counts as unknown.
+    pub timeout: Duration,
+}
+
+/// The outcome that the initiator received.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SubmitOutcome {
+    /// A decision.
+    Decided(Decision),
+    /// Refused before it was started.
+    Refused(String),
+    /// No reply before the timeout: it may have committed or not.
+    Unknown(String),
+}
+
+impl SubmitOutcome {
+    /// The decision, if one was received.
+    pub(crate) fn decision(&self) -> Option<&Decision> {
+        match self {
+            Self::Decided(decision) => Some(decision),
+            Self::Refused(_) | Self::Unknown(_) => None,
+        }
+    }
+}
+
+/// A submitted transfer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SubmittedTransfer {
+    /// The requested transfer.
+    pub transfer: Transfer,
+    /// Its transaction id, the same for all retries.
+    pub transaction: TransactionId,
+    /// The received outcome.
+    pub received: SubmitOutcome,
+}
+
+/// The result of a load.
+#[derive(Debug)]
+pub struct Load {
+    /// Every submitted transfer, in the order of the rows.
+    pub submitted: Vec<SubmittedTransfer>,
+    /// Latency of each definite outcome, in microseconds.
+    pub latencies: Histogram<u64>,
+    /// Duration of the load.
+    pub elapsed: Duration,
+}
+
+impl Load {
+    /// Merges the results of this load and the next one.
+    pub(crate) fn followed_by(mut self, next: Self) -> Self {
+        self.submitted.extend(next.submitted);
+        // All histograms have the same bounds.
+        self.latencies += next.latencies;
+        self.elapsed += next.elapsed;
+        self
+    }
+}
+
+/// Submits transfers until all have an outcome. After the first timeout no more are started: the cluster is unavailable, and
+/// each would time out.
+pub async fn submit_all(
+    application: Application,
+    work: Work,
+    options: LoadOptions,
+    progress: &Progress,
+) -> Load {
+    let started = Instant::now();
+    let initiator = Arc::new(Initiator {
+        application,
+        rest: Mutex::new(RemainingWork::new(work, started)),
+        stopped: AtomicBool::new(false),
+        timeout: options.timeout,
+        progress: progress.clone(),
+    });
+    let mut workers = JoinSet::new();
+    for _ in 0..options.in_flight {
+        workers.spawn(Arc::clone(&initiator).work());
+    }
+    let mut answers: Vec<(SubmittedTransfer, Duration)> = Vec::new();
+    while let Some(worker) = workers.join_next().await {
+        match worker {
+            Ok(some) => answers.extend(some),
+            // A worker panicked: the set is only aborted when this future is dropped.
+            Err(error) => std::panic::resume_unwind(error.into_panic()),
+        }
+    }
+    let elapsed = started.elapsed();
+    progress.over();
+    answers.sort_by_key(|(submitted, _)| submitted.transfer.row);
+    let mut latencies = new_histogram();
+    for (submitted, latency) in &answers {
+        if matches!(submitted.received, SubmitOutcome::Decided(_)) {
+            latencies.saturating_record(u64::try_from(latency.as_micros()).unwrap_or(u64::MAX));
+        }
+    }
+    let submitted = answers.into_iter().map(|(submitted, _)| submitted).collect();
+    Load {
+        submitted,
+        latencies,
+        elapsed,
+    }
+}
+
+/// The transfers that are not started yet.
+enum RemainingWork {
+    Listed(std::vec::IntoIter<Transfer>),
+    Generated { generator: Generator, until: Instant },
+}
+
+impl RemainingWork {
+    fn new(work: Work, started: Instant) -> Self {
+        match work {
+            Work::Listed(transfers) => Self::Listed(transfers.into_iter()),
+            Work::Generated { seed, lasting } => Self::Generated {
+                generator: Generator::new(seed),
+                until: started + lasting,
+            },
+        }
+    }
+
+    fn next(&mut self) -> Option<Transfer> {
+        match self {
+            Self::Listed(transfers) => transfers.next(),
+            Self::Generated { generator, until } if Instant::now() < *until => generator.next(),
+            Self::Generated { .. } => None,
+        }
+    }
+}
+
+/// State shared by the workers.
+struct Initiator {
+    application: Application,
+    rest: Mutex<RemainingWork>,
+    stopped: AtomicBool,
+    timeout: Duration,
+    progress: Progress,
+}
+
+impl Initiator {
+    /// Submits transfers sequentially until none is left.
+    async fn work(self: Arc<Self>) -> Vec<(SubmittedTransfer, Duration)> {
+        let mut answers = Vec::new();
+        while !self.stopped.load(Ordering::Relaxed) && !self.progress.now().enough {
+            let next = self.rest.lock().unwrap_or_else(PoisonError::into_inner).next();
+            let Some(transfer) = next else { break };
+            let started = Instant::now();
+            let submitted = self.submit(transfer).await;
+            if let SubmitOutcome::Unknown(_) = submitted.received {
+                self.stopped.store(true, Ordering::Relaxed);
+            }
+            answers.push((submitted, started.elapsed()));
+            self.progress.finished_one();
+        }
+        answers
+    }
+
+    async fn submit(&self, transfer: Transfer) -> SubmittedTransfer {
+        // The client retries with the same id, so the transfer is applied at most once.
+        let client = self.application.client().await;
+        let transaction = client.new_transaction();
+        let branches = branches(transfer.from, transfer.to, transfer.amount);
+        let received = submit(&client, transaction, branches, self.timeout).await;
+        SubmittedTransfer {
+            transfer,
+            transaction,
+            received,
+        }
+    }
+}
+
+/// Submits a transaction and waits for its outcome or the timeout.
+pub(crate) async fn submit(
+    client: &Client,
+    transaction: TransactionId,
+    branches: Vec<(ParticipantId, Operation)>,
+    timeout: Duration,
+) -> SubmitOutcome {
+    match client.submit(transaction, branches, timeout).await {
+        Ok(decision) => SubmitOutcome::Decided(decision),
+        Err(error @ SubmitError::Refused { .. }) => SubmitOutcome::Refused(error.to_string()),
+        Err(error) => SubmitOutcome::Unknown(error.to_string()),
+    }
+}

@@ -1,0 +1,134 @@
+//! The requests of initiators and the outcomes that they received, against which a run is checked.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use unanimo_core::{ParticipantId, TransactionId};
+
+use super::bank::Changes;
+use super::history::{Answer, History, Invocation};
+use crate::decided::DecisionObserver;
+use crate::notes::Notes;
+
+/// All requests. A clone is another handle.
+#[derive(Clone)]
+pub(crate) struct Ledger {
+    notes: Notes,
+    decided: DecisionObserver,
+    history: History,
+    asked: Arc<Mutex<BTreeMap<TransactionId, RequestedTransaction>>>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct RequestedTransaction {
+    pub(crate) branches: BTreeMap<ParticipantId, Changes>,
+    /// Number of submissions.
+    pub(crate) submitted: u64,
+    pub(crate) answers: Vec<Answer>,
+}
+
+impl Ledger {
+    pub(crate) fn new(decided: DecisionObserver) -> Self {
+        Self {
+            notes: decided.notes(),
+            decided,
+            history: History::default(),
+            asked: Arc::default(),
+        }
+    }
+
+    /// Records a submission.
+    pub(crate) fn submit(
+        &self,
+        who: &str,
+        transaction: TransactionId,
+        branches: &BTreeMap<ParticipantId, Changes>,
+    ) -> Invocation {
+        let mut asked = self.lock();
+        let entry = asked.entry(transaction).or_insert_with(|| RequestedTransaction {
+            branches: branches.clone(),
+            submitted: 0,
+            answers: Vec::new(),
+        });
+        entry.submitted += 1;
+        let times = entry.submitted;
+        drop(asked);
+        let writers = branches.iter().filter(|(_, changes)| !changes.0.is_empty());
+        let writers = writers.map(|(participant, _)| participant.to_string());
+        self.decided.expect(transaction, writers.collect());
+        if times > 1 {
+            self.notes.count("submitted_again");
+        }
+        self.notes.trace(
+            who,
+            format!("{transaction} is submitted ({times}): {}", BranchList(branches)),
+        );
+        self.history.invoke(self.notes.now(), transaction, branches)
+    }
+
+    /// Records the answer to a call.
+    pub(crate) fn complete(
+        &self,
+        who: &str,
+        transaction: TransactionId,
+        invoked: &Invocation,
+        answer: Answer,
+    ) {
+        self.history.complete(self.notes.now(), invoked, &answer);
+        self.answer(who, transaction, answer);
+    }
+
+    pub(crate) fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// Records the answer of a transaction.
+    pub(crate) fn answer(&self, who: &str, transaction: TransactionId, answer: Answer) {
+        self.notes
+            .trace(who, format!("{transaction} is answered: {answer:?}"));
+        self.notes.count(match &answer {
+            Answer::Committed => "told_committed",
+            Answer::Aborted(_) => "told_aborted",
+            Answer::Refused(_) => "told_refused",
+            Answer::Unknown(_) => "told_unknown",
+        });
+        if answer.is_outcome() {
+            self.decided
+                .check_received(who, transaction, answer == Answer::Committed);
+        }
+        if let Some(asked) = self.lock().get_mut(&transaction) {
+            asked.answers.push(answer);
+        }
+    }
+
+    /// Whether an initiator has received its outcome.
+    pub(crate) fn has_outcome(&self, transaction: TransactionId) -> bool {
+        let asked = self.lock();
+        let answers = asked.get(&transaction).map(|asked| asked.answers.as_slice());
+        answers.unwrap_or_default().iter().any(Answer::is_outcome)
+    }
+
+    /// All requests.
+    pub(crate) fn all(&self) -> BTreeMap<TransactionId, RequestedTransaction> {
+        self.lock().clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<TransactionId, RequestedTransaction>> {
+        self.asked.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+struct BranchList<'a>(&'a BTreeMap<ParticipantId, Changes>);
+
+impl std::fmt::Display for BranchList<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        for (participant, changes) in self.0 {
+            write!(
+                f,
+                "{participant}[{}] ",
+                String::from_utf8_lossy(&changes.encode())
+            )?;
+        }
+        Ok(())
+    }
+}

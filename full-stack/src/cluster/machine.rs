@@ -1,0 +1,196 @@
+//! A machine with a coordinator node or a participant: its disks, its clock, and the state of its process.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use std::time::Duration;
+
+use unanimo_journal::{Lose, SimulatedDisk};
+use unanimo_participant::Participant;
+use unanimo_table::MemoryTable;
+
+use super::bank::{Bank, Vault};
+use crate::draw::Draw;
+use crate::environment::clock::HostClock;
+use crate::environment::disk::WatchedDisk;
+use crate::environment::failure::{FailingTable, Failure, Part};
+use crate::notes::Notes;
+
+/// A machine. A clone is another handle. Its disks survive restarts.
+#[derive(Clone)]
+pub(crate) struct Machine {
+    pub(crate) name: Arc<str>,
+    /// A coordinator's membership markers.
+    pub(crate) folder: WatchedDisk,
+    /// Raft's log, or a participant's journal.
+    pub(crate) journal: WatchedDisk,
+    pub(crate) snapshots: WatchedDisk,
+    /// The decision table, or the branch table.
+    pub(crate) table: FailingTable,
+    /// The data of a participant's service.
+    pub(crate) vault: Option<Vault>,
+    pub(crate) clock: HostClock,
+    run: Arc<Mutex<MachineRun>>,
+    /// Messages that its participant has refused as protocol violations, over all restarts.
+    refused: Arc<AtomicU64>,
+    seed: u64,
+}
+
+/// One run of the machine, from a restart to the next.
+#[derive(Default)]
+struct MachineRun {
+    number: u64,
+    /// Why the process has stopped, if it has.
+    ended: Option<String>,
+    participant: Option<(Participant, Bank)>,
+    /// The operation of the journal's disk at which the power fails.
+    power_off_at: Option<u64>,
+}
+
+impl Machine {
+    pub(crate) fn new(seed: u64, name: &str, vault: Option<Vault>, notes: &Notes) -> Self {
+        let name: Arc<str> = name.into();
+        let failure = |part| Failure::new(notes, &name, part);
+        Self {
+            folder: WatchedDisk::new(failure(Part::Folder)),
+            journal: WatchedDisk::new(failure(Part::Journal)),
+            snapshots: WatchedDisk::new(failure(Part::Snapshots)),
+            table: FailingTable {
+                table: MemoryTable::new(),
+                failure: failure(Part::Table),
+            },
+            name,
+            vault,
+            clock: HostClock::default(),
+            run: Arc::default(),
+            refused: Arc::default(),
+            seed,
+        }
+    }
+
+    /// Restarts the machine. Returns the number of the run, and its random stream.
+    pub(crate) fn start_run(&self) -> (u64, Draw) {
+        let mut run = self.lock();
+        let number = run.number + 1;
+        *run = MachineRun {
+            number,
+            ..MachineRun::default()
+        };
+        for failure in self.failures() {
+            failure.forget();
+        }
+        (number, self.draw(number, "life"))
+    }
+
+    pub(crate) fn set_participant(&self, participant: Participant, bank: Bank) {
+        self.lock().participant = Some((participant, bank));
+    }
+
+    pub(crate) fn participant(&self) -> Option<(Participant, Bank)> {
+        self.lock().participant.clone()
+    }
+
+    /// Adds the violations that a participant has counted since its start.
+    pub(crate) fn add_refused(&self, messages: u64) {
+        self.refused.fetch_add(messages, Ordering::Relaxed);
+    }
+
+    pub(crate) fn refused(&self) -> u64 {
+        self.refused.load(Ordering::Relaxed)
+    }
+
+    /// Records that the process has stopped.
+    pub(crate) fn end_run(&self, reason: impl Into<String>) {
+        self.lock().ended = Some(reason.into());
+    }
+
+    /// Why the process has stopped, if it has.
+    pub(crate) fn ended(&self) -> Option<String> {
+        self.lock().ended.clone()
+    }
+
+    /// The time of a storage failure after which the process has to exit, if any.
+    pub(crate) fn failed_since(&self) -> Option<Duration> {
+        self.failures().into_iter().filter_map(Failure::since).min()
+    }
+
+    /// Schedules a power failure after this many operations of the journal's disk.
+    pub(crate) fn cut_power_in(&self, operations: u64) {
+        let at = self.journal.disk.operations() + operations;
+        self.journal.disk.power_off_at_operation(at);
+        self.lock().power_off_at = Some(at);
+    }
+
+    /// Whether the scheduled power failure has occurred.
+    pub(crate) fn has_lost_power(&self) -> bool {
+        let at = self.lock().power_off_at;
+        at.is_some_and(|at| self.journal.disk.operations() >= at)
+    }
+
+    /// Schedules a failed sync of this part. For a table, the next checkpoint or write fails instead.
+    pub(crate) fn fail_sync_in(&self, part: Part, syncs: u64, data_is_gone: bool) {
+        let lose = if data_is_gone { Lose::Data } else { Lose::Nothing };
+        match part {
+            Part::Journal => self.journal.disk.fail_nth_sync(syncs, lose),
+            Part::Folder => self.folder.disk.fail_nth_sync(syncs, lose),
+            Part::Snapshots => self.snapshots.disk.fail_nth_sync(syncs, lose),
+            Part::Table if data_is_gone => self.table.table.fail_next_apply(),
+            Part::Table => self.table.table.fail_next_checkpoint(),
+        }
+    }
+
+    /// Stops all writes to the disks. Called before the process is dropped, because its destructors write, unlike those of a
+    /// killed process.
+    pub(crate) fn stop_disks(&self) {
+        for disk in self.disks() {
+            disk.power_off_at_operation(0);
+        }
+        self.lock().participant = None;
+    }
+
+    /// Simulates a kill: written data remains.
+    pub(crate) fn after_kill(&self) {
+        for disk in self.disks() {
+            disk.power_on();
+        }
+        self.crash_tables();
+    }
+
+    /// Simulates a power loss: unsynced data may be lost partially or completely.
+    pub(crate) fn after_power_loss(&self) {
+        let mut draw = self.draw(self.lock().number, "power loss");
+        for disk in self.disks() {
+            disk.crash(draw.number());
+        }
+        for disk in [&self.folder, &self.journal, &self.snapshots] {
+            disk.rescan();
+        }
+        self.crash_tables();
+    }
+
+    fn crash_tables(&self) {
+        let mut draw = self.draw(self.lock().number, "tables");
+        self.table.table.crash(draw.number());
+        if let Some(vault) = &self.vault {
+            vault.table.crash(draw.number());
+        }
+    }
+
+    fn disks(&self) -> [&SimulatedDisk; 3] {
+        [&self.folder.disk, &self.journal.disk, &self.snapshots.disk]
+    }
+
+    fn failures(&self) -> [&Failure; 4] {
+        let [folder, journal, snapshots] =
+            [&self.folder, &self.journal, &self.snapshots].map(|disk| &disk.failure);
+        [folder, journal, snapshots, &self.table.failure]
+    }
+
+    fn draw(&self, run: u64, purpose: &str) -> Draw {
+        Draw::new(self.seed, &format!("{} {run} {purpose}", self.name))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, MachineRun> {
+        self.run.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,66 @@
+//! Polls the status of the coordinators, and checks that each term has one leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use unanimo_proto::transport::Connector;
+use unanimo_proto::v1::{GetStatusRequest, admin_client::AdminClient};
+
+use super::hosts::CLUSTER;
+use crate::environment::network::{SimulatedConnector, address};
+use crate::notes::Notes;
+use crate::plan::Plan;
+
+const EVERY: Duration = Duration::from_millis(100);
+
+/// Polls every coordinator until the end of the run.
+pub(crate) async fn observe(
+    plan: Arc<Plan>,
+    notes: Notes,
+    leader: Arc<AtomicU64>,
+) -> Result<(), Box<dyn Error>> {
+    let mut nodes = Vec::new();
+    for host in plan.coordinator_hosts() {
+        nodes.push(AdminClient::new(SimulatedConnector.channel(&address(&host))?));
+    }
+    // A term with two leaders would invalidate all other checks.
+    let mut leaders: BTreeMap<u64, u64> = BTreeMap::new();
+    let mut snapshots: BTreeSet<(u64, u64)> = BTreeSet::new();
+    loop {
+        for node in &mut nodes {
+            let request = GetStatusRequest {
+                cluster: CLUSTER.to_owned(),
+                omit_participants: true,
+                participants_after: String::new(),
+            };
+            let Ok(Ok(reply)) = tokio::time::timeout(EVERY, node.get_status(request)).await else {
+                continue;
+            };
+            let status = reply.into_inner();
+            if status.snapshot_index > 0 && snapshots.insert((status.node, status.snapshot_index)) {
+                notes.count("snapshot_taken");
+            }
+            if !status.ready {
+                continue;
+            }
+            leader.store(status.node, Ordering::Relaxed);
+            match leaders.insert(status.epoch, status.node) {
+                None => {
+                    notes.trace("o", format!("n{} leads in term {}", status.node, status.epoch));
+                    if leaders.len() > 1 {
+                        notes.count("leader_changed");
+                    }
+                }
+                Some(known) if known != status.node => {
+                    let what = format!("n{known} and n{} lead in term {}", status.node, status.epoch);
+                    notes.violate("two_leaders", what);
+                }
+                Some(_) => {}
+            }
+        }
+        tokio::time::sleep(EVERY).await;
+    }
+}

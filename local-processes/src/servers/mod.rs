@@ -1,0 +1,13 @@
+//! Private servers for tests and examples: databases, brokers and Prometheus, each with a folder and a port of its own.
+
+pub(crate) mod kafka;
+pub(crate) mod mariadb;
+pub(crate) mod nats;
+pub(crate) mod postgres;
+pub(crate) mod prometheus;
+pub(crate) mod python;
+pub(crate) mod rabbitmq;
+pub(crate) mod redis;
+pub(crate) mod server;
+pub(crate) mod server_certificates;
+pub(crate) mod sqs;

@@ -1,0 +1,202 @@
+//! The branches of the participant's current run, in memory.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use unanimo_participant::{Bytes, TransactionId};
+
+use crate::connections::session::Session;
+
+/// A branch that may have locks or changes at the server.
+pub(crate) enum Branch {
+    /// Operations have run in its SQL transaction, which is open.
+    Open(Session),
+    /// The SQL transaction is open, and the operation is kept in memory until it is stored with the promise.
+    Held(Session, Bytes),
+    /// A call is running.
+    Working,
+    /// A call has ended without a result: it was dropped, panicked, timed out, or lost its connection. The server may still execute the
+    /// last statement, such as a commit or `XA PREPARE`, on the connection with this id.
+    Interrupted(u32),
+    /// The branch has voted Yes. An XA branch stays on the connection that prepared it until other operations need that
+    /// connection.
+    Promised(Option<Session>),
+    /// A reservation that has voted Yes, with its operation. No commit has begun.
+    Reserved(Bytes),
+    /// A promise that is being rolled back. The server may have completed the rollback already.
+    RollingBack(Option<Session>),
+    /// An earlier run has prepared the branch, and may have rolled it back without a durable record.
+    Earlier,
+}
+
+/// The branches of the current run.
+#[derive(Clone, Default)]
+pub(crate) struct Branches(Arc<Mutex<HashMap<TransactionId, Branch>>>);
+
+/// A running call. If it is dropped before [`finish`](Self::finish), the branch is interrupted.
+pub(crate) struct Call {
+    branches: Branches,
+    transaction: TransactionId,
+    connection: Option<u32>,
+}
+
+impl Branches {
+    /// Records that a call runs for the branch, on the connection with this id.
+    pub(crate) fn call(&self, transaction: TransactionId, connection: u32) -> Call {
+        self.lock().insert(transaction, Branch::Working);
+        Call {
+            branches: self.clone(),
+            transaction,
+            connection: Some(connection),
+        }
+    }
+
+    /// Takes the open SQL transaction of a branch.
+    pub(crate) fn take_open(&self, transaction: TransactionId) -> Option<Session> {
+        let mut branches = self.lock();
+        match branches.remove(&transaction)? {
+            Branch::Open(session) => Some(session),
+            other => {
+                branches.insert(transaction, other);
+                None
+            }
+        }
+    }
+
+    /// Takes the open SQL transaction of a branch with its operation.
+    pub(crate) fn take_held(&self, transaction: TransactionId) -> Option<(Session, Bytes)> {
+        let mut branches = self.lock();
+        match branches.remove(&transaction)? {
+            Branch::Held(session, operation) => Some((session, operation)),
+            other => {
+                branches.insert(transaction, other);
+                None
+            }
+        }
+    }
+
+    /// Takes the operation of a reservation for its first commit.
+    pub(crate) fn take_reserved(&self, transaction: TransactionId) -> Option<Bytes> {
+        let mut branches = self.lock();
+        let branch = branches.get_mut(&transaction)?;
+        let Branch::Reserved(operation) = branch else {
+            return None;
+        };
+        let operation = std::mem::take(operation);
+        *branch = Branch::Promised(None);
+        Some(operation)
+    }
+
+    /// Takes the connection that has prepared a branch.
+    pub(crate) fn take_prepared(&self, transaction: TransactionId) -> Option<Session> {
+        match self.lock().get_mut(&transaction)? {
+            Branch::Promised(session) | Branch::RollingBack(session) => session.take(),
+            _ => None,
+        }
+    }
+
+    /// Takes the connection of an arbitrary prepared branch.
+    pub(crate) fn take_any_prepared(&self) -> Option<Session> {
+        let mut branches = self.lock();
+        branches.values_mut().find_map(|branch| match branch {
+            Branch::Promised(session) => session.take(),
+            _ => None,
+        })
+    }
+
+    /// Adds a promise of an earlier run.
+    pub(crate) fn insert_earlier(&self, transaction: TransactionId) {
+        let mut branches = self.lock();
+        branches.entry(transaction).or_insert(Branch::Earlier);
+    }
+
+    /// Marks a promise as being rolled back, so that the sweep does not report it as lost.
+    pub(crate) fn expect_rollback(&self, transaction: TransactionId) {
+        if let Some(branch) = self.lock().get_mut(&transaction) {
+            let session = match branch {
+                Branch::Promised(session) => session.take(),
+                Branch::Reserved(_) => None,
+                _ => return,
+            };
+            *branch = Branch::RollingBack(session);
+        }
+    }
+
+    pub(crate) fn remove(&self, transaction: TransactionId) {
+        self.lock().remove(&transaction);
+    }
+
+    /// The connection id, if the branch was interrupted.
+    pub(crate) fn interrupted(&self, transaction: TransactionId) -> Option<u32> {
+        match self.lock().get(&transaction)? {
+            Branch::Interrupted(connection) => Some(*connection),
+            _ => None,
+        }
+    }
+
+    /// All interrupted branches.
+    pub(crate) fn all_interrupted(&self) -> Vec<TransactionId> {
+        self.filter(|branch| matches!(branch, Branch::Interrupted(_)))
+    }
+
+    /// The promises of this run that are not being rolled back.
+    pub(crate) fn promised(&self) -> Vec<TransactionId> {
+        self.filter(|branch| matches!(branch, Branch::Promised(_) | Branch::Reserved(_)))
+    }
+
+    pub(crate) fn is_known(&self, transaction: TransactionId) -> bool {
+        self.lock().contains_key(&transaction)
+    }
+
+    fn filter(&self, holds: impl Fn(&Branch) -> bool) -> Vec<TransactionId> {
+        let branches = self.lock();
+        let matching = branches.iter().filter(|(_, branch)| holds(branch));
+        matching.map(|(transaction, _)| *transaction).collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<TransactionId, Branch>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Call {
+    /// Ends the call with the new state of the branch. None if the branch has neither locks nor changes.
+    pub(crate) fn finish(mut self, branch: Option<Branch>) {
+        self.connection = None;
+        match branch {
+            Some(branch) => drop(self.branches.lock().insert(self.transaction, branch)),
+            None => self.branches.remove(self.transaction),
+        }
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        if let Some(connection) = self.connection.take() {
+            let interrupted = Branch::Interrupted(connection);
+            self.branches.lock().insert(self.transaction, interrupted);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use unanimo_core::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn a_promise_that_is_being_rolled_back_is_not_reported_as_lost() {
+        let branches = Branches::default();
+        let promises = [1, 2].map(|number| TransactionId::new(Timestamp::from_unix_ms(1), number));
+        branches.call(promises[0], 1).finish(Some(Branch::Promised(None)));
+        let reservation = Branch::Reserved(Bytes::new());
+        branches.call(promises[1], 1).finish(Some(reservation));
+        assert_eq!(branches.promised().len(), 2);
+        for promise in promises {
+            branches.expect_rollback(promise);
+            assert!(branches.is_known(promise));
+        }
+        assert!(branches.promised().is_empty());
+    }
+}

@@ -1,0 +1,391 @@
+//! The journal that several processes of a participant share: implements [`SharedJournal`] on the tables of [`tables`].
+
+use std::time::Duration;
+
+use mysql_async::Params;
+use mysql_async::Row;
+use tokio::time::{Instant, sleep, timeout};
+use unanimo_core::table::{ClusterIdentity, Witness};
+use unanimo_core::{BUSY, Generation, Position, RequestHash};
+use unanimo_participant::shared_journal::{
+    CLOSED, JournalFuture, Lookup, Promise, SharedJournal, SharedState, UNREGISTERED,
+};
+use unanimo_participant::{Bytes, Preparation, ResourceError, TransactionId};
+
+use super::branches::{Branch, Call};
+use super::database::{BATCH, Database, TIMEOUT, answer, no_answer, unavailable, with_timeout};
+use crate::connections::failure::Failure;
+use crate::connections::session::{Session, Start};
+use crate::journal::{LivenessLock, tables};
+
+/// Interval at which an operation checks whether the cluster has confirmed the data.
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Age in seconds at which a promise counts as orphaned: a healthy cluster decides earlier, so the promise's process may be dead.
+const ORPHAN_AGE_SECONDS: u32 = 2;
+
+/// The journal's data about a transaction.
+pub(crate) struct JournalEntry {
+    /// Whether this process is alive in the current generation, and the cluster has confirmed it.
+    is_current: bool,
+    closed: Option<TransactionId>,
+    /// Whether a process works on the transaction.
+    is_locked: bool,
+    /// None if no process has promised the transaction.
+    promise: Option<PromiseState>,
+}
+
+enum PromiseState {
+    Waiting { position: Position, record: Bytes },
+    Committed { request: RequestHash },
+    Cancelled,
+}
+
+impl SharedJournal for Database {
+    fn attend<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState> {
+        Box::pin(async move {
+            let shared_state = self.journal.read_shared_state(&self.target, &self.names, address);
+            let shared_state = timeout(TIMEOUT, shared_state).await.map_err(|_| no_answer())?;
+            shared_state.map_err(unavailable)
+        })
+    }
+
+    fn confirm(&self, generation: Generation, identity: Option<ClusterIdentity>) -> JournalFuture<'_, ()> {
+        Box::pin(async move {
+            let confirm = tables::confirm(&self.names, generation, identity);
+            self.execute::<Row>(&confirm).await?;
+            self.journal.confirm(generation);
+            Ok(())
+        })
+    }
+
+    fn leave(&self) -> JournalFuture<'_, ()> {
+        Box::pin(async move {
+            let left = timeout(TIMEOUT, self.journal.leave(&self.names)).await;
+            left.map_err(|_| no_answer())?.map_err(unavailable)
+        })
+    }
+
+    fn promise(
+        &self,
+        transaction: TransactionId,
+        request: RequestHash,
+        record: Bytes,
+    ) -> JournalFuture<'_, Promise> {
+        Box::pin(self.commit_reservation(transaction, request, record))
+    }
+
+    fn find(&self, transaction: TransactionId) -> JournalFuture<'_, Lookup> {
+        Box::pin(self.find_in_journal(transaction))
+    }
+
+    fn lock(&self, transaction: TransactionId) -> JournalFuture<'_, ()> {
+        Box::pin(async move {
+            let deadline = Instant::now() + self.operation_timeout;
+            let begun = self.begin_locked(transaction, deadline).await?;
+            let (session, call) = begun.ok_or_else(|| unavailable("all database connections are in use"))?;
+            call.finish(Some(Branch::Held(session, Bytes::new())));
+            Ok(())
+        })
+    }
+
+    fn unlock(&self, transaction: TransactionId) -> JournalFuture<'_, bool> {
+        Box::pin(async move {
+            let Some((session, _)) = self.branches.take_held(transaction) else {
+                return Ok(false);
+            };
+            let call = self.branches.call(transaction, session.connection_id());
+            let unlocked = with_timeout(session.run(&self.rollback_statements(transaction))).await;
+            let is_unlocked = matches!(unlocked, Ok(Ok(())));
+            if is_unlocked {
+                session.end();
+                call.finish(None);
+            }
+            Ok(is_unlocked)
+        })
+    }
+
+    fn open_promises(&self) -> JournalFuture<'_, Vec<TransactionId>> {
+        Box::pin(self.waiting(ORPHAN_AGE_SECONDS))
+    }
+
+    fn settle(&self, transaction: TransactionId, request: RequestHash) -> JournalFuture<'_, ()> {
+        Box::pin(async move {
+            let settle = tables::settle(&self.names, transaction, request);
+            self.execute::<Row>(&settle).await.map(drop)
+        })
+    }
+
+    fn sync(&self) -> JournalFuture<'_, Witness> {
+        Box::pin(async move {
+            let liveness = self.journal.confirmed().ok_or_else(unregistered)?;
+            let before = self.journal.position();
+            let drawn: Vec<u64> = self.execute(&tables::sync(&self.names, &liveness)).await?;
+            match drawn.first() {
+                Some(&position) if position > 0 => self.journal.take(&liveness, position, before),
+                _ => Err(self.lost(&liveness)),
+            }
+        })
+    }
+
+    fn close_below(&self, below: TransactionId) -> JournalFuture<'_, ()> {
+        Box::pin(async move {
+            self.execute::<Row>(&tables::close(&self.names, below)).await?;
+            // Stores a higher position first, because the rows to delete may have the highest one.
+            self.sync().await?;
+            let delete = tables::delete_closed(&self.names, below, BATCH);
+            while self.change(&delete, Params::Empty).await? == BATCH {}
+            Ok(())
+        })
+    }
+}
+
+impl Database {
+    /// Records that this process has lost its liveness lock. Also closes idle connections, because after a failover the address may lead
+    /// to another server. The next heartbeat opens a new connection.
+    fn lost(&self, liveness: &LivenessLock) -> ResourceError {
+        self.journal.lost(liveness);
+        self.operations.clear();
+        self.finishing.clear();
+        self.holds.clear();
+        unregistered()
+    }
+
+    /// Opens the SQL transaction of an operation, and locks the branch for this process. None if all connections are in use.
+    /// After a restart of the server it waits until the cluster has confirmed the data.
+    pub(crate) async fn begin_locked(
+        &self,
+        transaction: TransactionId,
+        deadline: Instant,
+    ) -> Result<Option<(Session, Call)>, ResourceError> {
+        loop {
+            if let Some(liveness) = self.journal.confirmed() {
+                let locks = tables::locks(&self.names, transaction, &liveness);
+                let start = Start::EarlyWith(tables::LOCK_BRANCH, &locks);
+                let begun = self.begin_reading::<(bool, bool)>(transaction, start, deadline);
+                let Some((session, call, found)) = begun.await? else {
+                    return Ok(None);
+                };
+                let (is_locked, is_alive) = found.first().copied().unwrap_or_default();
+                if is_locked && is_alive {
+                    return Ok(Some((session, call)));
+                }
+                self.roll_back(session, &self.rollback_statements(transaction))
+                    .await?;
+                call.finish(None);
+                if is_alive {
+                    return Err(ResourceError::elsewhere());
+                }
+                self.lost(&liveness);
+            }
+            if Instant::now() > deadline {
+                return Err(unregistered());
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// The statements that end the SQL transaction of an operation without a promise.
+    pub(crate) fn rollback_statements(&self, transaction: TransactionId) -> String {
+        match self.names.shares_journal {
+            false => "rollback".to_owned(),
+            true => format!("rollback; {}", tables::unlock_branch(&self.names, transaction)),
+        }
+    }
+
+    async fn commit_reservation(
+        &self,
+        transaction: TransactionId,
+        request: RequestHash,
+        record: Bytes,
+    ) -> Result<Promise, ResourceError> {
+        let no = |reason| Ok(Promise::No { reason });
+        let Some((mut session, operation)) = self.branches.take_held(transaction) else {
+            return no(format!("{BUSY} its SQL transaction has ended"));
+        };
+        let call = self.branches.call(transaction, session.connection_id());
+        let rollback = self.rollback_statements(transaction);
+        let Some(liveness) = self.journal.confirmed() else {
+            self.roll_back(session, &rollback).await?;
+            call.finish(None);
+            return no(format!("{BUSY} {UNREGISTERED}"));
+        };
+        let promise = tables::promise(&self.names, &liveness, session.latest_rows());
+        let values = tables::promise_values(&self.names, transaction, request, [&record, &operation]);
+        let promising =
+            session.commit_then::<(u64, Option<bool>)>(&promise, Some(tables::AFTER_PROMISE), values);
+        let promised = with_timeout(promising).await?;
+        let reason = match promised {
+            Ok(positions) => {
+                call.finish(None);
+                session.end();
+                let position = positions.first().map_or(0, |(position, _)| *position);
+                return Ok(Promise::Yes(self.journal.promised(&liveness, position)));
+            }
+            Err(failure) => failure.into_reason()?,
+        };
+        self.roll_back(session, &rollback).await?;
+        call.finish(None);
+        let known = self.known(transaction, &liveness).await?;
+        if !known.is_current {
+            self.lost(&liveness);
+        }
+        match known.promise {
+            Some(PromiseState::Waiting { .. } | PromiseState::Committed { .. }) => Ok(Promise::Elsewhere),
+            Some(PromiseState::Cancelled) => no("the transaction is aborted".to_owned()),
+            None if known.is_closed(transaction) => no(CLOSED.to_owned()),
+            None => no(reason),
+        }
+    }
+
+    /// Rolls back a refused operation. If another process has promised the same transaction, its reservation may be the reason for the
+    /// refusal. Then the result is not a No, but an error that refers to the other process.
+    pub(crate) async fn refuse_locked(
+        &self,
+        failure: Failure,
+        session: Session,
+        call: Call,
+        transaction: TransactionId,
+    ) -> Result<Preparation, ResourceError> {
+        let reason = failure.into_reason()?;
+        // Uses the operation's own connection, because the connections for decisions may be busy for seconds.
+        let refuse = tables::refuse(&self.names, transaction);
+        let is_promised: Vec<bool> = answer(session.rows(&refuse)).await?;
+        session.end();
+        call.finish(None);
+        match is_promised.contains(&true) {
+            true => Err(ResourceError::elsewhere()),
+            false => Ok(Preparation::No { reason }),
+        }
+    }
+
+    async fn find_in_journal(&self, transaction: TransactionId) -> Result<Lookup, ResourceError> {
+        self.end_call(transaction).await?;
+        let liveness = self.journal.confirmed().ok_or_else(unregistered)?;
+        let known = self.known(transaction, &liveness).await?;
+        if !known.is_current {
+            return Err(self.lost(&liveness));
+        }
+        let is_closed = known.is_closed(transaction);
+        Ok(match (known.promise, known.closed) {
+            (Some(PromiseState::Waiting { position, record }), _) => {
+                // Waits until the promise is durable, because a commit is visible before that.
+                self.sync().await?;
+                let witness = Witness {
+                    generation: liveness.generation,
+                    position,
+                };
+                Lookup::Promised { witness, record }
+            }
+            (Some(PromiseState::Committed { request }), _) => Lookup::Committed { request },
+            (Some(PromiseState::Cancelled) | None, _) if known.is_locked => Lookup::Held {
+                by: self.holder(transaction).await?,
+            },
+            (Some(PromiseState::Cancelled) | None, Some(below)) if is_closed => Lookup::Closed { below },
+            (Some(PromiseState::Cancelled) | None, _) => Lookup::Nothing,
+        })
+    }
+
+    async fn known(
+        &self,
+        transaction: TransactionId,
+        liveness: &LivenessLock,
+    ) -> Result<JournalEntry, ResourceError> {
+        type Columns = (
+            bool,
+            Option<String>,
+            bool,
+            Option<u64>,
+            Option<bool>,
+            Option<bool>,
+            Option<Vec<u8>>,
+            Option<Vec<u8>>,
+        );
+        let find = tables::find(&self.names, transaction, liveness);
+        let rows: Vec<Columns> = self.execute(&find).await?;
+        let found = rows.into_iter().next().ok_or_else(unregistered)?;
+        let (is_current, closed, is_locked, position, is_waiting, is_committed, request, record) = found;
+        let promise = position.map(|position| match (is_waiting, is_committed) {
+            (Some(true), _) => PromiseState::Waiting {
+                position: Position(position),
+                record: record.unwrap_or_default().into(),
+            },
+            (_, Some(true)) => PromiseState::Committed {
+                request: request
+                    .and_then(|hash| hash.try_into().ok())
+                    .map_or(RequestHash::NONE, RequestHash::from_bytes),
+            },
+            _ => PromiseState::Cancelled,
+        });
+        Ok(JournalEntry {
+            is_current,
+            closed: closed.and_then(|closed| closed.parse().ok()),
+            is_locked,
+            promise,
+        })
+    }
+
+    /// The address of another process that works on a branch. None if the holder is this process or a dead process. Kills the connection of
+    /// a dead process.
+    async fn holder(&self, transaction: TransactionId) -> Result<Option<String>, ResourceError> {
+        // Both queries use the same connection, so that a restart of the server between them is an error. Otherwise the connection id could
+        // belong to another connection.
+        let session = self.begin_finishing("do 0").await?;
+        let holder = tables::branch_holder(&self.names, transaction);
+        let holder: Vec<Option<u32>> = answer(session.rows(&holder)).await?;
+        let Some(connection) = holder.into_iter().flatten().next() else {
+            session.end();
+            return Ok(None);
+        };
+        let process = format!("{}; commit", tables::process_of(&self.names, connection));
+        let process: Vec<(String, String)> = answer(session.rows(&process)).await?;
+        let own = self.names.incarnation.to_string();
+        let by = match process.into_iter().next() {
+            Some((process, _)) if process.starts_with(&own) => None,
+            Some((_, address)) => Some(address),
+            None => {
+                // Fails if the connection has ended already.
+                let _ = with_timeout(session.run(&format!("kill {connection}"))).await?;
+                None
+            }
+        };
+        session.end();
+        Ok(by)
+    }
+
+    /// Promises that have waited for their decision for this many seconds.
+    pub(crate) async fn waiting(&self, seconds: u32) -> Result<Vec<TransactionId>, ResourceError> {
+        let rows: Vec<String> = self.execute(&tables::waiting(&self.names, seconds)).await?;
+        Ok(rows.iter().filter_map(|row| row.parse().ok()).collect())
+    }
+
+    /// Rolls back this process's unpromised work for a transaction. A promise is left intact.
+    pub(crate) async fn release(&self, transaction: TransactionId) -> Result<(), ResourceError> {
+        if let Some((session, _)) = self.branches.take_held(transaction) {
+            let call = self.branches.call(transaction, session.connection_id());
+            self.roll_back(session, &self.rollback_statements(transaction))
+                .await?;
+            call.finish(None);
+        }
+        self.end_call(transaction).await
+    }
+
+    /// Kills the connection of a call that ended without a result. This does not undo a commit that the call has made.
+    async fn end_call(&self, transaction: TransactionId) -> Result<(), ResourceError> {
+        if let Some(connection) = self.branches.interrupted(transaction) {
+            self.end_connection(connection).await?;
+            self.branches.remove(transaction);
+        }
+        Ok(())
+    }
+}
+
+impl JournalEntry {
+    fn is_closed(&self, transaction: TransactionId) -> bool {
+        self.closed.is_some_and(|closed| transaction < closed)
+    }
+}
+
+fn unregistered() -> ResourceError {
+    unavailable(UNREGISTERED)
+}

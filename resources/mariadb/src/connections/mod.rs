@@ -1,0 +1,8 @@
+//! Connections to the server: TLS, pools, open SQL transactions, and the classification of errors.
+
+pub(crate) mod connection;
+pub(crate) mod failure;
+pub(crate) mod pool;
+pub(crate) mod session;
+pub(crate) mod sql;
+pub(crate) mod tls;

@@ -1,0 +1,132 @@
+//! A bounded connection pool.
+//!
+//! Only [`Lease::give_back`] returns a connection to the pool. A lease that is dropped closes its connection. Unlike the driver's own pool,
+//! this pool never resets connections, because a reset after `XA PREPARE` loses the commit.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use mysql_async::Conn;
+use tokio::sync::{Mutex as AsyncMutex, OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout};
+
+use super::connection::{ConnectionError, Target};
+use crate::names::Names;
+
+/// A connection that was idle for less than this is assumed to be open, without a check. Servers keep idle connections for at least a
+/// second.
+const MAX_UNCHECKED_IDLE: Duration = Duration::from_millis(500);
+
+pub(crate) struct Pool {
+    pub(crate) target: Arc<Target>,
+    pub(crate) names: Names,
+    /// The first statement of each session.
+    pub(crate) settings: String,
+    permits: Arc<Semaphore>,
+    idle: Arc<Mutex<Vec<Idle>>>,
+}
+
+struct Idle {
+    connection: Conn,
+    /// When the next SQL transaction was begun in advance. None if it was not.
+    begun: Option<Instant>,
+}
+
+/// A connection in use. Dropping it closes the connection.
+pub(crate) struct Lease {
+    /// Shared with the running operation, which locks it.
+    pub(crate) connection: Arc<AsyncMutex<Conn>>,
+    /// The connection id that the server assigned.
+    pub(crate) id: u32,
+    /// The server's version.
+    pub(crate) version: (u16, u16, u16),
+    /// Whether the connection was opened for this lease. The server may have closed a reused connection while it was idle.
+    pub(crate) is_new: bool,
+    /// Whether the next SQL transaction was begun in advance, with its guard.
+    pub(crate) has_begun: bool,
+    idle: Arc<Mutex<Vec<Idle>>>,
+    permit: OwnedSemaphorePermit,
+}
+
+/// Why no connection was leased.
+pub(crate) enum NoConnection {
+    /// All connections are in use.
+    Busy,
+    Failed(ConnectionError),
+}
+
+impl Pool {
+    pub(crate) fn new(target: Arc<Target>, names: Names, settings: String, size: usize) -> Self {
+        Self {
+            target,
+            names,
+            settings,
+            permits: Arc::new(Semaphore::new(size)),
+            idle: Arc::default(),
+        }
+    }
+
+    /// Waits until fewer than `size` connections are in use, and returns an idle one or opens one.
+    pub(crate) async fn take(&self, within: Duration) -> Result<Lease, NoConnection> {
+        let acquired = timeout(within, Arc::clone(&self.permits).acquire_owned()).await;
+        let Ok(Ok(permit)) = acquired else {
+            return Err(NoConnection::Busy);
+        };
+        // Last in, first out, so that the same few connections are reused, and the others stay idle.
+        let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let is_new = idle.is_none();
+        let begun = idle.as_ref().and_then(|idle| idle.begun);
+        let connection = match idle {
+            Some(idle) => idle.connection,
+            None => {
+                let connected = self.target.connect_named(&self.names, &self.settings).await;
+                connected.map_err(NoConnection::Failed)?
+            }
+        };
+        Ok(Lease {
+            id: connection.id(),
+            version: connection.server_version(),
+            connection: Arc::new(AsyncMutex::new(connection)),
+            is_new,
+            has_begun: begun.is_some_and(|begun| begun.elapsed() < MAX_UNCHECKED_IDLE),
+            idle: Arc::clone(&self.idle),
+            permit,
+        })
+    }
+
+    /// Closes the idle connections.
+    pub(crate) fn clear(&self) {
+        let idle = std::mem::take(&mut *self.idle.lock().unwrap_or_else(PoisonError::into_inner));
+        // Dropped after the lock is released, because closing connections takes time.
+        drop(idle);
+    }
+
+    /// Whether all connections are in use.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.permits.available_permits() == 0
+    }
+}
+
+impl Lease {
+    /// Returns the connection to the pool. It must not have an open transaction. If an operation has kept a handle, the connection is not
+    /// reused, and closes with the last handle.
+    pub(crate) fn give_back(self) {
+        if let Some(connection) = Arc::into_inner(self.connection) {
+            let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+            idle.push(Idle {
+                connection: connection.into_inner(),
+                begun: self.has_begun.then(Instant::now),
+            });
+        }
+        // Released last, so that the next user finds the connection.
+        drop(self.permit);
+    }
+
+    /// Closes the connection.
+    pub(crate) async fn close(self) {
+        if let Some(connection) = Arc::into_inner(self.connection) {
+            // A failed disconnect does not matter: the server notices the closed connection.
+            let _ = connection.into_inner().disconnect().await;
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! An open SQL transaction, with checks that the operation does not end it.
+
+use std::sync::Arc;
+
+use mysql_async::prelude::{FromRow, Queryable as _};
+use mysql_async::{Conn, Params, Row};
+use tokio::sync::OwnedMutexGuard;
+use unanimo_participant::TransactionId;
+
+use super::failure::Failure;
+use super::pool::Lease;
+use super::sql::Sql;
+
+/// Begins an SQL transaction.
+pub(crate) const BEGIN: &str = "start transaction; savepoint unanimo_guard";
+/// A savepoint ends with its SQL transaction, so its release fails if the operation has ended the transaction.
+pub(crate) const SET_GUARD: &str = "savepoint unanimo_guard";
+pub(crate) const RELEASE_GUARD: &str = "release savepoint unanimo_guard";
+
+/// How an SQL transaction begins.
+#[derive(Clone, Copy)]
+pub(crate) enum Start<'a> {
+    /// Like [`BEGIN`], but without a round trip if the connection's last commit has already begun this transaction. If the server has
+    /// closed the connection since then, the first query fails.
+    Early,
+    /// Begins like `Early`, and then runs this query as a prepared statement with these parameters.
+    EarlyWith(&'a str, &'a Params),
+    /// Begins with these statements, of which at most one is a query.
+    Statements(&'a str),
+}
+
+impl<'a> From<&'a str> for Start<'a> {
+    fn from(statements: &'a str) -> Self {
+        Self::Statements(statements)
+    }
+}
+
+impl<'a> From<&'a String> for Start<'a> {
+    fn from(statements: &'a String) -> Self {
+        Self::Statements(statements)
+    }
+}
+
+/// An open SQL transaction. Dropping it closes the connection, and the server rolls back, unless the branch is prepared.
+pub(crate) struct Session {
+    lease: Lease,
+}
+
+impl Session {
+    /// Begins, and returns the rows of the only query among the statements.
+    pub(crate) async fn begin<R: FromRow + Send + 'static>(
+        mut lease: Lease,
+        start: Start<'_>,
+    ) -> Result<(Self, Vec<R>), Failure> {
+        let has_begun = std::mem::take(&mut lease.has_begun);
+        let session = Self { lease };
+        if matches!(start, Start::Early | Start::EarlyWith(..)) && !has_begun {
+            session.run(BEGIN).await?;
+        }
+        let rows = match start {
+            Start::Early => Vec::new(),
+            Start::EarlyWith(query, values) => {
+                let rows = session.connection()?.exec(query, values.clone()).await;
+                rows.map_err(Failure::of_guard)?
+            }
+            Start::Statements(statements) => session.rows(statements).await?,
+        };
+        Ok((session, rows))
+    }
+
+    /// The SQL transaction, for an operation.
+    pub(crate) fn sql(&self, transaction: TransactionId) -> Result<Sql, Failure> {
+        let connection = self.connection()?;
+        Ok(Sql {
+            connection,
+            transaction,
+        })
+    }
+
+    /// Runs statements of this library.
+    pub(crate) async fn run(&self, statements: &str) -> Result<(), Failure> {
+        let done = self.connection()?.query_drop(statements).await;
+        done.map_err(Failure::of_guard)
+    }
+
+    /// Executes a last change and commits. Returns an error if the operation has ended the SQL transaction. All of this is one compound
+    /// statement, because the server sends a packet after each statement.
+    ///
+    /// Also begins the next SQL transaction: it disables autocommit and sets a savepoint. An idle connection with such a transaction holds
+    /// no locks.
+    pub(crate) async fn commit(&mut self, change: &str, values: Params) -> Result<(), Failure> {
+        self.commit_then::<Row>(change, None, values).await.map(drop)
+    }
+
+    /// Like [`commit`](Self::commit), and returns the rows of the query in `then`, which follows the commit. The query must not read a
+    /// table, because the next SQL transaction would inherit its snapshot.
+    pub(crate) async fn commit_then<R: FromRow + Send + 'static>(
+        &mut self,
+        change: &str,
+        then: Option<&str>,
+        values: Params,
+    ) -> Result<Vec<R>, Failure> {
+        // Sets `autocommit` again, because the operation may have changed it.
+        let begin = format!("set autocommit = 0; {SET_GUARD}");
+        let then = then.map_or_else(String::new, |query| format!("{query}; "));
+        let commit = format!("begin not atomic {RELEASE_GUARD}; {change}; commit; {begin}; {then}end");
+        let committed = self.connection()?.exec(commit, values).await;
+        let rows = committed.map_err(Failure::of_commit)?;
+        self.lease.has_begun = true;
+        Ok(rows)
+    }
+
+    /// Runs a statement of this library, and returns the number of rows that it changed. A statement with values is prepared.
+    pub(crate) async fn change(&self, statement: &str, values: Params) -> Result<u64, Failure> {
+        let mut connection = self.connection()?;
+        let done = match values {
+            Params::Empty => connection.query_drop(statement).await,
+            values => connection.exec_drop(statement, values).await,
+        };
+        done.map_err(Failure::of_guard)?;
+        Ok(connection.affected_rows())
+    }
+
+    /// The rows of the only query among these statements of this library.
+    pub(crate) async fn rows<R: FromRow + Send + 'static>(
+        &self,
+        statements: &str,
+    ) -> Result<Vec<R>, Failure> {
+        let mut connection = self.connection()?;
+        let reading = async {
+            let mut results = connection.query_iter(statements).await?;
+            let mut rows = Vec::new();
+            while !results.is_empty() {
+                rows.extend(results.collect::<R>().await?);
+            }
+            results.drop_result().await?;
+            Ok(rows)
+        };
+        reading.await.map_err(Failure::of_guard)
+    }
+
+    /// A setting for `set statement` that makes the statement lock the latest version of each row. Otherwise, with snapshot isolation,
+    /// the server rolls back if a row has changed since the transaction's first query (error 1020).
+    pub(crate) fn latest_rows(&self) -> &'static str {
+        match has_snapshot_isolation(self.lease.version) {
+            true => "innodb_snapshot_isolation = off, ",
+            false => "",
+        }
+    }
+
+    /// The connection id that the server assigned.
+    pub(crate) fn connection_id(&self) -> u32 {
+        self.lease.id
+    }
+
+    /// Whether an operation has kept its [`Sql`].
+    pub(crate) fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.lease.connection) > 1
+    }
+
+    /// Returns the connection to the pool. The SQL transaction must have ended.
+    pub(crate) fn end(self) {
+        self.lease.give_back();
+    }
+
+    /// Closes the connection. A prepared branch stays at the server.
+    pub(crate) async fn close(self) {
+        self.lease.close().await;
+    }
+
+    fn connection(&self) -> Result<OwnedMutexGuard<Conn>, Failure> {
+        let connection = Arc::clone(&self.lease.connection).try_lock_owned();
+        connection.map_err(|_| Failure::Kept)
+    }
+}
+
+/// Whether the server knows `innodb_snapshot_isolation`, which is enabled by default since 11.6.2.
+fn has_snapshot_isolation(version: (u16, u16, u16)) -> bool {
+    match version {
+        (10, 6, patch) => patch >= 18,
+        (10, 11, patch) => patch >= 8,
+        (11, 4, patch) => patch >= 2,
+        _ => version >= (11, 6, 2),
+    }
+}

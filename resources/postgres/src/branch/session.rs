@@ -1,0 +1,267 @@
+//! The SQL transaction of a branch, from its first operation to its vote.
+
+use tokio_postgres::error::SqlState;
+use unanimo_core::RequestHash;
+use unanimo_participant::TransactionId;
+
+use super::settings::{Scope, SessionSettings};
+use crate::connections::driver::{Answer, BoxError, Cause, Driver};
+use crate::connections::failure::Failure;
+use crate::connections::pool::Lease;
+use crate::journal::tables;
+use crate::marks::{self, SETTING};
+use crate::names::{Incarnation, Names, identifier, literal};
+
+const ENDED: &str = "the operation ended its SQL transaction itself (COMMIT or ROLLBACK; what it committed stays), or changed application_name";
+const SWALLOWED: &str = "a statement of the operation failed, and it voted Yes nevertheless; to continue after an error use a savepoint";
+
+/// An open SQL transaction. Dropping it closes the connection, and the server rolls back.
+pub(crate) struct Session<D: Driver> {
+    lease: Lease<D::Connection>,
+    transaction: TransactionId,
+    /// The connection's `application_name`, which identifies its session at the server.
+    pub(crate) application: String,
+}
+
+/// The result of a vote request.
+pub(crate) enum PromiseResult {
+    /// The server keeps the transaction prepared.
+    Yes,
+    /// The transaction has changed nothing, and has ended.
+    ReadOnly,
+}
+
+/// The result of `PREPARE TRANSACTION`.
+pub(crate) enum PrepareResult {
+    Yes,
+    /// The mark or the global identifier exists already.
+    Before,
+}
+
+impl<D: Driver> Session<D> {
+    /// Begins the SQL transaction. `lock` is the key of the branch's lock, if the participant has no data folder. Returns None
+    /// if another process holds this lock.
+    pub(crate) async fn begin(
+        lease: Lease<D::Connection>,
+        transaction: TransactionId,
+        application: String,
+        settings: SessionSettings,
+        lock: Option<u64>,
+    ) -> Result<Option<Self>, Failure> {
+        let sending = Self::send_begin(lease, transaction, application, settings, lock);
+        let (session, answer) = sending.await?;
+        let Some(mut session) = session.begun(answer.await).await? else {
+            return Ok(None);
+        };
+        if session.lease.is_pooled {
+            let forgotten = D::forget_statements(session.connection()).await;
+            forgotten.map_err(Failure::of::<D>)?;
+        }
+        Ok(Some(session))
+    }
+
+    /// Like [`begin`](Self::begin), but does not wait for the server's reply. The caller passes it to [`begun`](Self::begun).
+    pub(crate) async fn send_begin(
+        mut lease: Lease<D::Connection>,
+        transaction: TransactionId,
+        application: String,
+        settings: SessionSettings,
+        lock: Option<u64>,
+    ) -> Result<(Self, Answer), Failure> {
+        let mut begin = "begin".to_owned();
+        if lease.is_pooled {
+            // Drivers number the names of their prepared statements, and the session may have statements with the same names from the
+            // pooler's other clients.
+            begin += &format!(
+                "; deallocate all; {}",
+                settings.to_sql(Scope::Transaction, &application)
+            );
+        } else if lease.application.is_none() {
+            // Applied before the transaction begins, because a rollback would undo the settings.
+            let set = settings.to_sql(Scope::Session, &application);
+            let set = D::run(&mut lease.connection, &set).await;
+            set.map_err(Failure::of::<D>)?;
+            lease.application = Some(application.clone());
+        }
+        let own = transaction.to_string();
+        let note = match lock {
+            Some(key) => {
+                let key = key.cast_signed().to_string();
+                let lock = tables::LOCK.with::<D>(&mut lease, &[&key, &own]).await;
+                lock.map_err(Failure::of::<D>)?
+            }
+            // Uses `set local`, because a `select` would take a snapshot, and the operation could then no longer choose its isolation
+            // level.
+            None => format!("set local {SETTING} = '{own}'"),
+        };
+        let answer = D::send(&mut lease.connection, &format!("{begin}; {note}")).await;
+        D::begun(&mut lease.connection, transaction);
+        let session = Self {
+            lease,
+            transaction,
+            application,
+        };
+        Ok((session, answer))
+    }
+
+    /// Handles the server's reply to the `begin`. None if another process has locked the branch.
+    pub(crate) async fn begun(self, answer: Result<(), BoxError>) -> Result<Option<Self>, Failure> {
+        match answer {
+            Ok(()) => Ok(Some(self)),
+            Err(error) if is_held::<D>(&error) => {
+                self.rollback().await.map_err(Failure::of::<D>)?;
+                Ok(None)
+            }
+            Err(error) => Err(explained::<D>(error)),
+        }
+    }
+
+    /// The connection in the SQL transaction, for an operation.
+    pub(crate) fn connection(&mut self) -> &mut D::Connection {
+        &mut self.lease.connection
+    }
+
+    /// Resets the role, because an operation may have set one for row-level security.
+    pub(crate) fn own_role(&self) -> String {
+        let role = self.lease.role.as_deref().map(identifier);
+        format!("set local role to {}", role.as_deref().unwrap_or("default"))
+    }
+
+    /// Writes the mark and prepares the transaction. After an error the caller has to roll back.
+    pub(crate) async fn promise(&mut self, names: &Names) -> Result<PromiseResult, Failure> {
+        if !self.has_changes().await? {
+            return Ok(PromiseResult::ReadOnly);
+        }
+        match self.prepare(names, names.incarnation, None).await? {
+            PrepareResult::Yes => Ok(PromiseResult::Yes),
+            PrepareResult::Before => Err(Failure::Refused("the transaction was prepared before".to_owned())),
+        }
+    }
+
+    /// Whether there are changes to prepare. If not, the SQL transaction has been rolled back.
+    pub(crate) async fn has_changes(&mut self) -> Result<bool, Failure> {
+        let (connection, transaction) = (&mut self.lease.connection, self.transaction);
+        // Saves a round trip if the driver knows that the operation has changed rows.
+        if !D::has_written(connection) {
+            let check =
+                format!("select current_setting('{SETTING}', true), pg_current_xact_id_if_assigned()");
+            let columns = D::run(connection, &check).await.map_err(explained::<D>)?;
+            let column = |index: usize| columns.get(index).map_or("", String::as_str);
+            if column(0) != transaction.to_string() {
+                return Err(Failure::Refused(ENDED.to_owned()));
+            }
+            if column(1).is_empty() {
+                let ended = D::run(connection, "rollback").await;
+                ended.map_err(Failure::of::<D>)?;
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Writes the mark, and prepares the transaction for `incarnation`. `request` is the hash of the request, for a participant without a
+    /// data folder.
+    pub(crate) async fn prepare(
+        &mut self,
+        names: &Names,
+        incarnation: Incarnation,
+        request: Option<RequestHash>,
+    ) -> Result<PrepareResult, Failure> {
+        let prepared = names.prepared(self.transaction, incarnation);
+        // After a failed statement, and outside of a transaction, `PREPARE TRANSACTION` reports success but prepares nothing. The mark
+        // detects both cases, because its insert fails.
+        let (participant, incarnation) = (names.owner(), incarnation.to_string());
+        let request = request.map_or_else(String::new, |request| hex::encode(request.as_bytes()));
+        let parameters = [participant.as_str(), &incarnation, &request];
+        // Only the role that prepares a transaction can commit it.
+        let own_role = self.own_role();
+        if !self.lease.is_pooled && !self.lease.statements.contains(&marks::INSERT.name) {
+            // Resets the role before the statement is prepared, because the server then looks up the table, which the operation's role
+            // may not see.
+            let taken = D::run(&mut self.lease.connection, &own_role).await;
+            taken.map_err(explained::<D>)?;
+        }
+        let mark = marks::INSERT.with::<D>(&mut self.lease, &parameters).await;
+        let mark = mark.map_err(explained::<D>)?;
+        // Sent together, because a separate reply to the mark would wake this process unnecessarily while the server waits for the disk.
+        let all = format!("{own_role}; {mark}; prepare transaction {}", literal(&prepared));
+        match D::run(&mut self.lease.connection, &all).await {
+            Ok(_) => Ok(PrepareResult::Yes),
+            Err(error) if was_prepared_before::<D>(&error) => Ok(PrepareResult::Before),
+            Err(error) => Err(explained::<D>(error)),
+        }
+    }
+
+    /// Rolls back an operation that has only read. Fails if the operation has ended its SQL transaction itself, because its changes may
+    /// be committed.
+    pub(crate) async fn end_reading(&mut self) -> Result<(), Failure> {
+        let own = self.transaction.to_string();
+        let check = format!("select current_setting('{SETTING}', true); rollback");
+        match D::run(&mut self.lease.connection, &check).await {
+            Ok(columns) if columns.first() == Some(&own) => Ok(()),
+            Ok(_) => Err(Failure::Refused(ENDED.to_owned())),
+            // A statement has failed, so the server can only roll back.
+            Err(error) if has_failed::<D>(&error) => {
+                let ended = D::run(&mut self.lease.connection, "rollback").await;
+                ended.map(drop).map_err(Failure::of::<D>)
+            }
+            Err(error) => Err(Failure::of::<D>(error)),
+        }
+    }
+
+    /// Rolls back, and returns the connection to the pool.
+    pub(crate) async fn rollback(mut self) -> Result<(), BoxError> {
+        // Outside of a transaction this is only a warning.
+        D::run(&mut self.lease.connection, "rollback").await?;
+        // The settings will be set again, because the operation may have changed them.
+        self.lease.application = None;
+        self.lease.give_back();
+        Ok(())
+    }
+
+    /// Returns the connection after the end of the SQL transaction.
+    pub(crate) fn end(self) {
+        self.lease.give_back();
+    }
+}
+
+/// Whether the server has refused [`tables::LOCK`].
+fn is_held<D: Driver>(error: &BoxError) -> bool {
+    let Some(Cause::Server { code, .. }) = D::cause(&**error) else {
+        return false;
+    };
+    code == SqlState::INVALID_TEXT_REPRESENTATION.code()
+}
+
+/// Whether the server refuses all statements but a rollback, because an earlier one has failed.
+fn has_failed<D: Driver>(error: &BoxError) -> bool {
+    let Some(Cause::Server { code, .. }) = D::cause(&**error) else {
+        return false;
+    };
+    code == SqlState::IN_FAILED_SQL_TRANSACTION.code()
+}
+
+fn was_prepared_before<D: Driver>(error: &BoxError) -> bool {
+    let Some(Cause::Server { code, table, .. }) = D::cause(&**error) else {
+        return false;
+    };
+    code == SqlState::DUPLICATE_OBJECT.code()
+        || code == SqlState::UNIQUE_VIOLATION.code() && table == Some(marks::TABLE)
+}
+
+/// Adds explanations to the errors of this library's checks.
+pub(crate) fn explained<D: Driver>(error: BoxError) -> Failure {
+    if has_failed::<D>(&error) {
+        return Failure::Refused(SWALLOWED.to_owned());
+    }
+    if let Some(Cause::Server { code, table, .. }) = D::cause(&*error) {
+        if code == SqlState::NOT_NULL_VIOLATION.code() && table == Some(marks::TABLE) {
+            return Failure::Refused(ENDED.to_owned());
+        }
+        // The operation has deallocated this library's statements, so the connection must not be used again.
+        if code == SqlState::INVALID_SQL_STATEMENT_NAME.code() {
+            return Failure::Unavailable(error);
+        }
+    }
+    Failure::of::<D>(error)
+}

@@ -1,0 +1,232 @@
+//! Checks a server before a participant relies on it.
+
+use thiserror::Error;
+use tokio_postgres::error::SqlState;
+use unanimo_core::error_chain;
+use unanimo_participant::database::{WrongSetting, join_settings};
+
+use crate::connections::connection::{Connection, column};
+use crate::connections::failure::has_code;
+use crate::journal::tables;
+use crate::limits::{Limits, ProcessDemand, SLOTS};
+use crate::marks;
+use crate::names::identifier;
+
+/// The first version with `pg_current_xact_id_if_assigned`.
+const VERSION: usize = 130_000;
+
+/// The server cannot keep promises with its current settings.
+#[derive(Debug, Error)]
+pub enum ServerError {
+    /// Some settings have to change.
+    #[error("the server's settings do not allow promises: {}", join_settings(.0))]
+    Settings(Vec<WrongSetting>),
+    /// The role may neither create nor use a table of this crate.
+    #[error(
+        "the database role {role} may not create or use the table {table}: {reason}. Run as its owner:\n{sql}"
+    )]
+    Table {
+        /// The table.
+        table: &'static str,
+        /// The role.
+        role: String,
+        /// The cause.
+        reason: String,
+        /// The missing statements.
+        sql: String,
+    },
+    /// A table of the participant is partitioned, or has child tables.
+    #[error(
+        "the table {table} is partitioned or has child tables, so a clean-up could delete rows that are still needed. Copy its rows \
+         into a plain table of this name"
+    )]
+    Partitioned {
+        /// The table.
+        table: &'static str,
+    },
+    /// The check itself failed.
+    #[error("cannot check the server's settings: {}", error_chain(.0))]
+    Query(#[from] tokio_postgres::Error),
+}
+
+/// A server that can keep promises.
+pub(crate) struct CheckedServer {
+    /// Set if the server has too few slots for prepared transactions. A service that reserves needs none.
+    pub(crate) too_few_slots: Option<WrongSetting>,
+    pub(crate) limits: Limits,
+}
+
+/// Checks the server, and creates the tables that are missing.
+pub(crate) async fn check(
+    connection: &Connection,
+    demand: ProcessDemand,
+    shares_journal: bool,
+) -> Result<CheckedServer, ServerError> {
+    let query = "select current_setting('server_version_num'), current_setting('max_prepared_transactions'), \
+                 current_setting('synchronous_commit'), pg_is_in_recovery(), current_setting('fsync'), \
+                 session_user, current_setting('server_version'), current_setting('max_connections'), \
+                 current_setting('superuser_reserved_connections'), current_setting('default_transaction_read_only')";
+    let rows = connection.rows(query).await?;
+    let value = |index| column(rows.first(), index).to_owned();
+    // The settings of a role apply only to sessions that log in as this role.
+    let user = identifier(&value(5));
+    let number = |index| value(index).parse().unwrap_or(0);
+    let limits = Limits {
+        slots: number(1),
+        connections: (!connection.is_pooled).then(|| number(7)),
+        reserved_connections: number(8),
+    };
+    let mut wrong = limits.too_low(demand, 1);
+    let mut add = |name, value, remedy| wrong.push(WrongSetting { name, value, remedy });
+    if number(0) < VERSION {
+        add(
+            "server_version",
+            value(6),
+            "use PostgreSQL 13 or later".to_owned(),
+        );
+    }
+    if value(2) == "off" {
+        let remedy = format!(
+            "a standby may lack what was committed. Run `alter role {user} set synchronous_commit = on`"
+        );
+        add("synchronous_commit", value(2), remedy);
+    }
+    if value(9) == "on" {
+        let remedy = format!(
+            "the server would refuse every change. Run `alter role {user} set default_transaction_read_only = off`"
+        );
+        add("default_transaction_read_only", value(9), remedy);
+    }
+    if value(3) == "t" {
+        let remedy = "the server is a standby, which only reads. Name the primary, or all hosts and \
+                      target_session_attrs=read-write";
+        add("in_recovery", "on".to_owned(), remedy.to_owned());
+    }
+    if wrong.iter().any(|setting| setting.name != SLOTS) {
+        return Err(ServerError::Settings(wrong));
+    }
+    if value(4) == "off" {
+        tracing::warn!(
+            "fsync is off at the PostgreSQL server: a power failure loses promises and commits. Run `alter system \
+            set fsync = on` and `select pg_reload_conf()`"
+        );
+    }
+    create_unpartitioned(connection, marks::TABLE, marks::CREATE).await?;
+    if shares_journal {
+        for (table, statement) in tables::ALL {
+            create_unpartitioned(connection, table, statement).await?;
+        }
+    }
+    Ok(CheckedServer {
+        too_few_slots: wrong.pop(),
+        limits,
+    })
+}
+
+/// Checks the mode of a pooler such as PgBouncer, and the settings that a participant cannot change behind it.
+pub(crate) async fn check_pooler(connection: &Connection, role: Option<&str>) -> Result<(), ServerError> {
+    let mut wrong = Vec::new();
+    let mut add = |name, value: &str, remedy| {
+        let value = value.to_owned();
+        wrong.push(WrongSetting { name, value, remedy });
+    };
+    let elsewhere = "or name the server itself in the connection string, which leads to a pooler";
+    match connection.rows("begin").await {
+        Ok(_) => {}
+        Err(error) if has_code(&error, &SqlState::PROTOCOL_VIOLATION) => {
+            let remedy = format!("it allows no transactions. Set it to transaction or session, {elsewhere}");
+            add("pool_mode", "statement", remedy);
+            return Err(ServerError::Settings(wrong));
+        }
+        Err(error) => return Err(error.into()),
+    }
+    let rows = connection
+        .rows("select session_user, current_setting('statement_timeout'); rollback")
+        .await?;
+    let (user, timeout) = (identifier(column(rows.first(), 0)), column(rows.first(), 1));
+    if let Some(role) = role {
+        let remedy = format!(
+            "other clients would get it, too. Leave out PostgresOptions::role, and run `alter role {user} set role = {}`, \
+             {elsewhere}",
+            identifier(role)
+        );
+        add("role", role, remedy);
+    }
+    if timeout != "0" {
+        let remedy = format!(
+            "it may interrupt a commit that waits for a synchronous standby. Run `alter role {user} set statement_timeout = 0` \
+             and have the pooler connect again, {elsewhere}"
+        );
+        add("statement_timeout", timeout, remedy);
+    }
+    match wrong.is_empty() {
+        true => Ok(()),
+        false => Err(ServerError::Settings(wrong)),
+    }
+}
+
+/// Like [`create`], for a table of the participant. Their clean-ups delete rows by `ctid`, which is unique within one partition only.
+pub(crate) async fn create_unpartitioned(
+    connection: &Connection,
+    table: &'static str,
+    statement: &str,
+) -> Result<(), ServerError> {
+    create(connection, table, statement).await?;
+    let query = format!(
+        "select 1 from pg_class where oid = to_regclass('{table}') \
+         and (relkind = 'p' or exists (select from pg_inherits where inhparent = pg_class.oid))"
+    );
+    match connection.rows(&query).await?.is_empty() {
+        true => Ok(()),
+        false => Err(ServerError::Partitioned { table }),
+    }
+}
+
+/// Creates a table if it is missing, and checks that the role may use it.
+pub(crate) async fn create(
+    connection: &Connection,
+    table: &'static str,
+    statement: &str,
+) -> Result<(), ServerError> {
+    let find = format!("select to_regclass('{table}') is not null");
+    let mut reason = "it is missing";
+    for _ in 0..10 {
+        if column(connection.rows(&find).await?.first(), 0) == "t" {
+            let allowed = ["select", "insert", "update", "delete"]
+                .map(|right| format!("has_table_privilege('{table}', '{right}')"))
+                .join(" and ");
+            let rows = connection.rows(&format!("select {allowed}")).await?;
+            if column(rows.first(), 0) == "t" {
+                return Ok(());
+            }
+            reason = "privileges are missing";
+            break;
+        }
+        match connection.client.batch_execute(statement).await {
+            Ok(()) => {}
+            // Another process has created the table at the same time.
+            Err(error)
+                if [
+                    SqlState::UNIQUE_VIOLATION,
+                    SqlState::DUPLICATE_OBJECT,
+                    SqlState::DUPLICATE_TABLE,
+                ]
+                .iter()
+                .any(|code| has_code(&error, code)) => {}
+            Err(error) if has_code(&error, &SqlState::INSUFFICIENT_PRIVILEGE) => break,
+            Err(error) => return Err(error.into()),
+        }
+    }
+    let role = connection.rows("select current_user").await?;
+    let role = column(role.first(), 0);
+    let grant = format!(
+        "grant select, insert, update, delete on {table} to {}",
+        identifier(role)
+    );
+    Err(ServerError::Table {
+        table,
+        role: role.to_owned(),
+        reason: reason.to_owned(),
+        sql: format!("{statement};\n{grant};"),
+    })
+}

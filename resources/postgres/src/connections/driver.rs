@@ -1,0 +1,100 @@
+//! The interface to the driver that a service uses for its SQL. All other code is independent of the driver.
+
+use std::borrow::Cow;
+use std::error::Error;
+use std::future::ready;
+use std::pin::Pin;
+
+use tokio_postgres::Config;
+use unanimo_participant::TransactionId;
+
+use super::connection_string::Trust;
+use super::tls::TlsError;
+
+/// Any error.
+pub type BoxError = Box<dyn Error + Send + Sync>;
+
+/// The pending reply to statements. Completes when the server has executed them.
+pub type Answer = Pin<Box<dyn Future<Output = Result<(), BoxError>> + Send>>;
+
+/// A PostgreSQL driver. The library opens, prepares and rolls back the SQL transaction of an operation on the driver's own connection, so
+/// that a service can use the driver of its choice.
+pub trait Driver: Sized + Send + Sync + 'static {
+    /// A connection, which operations receive with an open SQL transaction. Dropping it closes the connection.
+    type Connection: Send + 'static;
+
+    /// Whether [`send`](Self::send) returns before the server has replied.
+    const PIPELINES: bool = false;
+
+    /// A driver that checks servers according to `trust`. Without `trust`, connections are not encrypted.
+    ///
+    /// # Errors
+    ///
+    /// The CA certificates cannot be used.
+    fn new(trust: Option<&Trust>) -> Result<Self, TlsError>;
+
+    /// Connects to the first host of the connection string that satisfies its `target_session_attrs`. With `is_pooled`, a connection
+    /// pooler may run each transaction in another session of the server, which lacks earlier prepared statements.
+    fn connect(
+        &self,
+        config: &Config,
+        is_pooled: bool,
+    ) -> impl Future<Output = Result<Self::Connection, BoxError>> + Send;
+
+    /// Whether the driver knows that the connection is closed, or cannot be used for another transaction. A driver that detects this only
+    /// with the next statement returns false.
+    fn is_closed(connection: &Self::Connection) -> bool;
+
+    /// Clears the driver's cache of prepared statements. Called when a connection through a pooler has begun a transaction, because the
+    /// session has no prepared statements. The default is for drivers without a cache.
+    fn forget_statements(
+        _connection: &mut Self::Connection,
+    ) -> impl Future<Output = Result<(), BoxError>> + Send {
+        async { Ok(()) }
+    }
+
+    /// Runs statements without parameters as one simple query. Returns the columns of the last row in the server's text format, empty for
+    /// null.
+    fn run(
+        connection: &mut Self::Connection,
+        statements: &str,
+    ) -> impl Future<Output = Result<Vec<String>, BoxError>> + Send;
+
+    /// Sends statements without parameters as one simple query. With [`PIPELINES`](Self::PIPELINES) the connection can send further
+    /// statements before the reply, and the server executes them in order. The default waits for the reply.
+    #[allow(clippy::async_yields_async)] // The answer is awaited later.
+    fn send(connection: &mut Self::Connection, statements: &str) -> impl Future<Output = Answer> + Send {
+        async move {
+            let answered = Self::run(connection, statements).await.map(drop);
+            Box::pin(ready(answered)) as Answer
+        }
+    }
+
+    /// What an error means. None if neither the server nor the connection has caused it, or if it is not from this driver.
+    fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<Cause<'a>>;
+
+    /// Called when the connection has opened the SQL transaction of a branch. For drivers that pass the transaction's id to operations.
+    fn begun(_connection: &mut Self::Connection, _transaction: TransactionId) {}
+
+    /// Whether the driver knows that the SQL transaction has made changes, and that no statement has failed. If it returns false, the
+    /// library asks the server, which costs a round trip.
+    fn has_written(_connection: &Self::Connection) -> bool {
+        false
+    }
+}
+
+/// The cause of an error of a driver.
+#[derive(Clone, Debug)]
+pub enum Cause<'a> {
+    /// The server refused a statement.
+    Server {
+        /// The `SQLSTATE`.
+        code: Cow<'a, str>,
+        /// The message, without details.
+        message: &'a str,
+        /// The table that the message is about.
+        table: Option<&'a str>,
+    },
+    /// The connection is lost.
+    Connection,
+}

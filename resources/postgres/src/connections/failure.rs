@@ -1,0 +1,81 @@
+//! Classifies the errors of the server: whether a retry may succeed, and whether the connection can be used again.
+
+use std::error::Error;
+
+use tokio_postgres::error::SqlState;
+use unanimo_core::BUSY;
+use unanimo_participant::ResourceError;
+
+use super::driver::{BoxError, Cause, Driver};
+
+/// Why an operation or a statement failed.
+#[derive(Debug)]
+pub(crate) enum Failure {
+    /// Refused, with the reason for the initiator.
+    Refused(String),
+    /// The row that stores a promise was removed by hand.
+    Lost(String),
+    /// The connection or the server failed.
+    Unavailable(BoxError),
+}
+
+impl Failure {
+    /// Converts an error of a service's operation or of its driver. The driver's error may be anywhere in the chain of causes.
+    pub(crate) fn of<D: Driver>(error: BoxError) -> Self {
+        let mut cause: Option<&(dyn Error + 'static)> = Some(&*error);
+        while let Some(one) = cause {
+            match D::cause(one) {
+                Some(Cause::Connection) => return Self::Unavailable(error),
+                Some(Cause::Server { code, message, .. }) => {
+                    // Without the details, which may contain data of other customers.
+                    let text = format!("{message} ({code})");
+                    return match conclude(&code) {
+                        Conclusion::Unavailable => Self::Unavailable(error),
+                        Conclusion::Busy => Self::Refused(format!("{BUSY} {text}")),
+                        Conclusion::Refused => Self::Refused(text),
+                    };
+                }
+                None => cause = one.source(),
+            }
+        }
+        Self::Refused(unanimo_core::error_chain(&*error))
+    }
+}
+
+impl From<Failure> for ResourceError {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            // A commit or an abort cannot be refused, so the participant retries it.
+            Failure::Refused(reason) => Self::unavailable(reason),
+            Failure::Lost(reason) => Self::promise_lost(reason),
+            Failure::Unavailable(error) => Self::unavailable(error),
+        }
+    }
+}
+
+enum Conclusion {
+    /// A final refusal.
+    Refused,
+    /// A retry may succeed: another transaction has a lock, or the server lacks a resource.
+    Busy,
+    /// The connection must not be used again.
+    Unavailable,
+}
+
+fn conclude(code: &str) -> Conclusion {
+    match code {
+        // Lock timeout, deadlock, serialisation failure, statement timeout, an object in use.
+        "55P03" | "40P01" | "40001" | "57014" | "55006" => Conclusion::Busy,
+        // A resource is exhausted: connections, slots for prepared transactions, memory or disk space.
+        code if code.starts_with("53") => Conclusion::Busy,
+        // The server is starting or shutting down, the connection is lost, or the server has become a standby.
+        "25006" => Conclusion::Unavailable,
+        code if code.starts_with("57P") || code.starts_with("08") => Conclusion::Unavailable,
+        _ => Conclusion::Refused,
+    }
+}
+
+/// Whether the server refused a statement with this code.
+pub(crate) fn has_code(error: &tokio_postgres::Error, code: &SqlState) -> bool {
+    error.code() == Some(code)
+}

@@ -1,0 +1,11 @@
+//! Connections to the server: connection strings, TLS, drivers, pools, and the classification of errors.
+
+pub(crate) mod connection;
+pub(crate) mod connection_string;
+pub(crate) mod driver;
+pub(crate) mod failure;
+pub(crate) mod pool;
+pub(crate) mod sql;
+pub(crate) mod statements;
+pub(crate) mod target;
+pub(crate) mod tls;

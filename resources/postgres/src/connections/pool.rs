@@ -1,0 +1,163 @@
+//! A bounded connection pool.
+//!
+//! Only [`Lease::give_back`] returns a connection to the pool. A lease that is dropped closes its connection, and the server rolls back.
+//! Otherwise the next user could get a connection with an open SQL transaction.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+
+use super::driver::Driver;
+use super::target::{ConnectionError, Target};
+
+pub(crate) struct Pool<D: Driver> {
+    driver: Arc<D>,
+    target: Target,
+    /// Maximum connections.
+    pub(crate) size: usize,
+    permits: Arc<Semaphore>,
+    idle: Arc<Mutex<Vec<Idle<D::Connection>>>>,
+}
+
+/// A connection in use. Dropping it closes the connection.
+pub(crate) struct Lease<C> {
+    pub(crate) connection: C,
+    /// Whether this is the first lease of the connection.
+    pub(crate) is_new: bool,
+    /// Whether the connection was idle in the pool, so that the server may have closed it.
+    pub(crate) was_idle: bool,
+    /// Whether a pooler may run each of its transactions in another session of the server.
+    pub(crate) is_pooled: bool,
+    /// The role of its sessions, if it is not the user's default role.
+    pub(crate) role: Option<String>,
+    /// The `application_name`, if the session has the settings for branches.
+    pub(crate) application: Option<String>,
+    /// Names of the statements that the session has prepared.
+    pub(crate) statements: Vec<&'static str>,
+    idle: Arc<Mutex<Vec<Idle<C>>>>,
+    permit: OwnedSemaphorePermit,
+}
+
+/// A connection that waits for its next user.
+struct Idle<C> {
+    connection: C,
+    application: Option<String>,
+    statements: Vec<&'static str>,
+    /// Whether the connection was never leased.
+    is_new: bool,
+}
+
+/// Why no connection was leased.
+pub(crate) enum NoConnection {
+    /// All connections are in use.
+    Busy,
+    Failed(ConnectionError),
+}
+
+impl<D: Driver> Pool<D> {
+    pub(crate) fn new(driver: D, target: Target, size: usize) -> Self {
+        Self {
+            driver: Arc::new(driver),
+            target,
+            size,
+            permits: Arc::new(Semaphore::new(size)),
+            idle: Arc::default(),
+        }
+    }
+
+    /// Adds a connection that was never leased.
+    pub(crate) fn add(&self, connection: D::Connection) {
+        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        idle.push(Idle {
+            connection,
+            application: None,
+            statements: Vec::new(),
+            is_new: true,
+        });
+    }
+
+    /// Opens a connection in advance.
+    pub(crate) async fn open(&self) -> Result<(), ConnectionError> {
+        self.add(self.target.connect(&*self.driver).await?);
+        Ok(())
+    }
+
+    /// A pool with its own connections to the same server.
+    pub(crate) fn another(&self, size: usize) -> Self {
+        Self {
+            driver: Arc::clone(&self.driver),
+            target: self.target.clone(),
+            size,
+            permits: Arc::new(Semaphore::new(size)),
+            idle: Arc::default(),
+        }
+    }
+
+    /// Whether a pooler may run each transaction of a connection in another session of the server.
+    pub(crate) fn is_pooled(&self) -> bool {
+        self.target.is_pooled
+    }
+
+    /// Waits until fewer than `size` connections are in use, and returns an idle one or opens one.
+    pub(crate) async fn take(&self, within: Duration) -> Result<Lease<D::Connection>, NoConnection> {
+        let acquired = timeout(within, Arc::clone(&self.permits).acquire_owned()).await;
+        let Ok(Ok(permit)) = acquired else {
+            return Err(NoConnection::Busy);
+        };
+        let idle = self.idle_connection();
+        let was_idle = idle.is_some();
+        let Idle {
+            connection,
+            application,
+            statements,
+            is_new,
+        } = match idle {
+            Some(idle) => idle,
+            None => match timeout(within, self.target.connect(&*self.driver)).await {
+                Ok(connected) => Idle {
+                    connection: connected.map_err(NoConnection::Failed)?,
+                    application: None,
+                    statements: Vec::new(),
+                    is_new: true,
+                },
+                Err(_) => return Err(NoConnection::Failed(ConnectionError::TimedOut { within })),
+            },
+        };
+        Ok(Lease {
+            connection,
+            is_new,
+            was_idle,
+            is_pooled: self.target.is_pooled,
+            role: self.target.role.clone(),
+            application,
+            statements,
+            idle: Arc::clone(&self.idle),
+            permit,
+        })
+    }
+
+    /// Last in, first out, so that the same few connections are reused, and the others stay idle.
+    fn idle_connection(&self) -> Option<Idle<D::Connection>> {
+        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        idle.retain(|idle| !D::is_closed(&idle.connection));
+        idle.pop()
+    }
+}
+
+impl<C> Lease<C> {
+    /// Returns the connection to the pool. It must not have an open transaction.
+    pub(crate) fn give_back(self) {
+        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        idle.push(Idle {
+            connection: self.connection,
+            application: self.application,
+            statements: self.statements,
+            is_new: false,
+        });
+        drop(idle);
+        // Released last, so that the next user finds the connection.
+        drop(self.permit);
+    }
+}

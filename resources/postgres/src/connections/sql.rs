@@ -1,0 +1,195 @@
+//! Operations through `tokio-postgres`.
+
+use std::borrow::Cow;
+use std::future::ready;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use futures::TryStreamExt as _;
+use tokio_postgres::types::ToSql;
+use tokio_postgres::{Client, Config, Error, Row, SimpleQueryRow, Statement};
+use tokio_postgres_rustls::MakeRustlsConnect;
+use unanimo_core::Timestamp;
+use unanimo_participant::TransactionId;
+
+use super::connection::{Connection, Rows, column};
+use super::connection_string::Trust;
+use super::driver::{Answer, BoxError, Cause, Driver};
+use super::tls::{Tls, TlsError};
+
+/// The SQL transaction in which an operation runs. Its changes are committed with the Unanimo transaction, or not at all.
+///
+/// Statements are prepared once for each connection. The operation must not end the transaction (`COMMIT`, `ROLLBACK`), or else the vote
+/// is No. To continue after an error it needs a savepoint.
+pub struct Sql {
+    pub(crate) connection: Connection,
+    transaction: TransactionId,
+    /// Whether a statement has changed rows.
+    has_written: AtomicBool,
+    /// The number of statements that may have failed, plus the number of uses of [`client`](Self::client). After a failure the server has
+    /// released the branch's lock, so another process of the participant may work on the branch.
+    unconfirmed: AtomicUsize,
+}
+
+impl Sql {
+    /// The id of the Unanimo transaction, for a service that stores it with its data.
+    pub fn transaction(&self) -> TransactionId {
+        self.transaction
+    }
+
+    /// Runs a statement, and returns the number of rows that it changed.
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::execute`].
+    pub async fn execute(&self, sql: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<u64, Error> {
+        let statement = self.prepared(sql).await?;
+        let done = self.checked(sql, self.connection.client.execute(&statement, parameters).await);
+        if matches!(done, Ok(1..)) {
+            self.has_written.store(true, Ordering::Relaxed);
+        }
+        done
+    }
+
+    /// Runs a query, and returns its rows.
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::query`].
+    pub async fn query(&self, sql: &str, parameters: &[&(dyn ToSql + Sync)]) -> Rows {
+        let statement = self.prepared(sql).await?;
+        self.checked(sql, self.connection.client.query(&statement, parameters).await)
+    }
+
+    /// Runs a query that has exactly one row.
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::query_one`].
+    pub async fn query_one(&self, sql: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<Row, Error> {
+        let statement = self.prepared(sql).await?;
+        self.checked(
+            sql,
+            self.connection.client.query_one(&statement, parameters).await,
+        )
+    }
+
+    /// Runs a query that has one row or none.
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::query_opt`].
+    pub async fn query_opt(
+        &self,
+        sql: &str,
+        parameters: &[&(dyn ToSql + Sync)],
+    ) -> Result<Option<Row>, Error> {
+        let statement = self.prepared(sql).await?;
+        self.checked(
+            sql,
+            self.connection.client.query_opt(&statement, parameters).await,
+        )
+    }
+
+    /// The connection, for everything else: `COPY`, several statements, savepoints.
+    pub fn client(&self) -> &Client {
+        self.unconfirmed.fetch_add(1, Ordering::Relaxed);
+        self.connection.expect_lookup_of_types();
+        &self.connection.client
+    }
+
+    /// Prepares a statement, which counts as unconfirmed until [`checked`](Self::checked) gets its result. If the operation drops the
+    /// future before that, the server may still execute the statement.
+    async fn prepared(&self, sql: &str) -> Result<Statement, Error> {
+        self.unconfirmed.fetch_add(1, Ordering::Relaxed);
+        self.connection.prepared(sql).await
+    }
+
+    fn checked<T>(&self, sql: &str, done: Result<T, Error>) -> Result<T, Error> {
+        match &done {
+            Ok(_) => _ = self.unconfirmed.fetch_sub(1, Ordering::Relaxed),
+            Err(_) => self.connection.forget(sql),
+        }
+        done
+    }
+}
+
+/// The driver `tokio-postgres`, which the library also uses for commits, aborts and recovery.
+pub struct TokioPostgres {
+    tls: Option<Tls>,
+}
+
+impl TokioPostgres {
+    /// TLS for a new connection. None without TLS.
+    pub(crate) async fn tls(&self) -> Result<Option<MakeRustlsConnect>, BoxError> {
+        match &self.tls {
+            Some(tls) => tls.connector().await.map(Some),
+            None => Ok(None),
+        }
+    }
+}
+
+impl Driver for TokioPostgres {
+    type Connection = Sql;
+
+    const PIPELINES: bool = true;
+
+    fn new(trust: Option<&Trust>) -> Result<Self, TlsError> {
+        let tls = trust.map(Tls::new).transpose()?;
+        Ok(Self { tls })
+    }
+
+    async fn connect(&self, config: &Config, is_pooled: bool) -> Result<Sql, BoxError> {
+        let tls = self.tls().await?;
+        Ok(Sql {
+            connection: Connection::open(config, tls.as_ref(), is_pooled).await?,
+            // A placeholder, which is replaced before the first operation.
+            transaction: TransactionId::new(Timestamp::from_unix_ms(0), 0),
+            has_written: AtomicBool::new(false),
+            unconfirmed: AtomicUsize::new(0),
+        })
+    }
+
+    fn is_closed(sql: &Sql) -> bool {
+        sql.connection.is_over()
+    }
+
+    async fn run(sql: &mut Sql, statements: &str) -> Result<Vec<String>, BoxError> {
+        let rows = sql.connection.rows(statements).await?;
+        let columns = rows.last().map_or(0, SimpleQueryRow::len);
+        let text = |index| column(rows.last(), index).to_owned();
+        Ok((0..columns).map(text).collect())
+    }
+
+    async fn send(sql: &mut Sql, statements: &str) -> Answer {
+        // This future completes when the query is in the connection's queue, before the reply.
+        match sql.connection.client.simple_query_raw(statements).await {
+            Ok(messages) => Box::pin(messages.map_err(BoxError::from).try_for_each(|_| ready(Ok(())))),
+            Err(error) => Box::pin(ready(Err(BoxError::from(error)))),
+        }
+    }
+
+    fn cause<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<Cause<'a>> {
+        let error = error.downcast_ref::<Error>()?;
+        if let Some(refusal) = error.as_db_error() {
+            return Some(Cause::Server {
+                code: Cow::Borrowed(refusal.code().code()),
+                message: refusal.message(),
+                table: refusal.table(),
+            });
+        }
+        // Other errors, such as a failed conversion, come from the service's code.
+        let source = std::error::Error::source(error);
+        let is_connection = error.is_closed() || source.is_some_and(|source| source.is::<std::io::Error>());
+        is_connection.then_some(Cause::Connection)
+    }
+
+    fn begun(sql: &mut Sql, transaction: TransactionId) {
+        sql.transaction = transaction;
+        sql.has_written = AtomicBool::new(false);
+        sql.unconfirmed = AtomicUsize::new(0);
+    }
+
+    fn has_written(sql: &Sql) -> bool {
+        sql.has_written.load(Ordering::Relaxed) && sql.unconfirmed.load(Ordering::Relaxed) == 0
+    }
+}

@@ -1,0 +1,281 @@
+//! How to reach the server.
+
+use std::error::Error as _;
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use thiserror::Error;
+use tokio_postgres::Config;
+use tokio_postgres::error::SqlState;
+use unanimo_core::{error_chain, trim_secret};
+
+use super::connection_string::urls;
+use super::driver::{BoxError, Cause, Driver};
+use super::sql::{Sql, TokioPostgres};
+use crate::names::identifier;
+
+/// Default timeouts, which the connection string can change. The operating system's defaults are minutes to hours.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Idle time before the first TCP keepalive probe of a connection, and the interval of the probes. They detect a server whose machine or
+/// network has failed. Without them a commit would try one dead connection of the pool after another, each until
+/// [`UNACKNOWLEDGED_TIMEOUT`].
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A startup option that the server turns into a session setting, whereas a pooler refuses or ignores it. This shows whether the
+/// connection leads through a pooler.
+const REACHES_SERVER: &str = "unanimo.reaches_server";
+
+const MIXED_HOSTS: &str = "the connection leads to a pooler, and an earlier one led to a server: name only servers, or only poolers, in \
+                           the connection string";
+
+/// Makes the server end a session whose client does not respond.
+const KEEPALIVE: &str = "-c tcp_keepalives_idle=5 -c tcp_keepalives_interval=2 -c tcp_keepalives_count=3 -c tcp_user_timeout=15000";
+
+/// The setting for the interval at which the server checks the connection to its client during a statement, and its value in
+/// milliseconds.
+pub(crate) const CLIENT_CHECK: (&str, &str) = ("client_connection_check_interval", "250");
+
+/// No connection could be made.
+#[derive(Debug, Error)]
+pub enum ConnectionError {
+    /// The server refuses the connection, or is unreachable.
+    #[error("{}", error_chain(&**.0))]
+    Server(#[from] BoxError),
+    /// The server has no TLS, which the connection string requires.
+    #[error(
+        "the server does not support TLS. Switch it on there (`ssl = on`, with a certificate). Or add sslmode=disable to the connection \
+         string: then anyone on the network path can read and change all data, and pose as the server"
+    )]
+    WithoutTls,
+    /// The file with the password cannot be read.
+    #[error("cannot read the password from {}: {source}", file.display())]
+    PasswordFile {
+        /// The file.
+        file: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
+    /// The server did not answer.
+    #[error("the server did not answer within {within:?}")]
+    TimedOut {
+        /// The timeout.
+        within: Duration,
+    },
+}
+
+/// The server, and the settings of each connection to it.
+#[derive(Clone)]
+pub(crate) struct Target {
+    config: Config,
+    /// The role that prepares and ends all transactions, if it is not the user's default role.
+    pub(crate) role: Option<String>,
+    /// Read for each connection, so that a changed password needs no restart.
+    password_file: Option<PathBuf>,
+    /// Whether connections lead through a pooler, which may run each transaction in another session of the server.
+    pub(crate) is_pooled: bool,
+}
+
+impl Target {
+    pub(crate) fn new(mut config: Config, role: Option<String>, password_file: Option<PathBuf>) -> Self {
+        if config.get_connect_timeout().is_none() {
+            config.connect_timeout(CONNECT_TIMEOUT);
+        }
+        if config.get_tcp_user_timeout().is_none() {
+            config.tcp_user_timeout(UNACKNOWLEDGED_TIMEOUT);
+        }
+        if config.get_keepalives_idle() == Config::new().get_keepalives_idle() {
+            config.keepalives_idle(KEEPALIVE_IDLE);
+        }
+        if config.get_keepalives_interval().is_none() {
+            config.keepalives_interval(KEEPALIVE_INTERVAL);
+        }
+        Self {
+            config,
+            role,
+            password_file,
+            is_pooled: false,
+        }
+    }
+
+    /// Opens the first connection, and detects whether it leads through a pooler.
+    pub(crate) async fn connect_first(&mut self, driver: &TokioPostgres) -> Result<Sql, ConnectionError> {
+        let mut config = self.config.clone();
+        let options = config.get_options().unwrap_or_default();
+        config.options(format!("{options} -c {REACHES_SERVER}=yes"));
+        match self.open(driver, &config).await {
+            Ok(mut sql) => {
+                if reaches_server::<TokioPostgres>(&mut sql).await? {
+                    if has_several_hosts(&config) {
+                        // Keeps the option for later connections. If one of the hosts is a pooler, it usually refuses a connection with
+                        // this option, and the client tries the next host.
+                        self.config = config;
+                    }
+                    self.set_role::<TokioPostgres>(&mut sql).await?;
+                    return Ok(sql);
+                }
+            }
+            Err(error) => {
+                if !self.leads_to_pooler(driver, &config, &error).await {
+                    return Err(error);
+                }
+            }
+        }
+        self.is_pooled = true;
+        self.connect(driver).await
+    }
+
+    /// Whether a pooler has refused the option in `config`. `error` covers only the last host, so this tries the hosts one by one.
+    async fn leads_to_pooler(
+        &self,
+        driver: &TokioPostgres,
+        config: &Config,
+        error: &ConnectionError,
+    ) -> bool {
+        if is_unsupported(error) {
+            return true;
+        }
+        if !has_several_hosts(config) {
+            return false;
+        }
+        let within = config.get_connect_timeout().copied();
+        for url in urls(config, None) {
+            let Ok(mut host) = url.parse::<Config>() else {
+                continue;
+            };
+            host.ssl_mode(config.get_ssl_mode())
+                .ssl_negotiation(config.get_ssl_negotiation())
+                .connect_timeout(within.unwrap_or(CONNECT_TIMEOUT));
+            if let Err(error) = self.open(driver, &host).await
+                && is_unsupported(&error)
+            {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Makes the server detect within seconds that a client, its machine or its network has failed. With the default settings, an open
+    /// transaction would keep its locks for hours. Applies to later connections, but not through a pooler, which has its own settings.
+    /// Returns whether the server supports [`CLIENT_CHECK`].
+    pub(crate) async fn enable_dead_client_detection(
+        &mut self,
+        first: &Sql,
+    ) -> Result<bool, ConnectionError> {
+        let (name, value) = CLIENT_CHECK;
+        // Set only for this statement, because behind a pooler the setting would leak to other clients.
+        let set = format!("select set_config('{name}', '{value}', true)");
+        let checks_client = match first.connection.rows(&set).await {
+            Ok(_) => true,
+            // PostgreSQL 13 lacks this setting, and some operating systems do not support it.
+            Err(error) if error.as_db_error().is_some() => false,
+            Err(error) => return Err(BoxError::from(error).into()),
+        };
+        if !self.is_pooled {
+            let own = self.config.get_options().unwrap_or_default();
+            let options = match checks_client {
+                true => format!("{KEEPALIVE} -c {name}={value} {own}"),
+                false => format!("{KEEPALIVE} {own}"),
+            };
+            self.config.options(options);
+        }
+        Ok(checks_client)
+    }
+
+    pub(crate) async fn connect<D: Driver>(&self, driver: &D) -> Result<D::Connection, ConnectionError> {
+        let mut connection = self.open(driver, &self.config).await?;
+        // Skipped behind a pooler, because the role would leak to its other clients. `check_pooler` returns an error if a role is
+        // configured.
+        if !self.is_pooled {
+            if has_several_hosts(&self.config) && !reaches_server::<D>(&mut connection).await? {
+                return Err(BoxError::from(MIXED_HOSTS).into());
+            }
+            self.set_role::<D>(&mut connection).await?;
+        }
+        Ok(connection)
+    }
+
+    async fn set_role<D: Driver>(&self, connection: &mut D::Connection) -> Result<(), ConnectionError> {
+        if let Some(role) = &self.role {
+            D::run(connection, &format!("set role {}", identifier(role))).await?;
+        }
+        Ok(())
+    }
+
+    async fn open<D: Driver>(&self, driver: &D, config: &Config) -> Result<D::Connection, ConnectionError> {
+        let config = self.with_password(config).await?;
+        let connected = driver.connect(&config, self.is_pooled).await;
+        connected.map_err(|error| match lacks_tls(&error) {
+            true => ConnectionError::WithoutTls,
+            false => error.into(),
+        })
+    }
+
+    /// The settings for a new connection.
+    pub(crate) async fn config(&self) -> Result<Config, ConnectionError> {
+        self.with_password(&self.config).await
+    }
+
+    async fn with_password(&self, config: &Config) -> Result<Config, ConnectionError> {
+        let mut config = config.clone();
+        if let Some(file) = &self.password_file {
+            let password = tokio::fs::read_to_string(file).await;
+            let password = password.map_err(|source| ConnectionError::PasswordFile {
+                file: file.clone(),
+                source,
+            })?;
+            config.password(trim_secret(&password));
+        }
+        Ok(config)
+    }
+}
+
+fn has_several_hosts(config: &Config) -> bool {
+    config.get_hosts().len().max(config.get_hostaddrs().len()) > 1
+}
+
+/// Whether the server has the startup option of this connection.
+async fn reaches_server<D: Driver>(connection: &mut D::Connection) -> Result<bool, BoxError> {
+    let read = format!("select current_setting('{REACHES_SERVER}', true)");
+    Ok(D::run(connection, &read).await? == ["yes"])
+}
+
+/// Whether the server has refused TLS, which `tokio-postgres` reports only by this text.
+fn lacks_tls(error: &BoxError) -> bool {
+    let cause = error
+        .downcast_ref::<tokio_postgres::Error>()
+        .and_then(|error| error.source());
+    cause.is_some_and(|cause| cause.to_string() == "server does not support TLS")
+}
+
+/// Whether a pooler has refused an option. PgBouncer does so, unless it is configured to ignore the option.
+fn is_unsupported(error: &ConnectionError) -> bool {
+    let ConnectionError::Server(error) = error else {
+        return false;
+    };
+    matches!(TokioPostgres::cause(&**error), Some(Cause::Server { code, .. })
+        if code == SqlState::PROTOCOL_VIOLATION.code() || code == SqlState::FEATURE_NOT_SUPPORTED.code())
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn idle_connections_find_a_dead_server() {
+        let own = "host=db keepalives_idle=60 keepalives_interval=20";
+        let seconds = Duration::from_secs;
+        for (text, idle, interval) in [
+            ("host=db", KEEPALIVE_IDLE, KEEPALIVE_INTERVAL),
+            (own, seconds(60), seconds(20)),
+        ] {
+            let config = Target::new(text.parse().unwrap(), None, None).config;
+            assert_eq!(config.get_keepalives_idle(), idle, "{text}");
+            assert_eq!(config.get_keepalives_interval(), Some(interval), "{text}");
+        }
+    }
+}

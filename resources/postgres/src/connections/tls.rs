@@ -1,0 +1,209 @@
+//! TLS to the server, and the checks of its certificate.
+
+use std::error::Error as StdError;
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::VerifierBuilderError;
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use thiserror::Error;
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use super::connection_string::{Roots, Trust};
+
+/// The trusted issuers cannot be used.
+#[derive(Debug, Error)]
+pub enum TlsError {
+    /// The file in `sslrootcert` cannot be read, or has no certificate.
+    #[error("cannot read certificates from sslrootcert={}: {reason}", file.display())]
+    RootFile {
+        /// The file.
+        file: PathBuf,
+        /// The cause.
+        reason: String,
+    },
+    /// The operating system has no certificates.
+    #[error(
+        "this system has no certificates of issuers ({reason}). Install them (Debian's package is ca-certificates), or \
+         name a file: sslrootcert=/path/to/root.pem"
+    )]
+    NoSystemRoots {
+        /// The cause.
+        reason: String,
+    },
+    /// The certificates cannot be used.
+    #[error(transparent)]
+    Verifier(#[from] VerifierBuilderError),
+    /// TLS cannot be set up.
+    #[error(transparent)]
+    Tls(#[from] rustls::Error),
+}
+
+/// The algorithms of `ring`, which builds in seconds.
+#[allow(
+    deprecated,
+    reason = "it has no post-quantum key exchange, and neither do PostgreSQL's usual servers"
+)]
+fn provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
+/// TLS to servers that are checked according to `trust`.
+pub(crate) struct Tls {
+    trust: Trust,
+    connector: MakeRustlsConnect,
+}
+
+impl Tls {
+    pub(crate) fn new(trust: &Trust) -> Result<Self, TlsError> {
+        Ok(Self {
+            trust: trust.clone(),
+            connector: connector(trust)?,
+        })
+    }
+
+    /// TLS for a new connection. Rereads the CA file, so that certificate rotation needs no restart.
+    pub(crate) async fn connector(&self) -> Result<MakeRustlsConnect, Box<dyn StdError + Send + Sync>> {
+        match &self.trust {
+            Trust::Issuer(Roots::File(_)) | Trust::IssuerAndName(Roots::File(_)) => {
+                let trust = self.trust.clone();
+                // Runs on a blocking thread, because the disk may stall.
+                Ok(tokio::task::spawn_blocking(move || connector(&trust)).await??)
+            }
+            Trust::Anyone | Trust::Issuer(Roots::System) | Trust::IssuerAndName(Roots::System) => {
+                Ok(self.connector.clone())
+            }
+        }
+    }
+}
+
+/// Connects with TLS, and checks servers according to `trust`.
+fn connector(trust: &Trust) -> Result<MakeRustlsConnect, TlsError> {
+    let provider = Arc::new(provider());
+    let check = match trust {
+        Trust::Anyone => Check::Nothing,
+        Trust::Issuer(roots) => Check::Issuer(verifier(roots, &provider)?),
+        Trust::IssuerAndName(roots) => Check::IssuerAndName(verifier(roots, &provider)?),
+    };
+    let verifier = Verifier {
+        check,
+        provider: Arc::clone(&provider),
+    };
+    let config = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_no_client_auth();
+    Ok(MakeRustlsConnect::new(config))
+}
+
+fn verifier(roots: &Roots, provider: &Arc<CryptoProvider>) -> Result<Arc<WebPkiServerVerifier>, TlsError> {
+    let mut store = RootCertStore::empty();
+    match roots {
+        Roots::File(file) => {
+            let unusable = |reason: String| TlsError::RootFile {
+                file: file.clone(),
+                reason,
+            };
+            let certificates =
+                CertificateDer::pem_file_iter(file).map_err(|error| unusable(error.to_string()))?;
+            for certificate in certificates {
+                let certificate = certificate.map_err(|error| unusable(error.to_string()))?;
+                store
+                    .add(certificate)
+                    .map_err(|error| unusable(error.to_string()))?;
+            }
+            if store.is_empty() {
+                return Err(unusable("it has no certificate".to_owned()));
+            }
+        }
+        Roots::System => {
+            let found = rustls_native_certs::load_native_certs();
+            // System stores often have a few certificates that rustls cannot parse.
+            store.add_parsable_certificates(found.certs);
+            if store.is_empty() {
+                let reason = found
+                    .errors
+                    .first()
+                    .map_or("none found".to_owned(), ToString::to_string);
+                return Err(TlsError::NoSystemRoots { reason });
+            }
+        }
+    }
+    Ok(WebPkiServerVerifier::builder_with_provider(store.into(), Arc::clone(provider)).build()?)
+}
+
+/// What is verified besides the server's possession of the private key.
+enum Check {
+    Nothing,
+    Issuer(Arc<WebPkiServerVerifier>),
+    IssuerAndName(Arc<WebPkiServerVerifier>),
+}
+
+struct Verifier {
+    check: Check,
+    provider: Arc<CryptoProvider>,
+}
+
+impl fmt::Debug for Verifier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Verifier").finish_non_exhaustive()
+    }
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let verify =
+            |by: &WebPkiServerVerifier| by.verify_server_cert(certificate, intermediates, name, ocsp, now);
+        match &self.check {
+            Check::Nothing => Ok(ServerCertVerified::assertion()),
+            Check::IssuerAndName(by) => verify(by),
+            Check::Issuer(by) => match verify(by) {
+                // The name is checked last, so everything else is valid.
+                Err(rustls::Error::InvalidCertificate(
+                    CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+                )) => Ok(ServerCertVerified::assertion()),
+                verified => verified,
+            },
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        let algorithms = &self.provider.signature_verification_algorithms;
+        verify_tls12_signature(message, certificate, signed, algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        let algorithms = &self.provider.signature_verification_algorithms;
+        verify_tls13_signature(message, certificate, signed, algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.provider
+            .signature_verification_algorithms
+            .supported_schemes()
+    }
+}

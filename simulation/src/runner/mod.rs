@@ -1,0 +1,6 @@
+//! Runs seeds: one or many, with planted bugs or without, and shrinks a schedule that violates a rule.
+
+pub(crate) mod command;
+pub(crate) mod mutants;
+pub(crate) mod set;
+pub(crate) mod shrink;
