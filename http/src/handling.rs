@@ -291,7 +291,7 @@ fn unavailable(error: BoxError) -> Refusal {
         Some(ClaimError::EndedByHandler) => {
             tracing::error!(
                 %error,
-                "a request has no response; change the handler: start_transaction and DDL end its transaction, too"
+                "response not stored; fix the handler: start_transaction and DDL also end its transaction"
             );
             Refusal::LostResponse
         }
@@ -306,7 +306,7 @@ fn unavailable(error: BoxError) -> Refusal {
         Some(ClaimError::NoConnection) => Refusal::Busy,
         None => {
             let error = error_chain(&*error);
-            tracing::warn!(error, "a request failed at the database; its client has to retry");
+            tracing::warn!(error, "database error in a request; the client must retry");
             Refusal::Unavailable
         }
     }

@@ -63,7 +63,7 @@ pub(crate) async fn drop_at_each_await(shop: &Arc<Shop>, times: i64) -> Duration
         }
     }
     assert_eq!(shop.orders().await, [times, times]);
-    assert!(most > 3, "a request waits for the database several times");
+    assert!(most > 3, "too few await points to cancel at");
     longest
 }
 
