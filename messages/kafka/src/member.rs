@@ -266,7 +266,7 @@ impl Drop for Member<'_> {
         runtime.spawn(async move {
             let options = CloseOptions::new().timeout(CLOSE_TIMEOUT);
             if let Err(error) = consumer.close_with(options).await {
-                tracing::debug!(%error, "consumer group not left");
+                tracing::debug!(%error, "cannot leave the consumer group");
             }
         });
     }
@@ -285,7 +285,7 @@ async fn commit(
     }
     if !offsets.is_empty() {
         store(consumer, topic, &offsets).await?;
-        progress.committed(&offsets);
+        progress.record_committed(&offsets);
     }
     Ok(())
 }

@@ -88,7 +88,7 @@ impl Progress {
     }
 
     /// Records committed offsets.
-    pub(crate) fn committed(&self, offsets: &[Position]) {
+    pub(crate) fn record_committed(&self, offsets: &[Position]) {
         let mut partitions = self.partitions();
         for (partition, offset) in offsets {
             if let Some(known) = partitions.get_mut(partition) {
@@ -137,7 +137,7 @@ mod tests {
         nine.acknowledge();
         other.acknowledge();
         assert_eq!(progress.to_commit(), [(0, 10), (1, 3)]);
-        progress.committed(&[(0, 10)]);
+        progress.record_committed(&[(0, 10)]);
         assert_eq!(progress.to_commit(), [(1, 3)]);
         assert!(progress.dropped().is_empty());
     }
@@ -147,7 +147,10 @@ mod tests {
         let progress = Arc::new(Progress::default());
         let receipt = progress.deliver(0, 7, 0).unwrap();
         progress.forget([0].into_iter());
-        assert!(progress.deliver(0, 7, 0).is_none(), "it has a receipt already");
+        assert!(
+            progress.deliver(0, 7, 0).is_none(),
+            "message delivered again while its receipt is held"
+        );
         let next = progress.deliver(0, 8, 0).unwrap();
         next.acknowledge();
         assert!(progress.to_commit().is_empty());
