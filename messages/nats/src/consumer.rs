@@ -97,7 +97,7 @@ async fn create(
     let created = connection.run("$JS.API.CONSUMER.CREATE", created).await?;
     created.map_err(|error| match error.kind() {
         ConsumerErrorKind::JetStream(error) => {
-            Failure::Refused(format!("NATS does not create the consumer: {error}"))
+            Failure::Refused(format!("NATS refused to create the consumer: {error}"))
         }
         _ => unavailable(&error),
     })

@@ -72,7 +72,7 @@ impl NatsPublisher {
                 "NATS has not confirmed a message within {:?}: look at the server's log and its disk",
                 self.options.confirm_timeout
             )),
-            _ => Failure::Unavailable(format!("NATS does not store a message: {error}")),
+            _ => Failure::Unavailable(format!("cannot publish to NATS: {error}")),
         }
     }
 }

@@ -126,7 +126,7 @@ impl Reader {
             let message = tokio::select! {
                 biased;
                 message = messages.next() => message,
-                () = connection.lost() => None,
+                () = connection.wait_until_lost() => None,
                 () = sleep_until(heard_at + HEARTBEAT * 2) => {
                     // Dropped before the new request, because the server accepts only one at a time. Dropping the stream ends its
                     // request.
@@ -136,7 +136,7 @@ impl Reader {
                     continue;
                 }
                 () = sleep(GAP_CHECK_DELAY), if is_waiting => {
-                    order.is_kept = self.has_all(&connection, &consumer).await?;
+                    order.is_kept = self.holds_all_pending(&connection, &consumer).await?;
                     if order.is_kept {
                         self.deliver_early().await;
                     }
@@ -162,7 +162,7 @@ impl Reader {
                 (Some(status), description) => {
                     let (name, description) = (&self.source.name, description.unwrap_or_default());
                     return Err(Failure::Unavailable(format!(
-                        "NATS ends the request of the consumer {name}: {status} {description}"
+                        "NATS ended the pull request of the consumer {name}: {status} {description}"
                     )));
                 }
             }
@@ -190,7 +190,11 @@ impl Reader {
     }
 
     /// Whether all unacknowledged messages have arrived under this lease. If not, the server will redeliver the missing ones.
-    async fn has_all(&self, connection: &Connection, consumer: &PullConsumer) -> Result<bool, Failure> {
+    async fn holds_all_pending(
+        &self,
+        connection: &Connection,
+        consumer: &PullConsumer,
+    ) -> Result<bool, Failure> {
         let info = connection
             .run("$JS.API.CONSUMER.INFO", consumer.get_info())
             .await?;
@@ -271,5 +275,5 @@ async fn extend_deadlines(source: &Source) {
 }
 
 fn failure(error: &dyn std::error::Error) -> Failure {
-    Failure::Unavailable(format!("NATS does not deliver: {error}"))
+    Failure::Unavailable(format!("cannot receive from NATS: {error}"))
 }

@@ -135,7 +135,7 @@ impl Connection {
     }
 
     /// Waits until the connection is lost.
-    pub(crate) async fn lost(&self) {
+    pub(crate) async fn wait_until_lost(&self) {
         // An error means that the client has ended, and with it the connection.
         let _ = self.state.clone().wait_for(|state| state.is_lost).await;
     }
