@@ -36,7 +36,7 @@ pub(crate) fn of_publishing(error: &Error) -> Failure {
         _ if matches!(error.kind(), ErrorKind::SerialisationError(_)) => {
             Failure::Refused(format!("AMQP cannot carry it ({error})"))
         }
-        _ => lost(error),
+        _ => connection_lost(error),
     }
 }
 
@@ -47,11 +47,11 @@ pub(crate) fn of_consuming(error: &Error, queue: &str) -> Failure {
         Some((AMQPErrorKind::Soft(AMQPSoftError::ACCESSREFUSED), text)) => Failure::Refused(format!(
             "{text}. Permit reading the queue with rabbitmqctl set_permissions, and end its exclusive consumer if it has one"
         )),
-        _ => lost(error),
+        _ => connection_lost(error),
     }
 }
 
-fn lost(error: &Error) -> Failure {
+fn connection_lost(error: &Error) -> Failure {
     Failure::Unavailable(format!("the connection to RabbitMQ is lost ({error})"))
 }
 

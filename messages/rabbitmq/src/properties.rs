@@ -43,14 +43,14 @@ pub(crate) fn write(message: &Message, frame_max: usize) -> Result<BasicProperti
         .map(|(name, value)| (name.into(), AMQPValue::LongString(value.into())))
         .collect();
     Ok(BasicProperties::default()
-        .with_message_id(short("id", &message.id)?)
+        .with_message_id(to_short_string("id", &message.id)?)
         .with_delivery_mode(PERSISTENT)
         .with_timestamp(seconds)
         .with_headers(headers.into()))
 }
 
 /// A short string, which AMQP limits to 255 bytes.
-pub(crate) fn short(what: &str, text: &str) -> Result<ShortString, Failure> {
+pub(crate) fn to_short_string(what: &str, text: &str) -> Result<ShortString, Failure> {
     ShortString::try_new(text).map_err(|_| {
         let length = text.len();
         Failure::Refused(format!(

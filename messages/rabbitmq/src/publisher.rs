@@ -15,7 +15,7 @@ use unanimo_messages::{Message, PublishError, Publisher};
 
 use crate::failure::{self, missing_queue};
 use crate::options::RabbitMqOptions;
-use crate::properties::{self, short};
+use crate::properties::{self, to_short_string};
 use crate::target::{Target, UrlError};
 
 /// Maximum messages in flight, each on its own channel. Further ones wait.
@@ -91,8 +91,8 @@ impl Publisher for RabbitMqPublisher {
         let pool = self.link.session(connecting).await.map_err(Failure::of_unsent)?;
         let frame_max = pool.connection.configuration().frame_max();
         let properties = properties::write(message, usize::try_from(frame_max).unwrap_or(usize::MAX))?;
-        let exchange = short("exchange", &self.exchange)?;
-        let topic = short("topic", &message.topic)?;
+        let exchange = to_short_string("exchange", &self.exchange)?;
+        let topic = to_short_string("topic", &message.topic)?;
         let mut sending = pin!(pool.send(exchange, topic, properties, &message.payload));
         let started = Instant::now();
         loop {

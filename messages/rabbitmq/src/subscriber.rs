@@ -13,7 +13,7 @@ use unanimo_messages::{Delivery, SubscribeError, Subscriber};
 
 use crate::failure;
 use crate::options::RabbitMqOptions;
-use crate::properties::{self, short};
+use crate::properties::{self, to_short_string};
 use crate::target::{Target, UrlError};
 
 /// Interval at which a waiting subscription checks its connection, because the client may not report a connection that is lost while the
@@ -64,7 +64,7 @@ impl RabbitMqSubscriber {
 
 impl Subscription {
     async fn open(target: &Target, queue: &str, prefetch: u16) -> Result<Self, Failure> {
-        let name = short("queue", queue)?;
+        let name = to_short_string("queue", queue)?;
         let connection = target.connect().await?;
         let consume = async {
             let channel = connection.create_channel().await?;
@@ -72,7 +72,7 @@ impl Subscription {
             let (options, arguments) = (BasicConsumeOptions::default(), FieldTable::default());
             channel.basic_consume(name, "".into(), options, arguments).await
         };
-        let consumer = target.in_time(consume).await?;
+        let consumer = target.with_timeout(consume).await?;
         Ok(Self {
             consumer: consumer.map_err(|error| failure::of_consuming(&error, queue))?,
             connection,

@@ -87,11 +87,11 @@ impl Target {
     }
 
     pub(crate) async fn connect(&self) -> Result<Connection, Failure> {
-        self.in_time(self.open()).await?
+        self.with_timeout(self.open()).await?
     }
 
     /// Runs a step of the connection with a timeout.
-    pub(crate) async fn in_time<T>(&self, step: impl Future<Output = T>) -> Result<T, Failure> {
+    pub(crate) async fn with_timeout<T>(&self, step: impl Future<Output = T>) -> Result<T, Failure> {
         let within = self.uri.query.connection_timeout().unwrap_or(CONNECT_TIMEOUT);
         timeout(within, step).await.map_err(|_| {
             let address = self.address();
