@@ -9,7 +9,7 @@ use crate::RedisOptions;
 use crate::reader::Reader;
 use crate::source::{RedisReceipt, Source};
 
-/// A member of a consumer group. One member reads at a time, in the order of the stream, and another takes its place when it ends.
+/// A member of a consumer group with a single active consumer: one member reads the stream in order, and a standby takes over when it ends.
 ///
 /// The deadline of a delivery is extended until it is acknowledged, or its receipt is dropped.
 #[derive(Debug)]
