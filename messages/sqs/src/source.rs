@@ -67,7 +67,7 @@ impl Source {
         match deleted.failed().first() {
             None => Ok(()),
             Some(failed) => Err(Failure::Unavailable(format!(
-                "SQS does not delete a message, and delivers it again: {}",
+                "cannot delete a message from SQS, so it will be redelivered: {}",
                 failed.message().unwrap_or(failed.code())
             ))),
         }
