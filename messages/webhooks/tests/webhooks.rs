@@ -74,7 +74,7 @@ async fn send_whole(address: SocketAddr, request: &[u8]) -> (u16, String) {
             return answer;
         }
     }
-    panic!("the content was too late each time");
+    panic!("every attempt timed out with status 408");
 }
 
 /// Receives a message, and answers its request with success.
@@ -103,7 +103,7 @@ async fn success_means_that_the_message_is_acknowledged() {
 
     assert!(
         answer.as_mut().now_or_never().is_none(),
-        "nothing is committed yet"
+        "webhook answered before its acknowledgement"
     );
     subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
     assert_eq!(answer.await.0, 204);
@@ -118,7 +118,7 @@ async fn success_means_that_the_message_is_acknowledged() {
     assert_eq!(
         (answer.0, again),
         (204, message),
-        "the inbox has to know it again"
+        "a retried webhook must yield the same message, for deduplication"
     );
 }
 
@@ -160,7 +160,7 @@ async fn requests_without_a_valid_current_signature_are_refused() {
     }
     assert!(
         subscriber.receive().now_or_never().is_none(),
-        "only those two passed"
+        "a rejected webhook was delivered"
     );
     let error = webhooks(WebhookOptions::new::<String>("payments", [])).err();
     assert!(matches!(error, Some(SecretError::Missing)));
@@ -197,7 +197,7 @@ async fn requests_of_slow_senders_and_to_slow_consumers_time_out() {
     assert_eq!(
         settle(&mut subscriber).await.id,
         "msg_1",
-        "it is processed, if late"
+        "a timed-out webhook must still be delivered"
     );
 }
 
