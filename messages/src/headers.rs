@@ -142,12 +142,16 @@ mod tests {
         }
         let mut headers = all.clone();
         headers.remove("ce-subject");
-        assert_eq!(read(&headers).unwrap().key, "7", "a key of its own");
+        assert_eq!(
+            read(&headers).unwrap().key,
+            "7",
+            "a message without a subject must get its own key"
+        );
         headers.remove("ce-time");
         assert_eq!(
             read(&headers),
             read(&headers),
-            "each delivery is the same message"
+            "parsing must be deterministic without ce-time"
         );
         for (name, value) in [("ce-time", "yesterday"), ("ce-specversion", "2.0")] {
             let mut headers = all.clone();

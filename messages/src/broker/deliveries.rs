@@ -39,7 +39,7 @@ impl<R> Deliveries<R> {
     pub async fn receive(&mut self) -> Result<Delivery<R>, SubscribeError> {
         self.queue.recv().await.unwrap_or_else(|| {
             let reason =
-                "its reader has ended: restart the service, and look for a panic in its log".to_owned();
+                "the subscription's reader task has ended: restart the service, and look for a panic in its log".to_owned();
             Err(SubscribeError::Unavailable { reason })
         })
     }

@@ -52,7 +52,7 @@ pub async fn tls(folder: Option<&Path>) -> Result<ClientConfig, Failure> {
     let folder = folder.map(Path::to_owned);
     let read = tokio::task::spawn_blocking(move || client_config(folder.as_deref()));
     read.await
-        .unwrap_or_else(|error| Err(format!("reading them failed: {error}")))
+        .unwrap_or_else(|error| Err(format!("the task that reads the files failed: {error}")))
         .map_err(|reason| Failure::Unavailable(format!("cannot use the certificates: {reason}")))
 }
 

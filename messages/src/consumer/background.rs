@@ -99,7 +99,7 @@ pub(super) async fn keep_cleaning_up<D: Database>(work: Arc<Work<D>>) {
     // Separate from `work.database`: a successful call that does not use this table would otherwise log the end of the outage.
     let unnoted = Outage::new(
         work.inbox.consumer(),
-        "cannot store how long the inbox needs its marks (consumer_tables), so they may be forgotten early; retrying",
+        "cannot store the inbox's retention window (consumer_tables), so its marks may be forgotten early; retrying",
     );
     while unnoted.note(work.queue.keep_marks(&work.inbox).await).is_none() {
         if !work.pause(RETRY_EVERY).await {

@@ -60,8 +60,8 @@ impl<R: Send + 'static, D: Database> InFlight<R, D> {
     }
 
     /// Records a lost connection, after which the broker delivers the messages in memory again. If connections break after a short time,
-    /// receiving all these messages would leave no time to acknowledge any. So the limit of messages in memory is low until a message of
-    /// the new connection is acknowledged.
+    /// receiving all these messages would leave no time to acknowledge any. So the consumer uses slow start: it holds at most `parallel`
+    /// messages until one from the new connection is acknowledged.
     pub(super) fn note_loss(&mut self) {
         self.losses += 1;
     }

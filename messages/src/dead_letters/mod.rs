@@ -19,7 +19,7 @@ pub(crate) use letter::{MessageResult, ordering_key};
 #[cfg(feature = "sagas")]
 pub(crate) use letter::{command_ordering_key, excerpt, from_micros, message_ordering_key};
 pub(crate) use queue::{Claim, LEASE, Queue, Reason};
-use queue::{remove, within};
+use queue::{micros_after, remove};
 pub(crate) use tables::{NEVER, create};
 
 /// The dead letters in a service's database, for operators.
@@ -94,7 +94,7 @@ impl<D: Database> DeadLetters<D> {
             return Err(DeadLetterError::Unreadable { number, reason });
         }
         let values = [
-            Value::Integer(within(Duration::ZERO)),
+            Value::Integer(micros_after(Duration::ZERO)),
             Value::Text(&position.consumer),
             Value::Text(&position.ordering_key),
         ];
@@ -110,7 +110,7 @@ impl<D: Database> DeadLetters<D> {
     pub async fn retry_all(&self, consumer: &str) -> Result<u64, DeadLetterError> {
         let inbox = Inbox::new(consumer);
         let values = [
-            Value::Integer(within(Duration::ZERO)),
+            Value::Integer(micros_after(Duration::ZERO)),
             Value::Text(inbox.consumer()),
             Value::Integer(NEVER),
         ];
@@ -135,7 +135,10 @@ impl<D: Database> DeadLetters<D> {
                     .await?;
             }
             let key = (position.consumer.as_str(), position.ordering_key.as_str());
-            remove(&mut lease.connection, key, number, |_| within(Duration::ZERO)).await?;
+            remove(&mut lease.connection, key, number, |_| {
+                micros_after(Duration::ZERO)
+            })
+            .await?;
             lease.give_back();
             Ok(())
         });
@@ -164,7 +167,7 @@ pub(crate) async fn retry_ordering_key(
     ordering_key: &str,
 ) -> Result<(), BoxError> {
     let values = [
-        Value::Integer(within(Duration::ZERO)),
+        Value::Integer(micros_after(Duration::ZERO)),
         Value::Text(consumer),
         Value::Text(ordering_key),
     ];

@@ -57,7 +57,7 @@ pub(crate) struct Reason<'a> {
 
 impl Reason<'_> {
     fn due(&self) -> i64 {
-        self.pause.map_or(NEVER, within)
+        self.pause.map_or(NEVER, micros_after)
     }
 }
 
@@ -177,7 +177,7 @@ impl<D: Database> Queue<D> {
                     key_value,
                     Value::Integer(reason.attempts.into()),
                     Value::Text(&error),
-                    Value::Integer(within(Duration::ZERO)),
+                    Value::Integer(micros_after(Duration::ZERO)),
                     Value::Integer(reason.due()),
                 ];
                 sql.execute(tables::BLOCK.text(dialect), &values).await?;
@@ -226,7 +226,7 @@ impl<D: Database> Queue<D> {
             let limit = i64::try_from(limit).unwrap_or(i64::MAX);
             let values = [
                 Value::Text(&self.consumer),
-                Value::Integer(within(Duration::ZERO)),
+                Value::Integer(micros_after(Duration::ZERO)),
                 Value::Integer(limit),
             ];
             let mut claims = Vec::new();
@@ -263,7 +263,7 @@ impl<D: Database> Queue<D> {
         claim: &mut Claim,
         lease_time: Duration,
     ) -> Result<bool, BoxError> {
-        let due = within(lease_time);
+        let due = micros_after(lease_time);
         let values = [
             Value::Integer(due),
             Value::Text(&self.consumer),
@@ -286,11 +286,17 @@ impl<D: Database> Queue<D> {
     pub(crate) async fn finish(&self, claim: &mut Claim, number: i64) -> Result<bool, BoxError> {
         in_time(async {
             let mut lease = self.pool.take().await?;
-            let next = within(LEASE);
+            let next = micros_after(LEASE);
             let held = claim.due;
             // If another process has taken the claim, it may have postponed the message that has just succeeded here. That backoff must not
             // apply to the next message.
-            let due = |due: i64| if due == held { next } else { within(Duration::ZERO) };
+            let due = |due: i64| {
+                if due == held {
+                    next
+                } else {
+                    micros_after(Duration::ZERO)
+                }
+            };
             let key = (self.consumer.as_str(), claim.ordering_key.as_str());
             let left = remove(&mut lease.connection, key, number, due).await?;
             lease.give_back();
@@ -342,7 +348,7 @@ pub(super) async fn remove(
         sql.execute(tables::UNBLOCK.text(dialect), &key).await?;
     } else if was_first {
         next = due(next);
-        let now = Value::Integer(within(Duration::ZERO));
+        let now = Value::Integer(micros_after(Duration::ZERO));
         let values = [now, Value::Integer(next), key[0], key[1]];
         sql.execute(tables::ADVANCE.text(dialect), &values).await?;
     }
@@ -351,6 +357,6 @@ pub(super) async fn remove(
 }
 
 /// The current time plus this duration.
-pub(super) fn within(duration: Duration) -> i64 {
+pub(super) fn micros_after(duration: Duration) -> i64 {
     to_micros(SystemTime::now() + duration)
 }

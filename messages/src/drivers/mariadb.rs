@@ -71,7 +71,7 @@ pub struct MariaDbConnection {
 impl MariaDbConnection {
     /// The connection. Returns an error if the future of a statement was dropped before its reply: the next statement would receive that
     /// reply.
-    fn in_step(&mut self) -> Result<&mut Conn, BoxError> {
+    fn checked_connection(&mut self) -> Result<&mut Conn, BoxError> {
         match self.connection.is_disconnected() {
             true => Err("the connection is closed, or a statement on it was dropped before its end".into()),
             false => Ok(&mut self.connection),
@@ -99,7 +99,7 @@ impl Sql for MariaDbConnection {
     }
 
     async fn execute(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<u64, BoxError> {
-        let done = self.in_step()?.execute(statement, values).await;
+        let done = self.checked_connection()?.execute(statement, values).await;
         self.has_failed |= done.is_err();
         done
     }
@@ -112,7 +112,7 @@ impl Connection for MariaDbConnection {
 
     async fn query(&mut self, query: &'static str, values: &[Value<'_>]) -> Result<Vec<Row>, BoxError> {
         let (query, parameters) = encode(query, values);
-        let found = self.in_step()?.exec(query, parameters).await;
+        let found = self.checked_connection()?.exec(query, parameters).await;
         self.has_failed |= found.is_err();
         let rows: Vec<mysql_async::Row> = found?;
         let row = |row: mysql_async::Row| {
@@ -124,14 +124,14 @@ impl Connection for MariaDbConnection {
 
     async fn begin(&mut self) -> Result<(), BoxError> {
         self.has_failed = false;
-        Ok(self.in_step()?.query_drop("begin").await?)
+        Ok(self.checked_connection()?.query_drop("begin").await?)
     }
 
     async fn commit(&mut self) -> Result<(), BoxError> {
         if !self.has_failed {
-            return Ok(self.in_step()?.query_drop("commit").await?);
+            return Ok(self.checked_connection()?.query_drop("commit").await?);
         }
-        self.in_step()?.query_drop("rollback").await?;
+        self.checked_connection()?.query_drop("rollback").await?;
         Err("a statement of the transaction has failed, so all of its changes are rolled back".into())
     }
 }

@@ -42,7 +42,9 @@ impl Sql for Transaction<'_> {
 /// The driver sends bytes as text, and the server converts texts to the character set of the session. A handler may have changed this
 /// character set, even in an earlier transaction. So values that the conversion could damage are sent as base64.
 pub(super) fn encode(statement: &'static str, values: &[Value<'_>]) -> (Cow<'static, str>, Params) {
-    let has_protected = values.iter().any(|value| protected(statement, value).is_some());
+    let has_protected = values
+        .iter()
+        .any(|value| protected_bytes(statement, value).is_some());
     // With a question mark in a literal or a comment, the positions of the parameters are unclear. Then all values are sent as they are.
     if !has_protected || statement.matches('?').count() != values.len() {
         let parameters = values.iter().map(parameter).collect();
@@ -52,7 +54,7 @@ pub(super) fn encode(statement: &'static str, values: &[Value<'_>]) -> (Cow<'sta
     let mut encoded = parts.next().unwrap_or_default().to_owned();
     let mut parameters = Vec::with_capacity(values.len());
     for (value, part) in values.iter().zip(parts) {
-        match protected(statement, value) {
+        match protected_bytes(statement, value) {
             Some(bytes) => {
                 encoded += "from_base64(?)";
                 parameters.push(Parameter::Bytes(STANDARD.encode(bytes).into_bytes()));
@@ -68,7 +70,7 @@ pub(super) fn encode(statement: &'static str, values: &[Value<'_>]) -> (Cow<'sta
 }
 
 /// The bytes of a value that has to reach the server unchanged.
-fn protected<'a>(statement: &str, value: &Value<'a>) -> Option<&'a [u8]> {
+fn protected_bytes<'a>(statement: &str, value: &Value<'a>) -> Option<&'a [u8]> {
     match *value {
         Value::Bytes(bytes) => Some(bytes),
         // Only ASCII is the same in all character sets.

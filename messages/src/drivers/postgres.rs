@@ -82,7 +82,7 @@ impl PostgresConnection {
     ///
     /// As [`Client::execute`], or the error of a pipelined message.
     pub async fn execute(&self, sql: &str, parameters: Parameters<'_>) -> Result<u64, Error> {
-        Branch::execute(self.flushed().await?, sql, parameters).await
+        Branch::execute(self.flush_pipeline().await?, sql, parameters).await
     }
 
     /// Runs a query, and returns its rows.
@@ -91,7 +91,7 @@ impl PostgresConnection {
     ///
     /// As [`Client::query`], or the error of a pipelined message.
     pub async fn query(&self, sql: &str, parameters: Parameters<'_>) -> Result<Vec<SqlRow>, Error> {
-        self.flushed().await?.query(sql, parameters).await
+        self.flush_pipeline().await?.query(sql, parameters).await
     }
 
     /// Runs a query that has exactly one row.
@@ -100,7 +100,7 @@ impl PostgresConnection {
     ///
     /// As [`Client::query_one`], or the error of a pipelined message.
     pub async fn query_one(&self, sql: &str, parameters: Parameters<'_>) -> Result<SqlRow, Error> {
-        self.flushed().await?.query_one(sql, parameters).await
+        self.flush_pipeline().await?.query_one(sql, parameters).await
     }
 
     /// Runs a query that has one row or none.
@@ -109,7 +109,7 @@ impl PostgresConnection {
     ///
     /// As [`Client::query_opt`], or the error of a pipelined message.
     pub async fn query_opt(&self, sql: &str, parameters: Parameters<'_>) -> Result<Option<SqlRow>, Error> {
-        self.flushed().await?.query_opt(sql, parameters).await
+        self.flush_pipeline().await?.query_opt(sql, parameters).await
     }
 
     /// Runs statements without parameters, separated by semicolons.
@@ -127,16 +127,16 @@ impl PostgresConnection {
     ///
     /// The error of that message.
     pub async fn client(&self) -> Result<&Client, Error> {
-        Ok(self.flushed().await?.client())
+        Ok(self.flush_pipeline().await?.client())
     }
 
-    async fn flushed(&self) -> Result<&Branch, Error> {
+    async fn flush_pipeline(&self) -> Result<&Branch, Error> {
         self.pipeline.flush().await?;
         Ok(&self.connection)
     }
 
     /// The index of a statement in `named`. Prepares the statement if it is missing there.
-    async fn named(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<usize, Error> {
+    async fn prepare_named(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<usize, Error> {
         if let Some(index) = self.named.iter().position(|named| *named == statement) {
             return Ok(index);
         }
@@ -240,7 +240,7 @@ impl Connection for PostgresConnection {
         let mut script = Script::default();
         script.push("begin");
         for &(statement, values) in statements {
-            script.call(self.named(statement, values).await?, values);
+            script.call(self.prepare_named(statement, values).await?, values);
         }
         let answers = self.client().await?.simple_query(script.text()).await?;
         self.has_begun = true;
@@ -258,7 +258,7 @@ impl Connection for PostgresConnection {
             return self.commit().await;
         }
         let mut script = Script::default();
-        script.call(self.named(statement, values).await?, values);
+        script.call(self.prepare_named(statement, values).await?, values);
         script.push("commit");
         self.has_begun = false;
         let committed = self.connection.client().batch_execute(script.text());

@@ -113,7 +113,7 @@ impl Gaps {
     }
 
     /// Notes that these rows were deleted.
-    pub(crate) fn deleted(&mut self, positions: &[i64]) {
+    pub(crate) fn record_deleted(&mut self, positions: &[i64]) {
         for position in positions {
             self.undeleted.remove(position);
         }
@@ -216,7 +216,7 @@ mod tests {
         gaps.keep(&uncommitted, ALL);
         gaps.merge();
         assert!(!committed.iter().any(|position| is_in_gap(&gaps, *position)));
-        gaps.deleted(&committed);
+        gaps.record_deleted(&committed);
         gaps.merge();
         assert_eq!(gaps.gaps.len(), GAPS);
         assert!(uncommitted.iter().all(|position| is_in_gap(&gaps, *position)));

@@ -158,7 +158,7 @@ impl Follower {
                     unanswered = 0;
                     match event? {
                         LogEvent::Message(message) => {
-                            if let Some(transaction) = changes.note(&message) {
+                            if let Some(transaction) = changes.observe(&message) {
                                 // If the queue is full, earlier transactions have already triggered a read.
                                 let _ = self.committed.try_send(transaction);
                             }
@@ -172,7 +172,7 @@ impl Follower {
                     // polls.
                     self.is_followed.store(unanswered == 0, Ordering::Relaxed);
                     if unanswered == MAX_UNANSWERED {
-                        return Err("the server has not answered for a minute".into());
+                        return Err("replication connection timed out: no reply for a minute".into());
                     }
                     unanswered += 1;
                     log.confirm().await?;
@@ -246,7 +246,7 @@ struct Changes {
 
 impl Changes {
     /// Takes an event of the plugin. Returns a transaction with messages, once.
-    fn note(&mut self, change: &[u8]) -> Option<u32> {
+    fn observe(&mut self, change: &[u8]) -> Option<u32> {
         match change.first()? {
             // The transaction's number follows a position and a time. Before PostgreSQL 15, transactions without messages are
             // reported as well.
@@ -297,7 +297,7 @@ mod tests {
             b"I".into(),
             b"I".into(),
         ];
-        let reported: Vec<u32> = log.iter().filter_map(|change| changes.note(change)).collect();
+        let reported: Vec<u32> = log.iter().filter_map(|change| changes.observe(change)).collect();
         assert_eq!(reported, [8]);
     }
 

@@ -248,7 +248,7 @@ impl Store for MariaDbStore {
             list(positions)
         );
         self.outbox.run(&delete).await?;
-        self.gaps.deleted(positions);
+        self.gaps.record_deleted(positions);
         Ok(())
     }
 

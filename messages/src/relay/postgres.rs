@@ -423,6 +423,9 @@ mod tests {
 
         let reset = "reset max_parallel_workers_per_gather";
         outbox.sql.client().batch_execute(reset).await.unwrap();
-        assert!(is_read_parallel(&outbox).await, "the setting is not needed");
+        assert!(
+            is_read_parallel(&outbox).await,
+            "the plan is serial even without max_parallel_workers_per_gather"
+        );
     }
 }

@@ -290,12 +290,12 @@ impl Queues {
     }
 
     /// The topics whose messages must not be read.
-    pub(crate) fn left_out(&self) -> Vec<String> {
+    pub(crate) fn excluded_topics(&self) -> Vec<String> {
         self.outages.keys().chain(&self.recovered).cloned().collect()
     }
 
     /// The number of unavailable topics.
-    pub(crate) fn unavailable(&self) -> usize {
+    pub(crate) fn count_unavailable(&self) -> usize {
         self.outages.len()
     }
 
@@ -319,13 +319,13 @@ impl Queues {
         self.release(deleted.iter().copied());
     }
 
-    /// The refusals that have to be stored. After that the caller passes their number to [`stopped`](Self::stopped).
+    /// The refusals that have to be stored. After that the caller passes their number to [`forget_refusals`](Self::forget_refusals).
     pub(crate) fn refused(&self) -> Vec<Refusal> {
         self.refused.clone()
     }
 
     /// Removes the first `refusals` refusals, because they were stored.
-    pub(crate) fn stopped(&mut self, refusals: usize) {
+    pub(crate) fn forget_refusals(&mut self, refusals: usize) {
         self.refused.drain(..refusals);
     }
 
@@ -502,7 +502,7 @@ pub(crate) mod tests {
         assert_eq!(world.held(), [3, 4, 6]);
         let refused = world.queues.refused();
         assert_eq!((refused[0].position, refused[0].key.as_str()), (1, "a"));
-        world.queues.stopped(refused.len());
+        world.queues.forget_refusals(refused.len());
         assert!(world.queues.refused().is_empty());
         assert!(!world.queues.must_read_again());
     }
@@ -522,10 +522,10 @@ pub(crate) mod tests {
         assert_eq!(
             world.sent(),
             "c5",
-            "nothing is due, and nothing of the topic is taken"
+            "an unavailable topic must send nothing before its retry is due"
         );
         assert_eq!(world.held(), [2, 4, 5, 7]);
-        assert_eq!(world.queues.left_out(), ["full"]);
+        assert_eq!(world.queues.excluded_topics(), ["full"]);
 
         world.now = world.queues.next_retry().unwrap();
         assert_eq!(world.sent(), "full/b2");
@@ -540,11 +540,11 @@ pub(crate) mod tests {
         // Skipped until the dropped messages were read again.
         world.add("full/a8 d9");
         assert_eq!(world.sent(), "d9");
-        assert_eq!(world.queues.left_out(), ["full"]);
+        assert_eq!(world.queues.excluded_topics(), ["full"]);
         assert!(!world.queues.must_read_again());
         world.queues.end_pass();
         assert!(world.queues.must_read_again() && !world.queues.must_read_again());
-        assert!(world.queues.left_out().is_empty());
+        assert!(world.queues.excluded_topics().is_empty());
         world.add("full/a1 full/b2 full/a3 full/a6 c7 full/a8");
         assert_eq!(world.sent(), "full/a1");
         world.confirm("full/a1");
@@ -590,6 +590,10 @@ pub(crate) mod tests {
             let sent = world.sent();
             world.fail(&sent);
         }
-        assert_eq!(world.queues.room(), 0, "the broker is down");
+        assert_eq!(
+            world.queues.room(),
+            0,
+            "reading must stop at the limit of unavailable topics"
+        );
     }
 }

@@ -91,7 +91,7 @@ impl<P: Publisher> RelaySession<P> {
         while !*stop.borrow() {
             let begun = Instant::now();
             if begun >= count_at {
-                let stopped = self.meanwhile(store.count_stopped()).await?;
+                let stopped = self.send_during(store.count_stopped()).await?;
                 self.metrics.show_stopped(stopped);
                 count_at = begun + COUNT_INTERVAL;
             }
@@ -126,7 +126,7 @@ impl<P: Publisher> RelaySession<P> {
                     () = sleep_until(begun + pause) => {}
                 }
             };
-            self.meanwhile(waiting).await;
+            self.send_during(waiting).await;
         }
         self.queues.close();
         let deadline = Instant::now() + SHUTDOWN_GRACE;
@@ -141,15 +141,15 @@ impl<P: Publisher> RelaySession<P> {
     /// Reads messages, if they fit. True if there may be more.
     async fn read(&mut self, store: &mut impl Store) -> Result<bool, BoxError> {
         if self.queues.must_read_again() {
-            self.meanwhile(store.read_again()).await?;
+            self.send_during(store.read_again()).await?;
         }
-        self.metrics.show_unavailable(self.queues.unavailable());
+        self.metrics.show_unavailable(self.queues.count_unavailable());
         if self.queues.room() < PAGE {
             self.queues.end_pass();
             return Ok(true);
         }
-        let except = self.queues.left_out();
-        let page = self.meanwhile(store.read(&except, PAGE)).await?;
+        let except = self.queues.excluded_topics();
+        let page = self.send_during(store.read(&except, PAGE)).await?;
         if !page.rows.is_empty() {
             self.busy_pauses.reset();
         }
@@ -164,12 +164,12 @@ impl<P: Publisher> RelaySession<P> {
     async fn clean_up(&mut self, store: &mut impl Store) -> Result<(), BoxError> {
         let refused = self.queues.refused();
         if !refused.is_empty() {
-            self.meanwhile(store.stop(&refused)).await?;
-            self.queues.stopped(refused.len());
+            self.send_during(store.stop(&refused)).await?;
+            self.queues.forget_refusals(refused.len());
         }
         let confirmed = self.queues.confirmed();
         if !confirmed.is_empty() {
-            self.meanwhile(store.delete(&confirmed)).await?;
+            self.send_during(store.delete(&confirmed)).await?;
             self.queues.forget(&confirmed);
             self.busy_pauses.reset();
         }
@@ -177,7 +177,7 @@ impl<P: Publisher> RelaySession<P> {
     }
 
     /// Runs `other`, and sends messages concurrently.
-    async fn meanwhile<T>(&mut self, other: impl Future<Output = T>) -> T {
+    async fn send_during<T>(&mut self, other: impl Future<Output = T>) -> T {
         let mut other = pin!(other);
         loop {
             while let Some(row) = self.queues.next(Instant::now()) {

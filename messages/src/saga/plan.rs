@@ -38,7 +38,9 @@ impl<C, S> Plan<C, S> {
 
     /// The next action. None if the step has no compensation in this version.
     pub(super) fn action(&self, record: &Record) -> Result<Option<&Action<C, S>>, BoxError> {
-        let step = self.find(&record.step).ok_or_else(|| unknown(record))?;
+        let step = self
+            .find(&record.step)
+            .ok_or_else(|| unknown_step_error(record))?;
         Ok(match record.status {
             Status::Compensating => step.compensation.as_ref(),
             _ => Some(&step.run),
@@ -72,7 +74,7 @@ impl<C, S> Plan<C, S> {
             return Ok(());
         }
         let index = self.0.iter().position(|step| step.name == record.step);
-        let index = index.ok_or_else(|| unknown(record))?;
+        let index = index.ok_or_else(|| unknown_step_error(record))?;
         record.add_effect();
         record.since = now;
         match self.0.get(index + 1) {
@@ -114,7 +116,7 @@ impl<C, S> Plan<C, S> {
     }
 }
 
-fn unknown(record: &Record) -> BoxError {
+fn unknown_step_error(record: &Record) -> BoxError {
     let step = &record.step;
     let what = match record.status {
         Status::Compensating => "compensation of the step",

@@ -207,7 +207,7 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         if sql.dialect() == Dialect::MariaDb {
             let released = sql.execute(RELEASE, &[]).await;
             released.map_err(|error| {
-                format!("the server has rolled back what the step did, as at a deadlock, and the step continued: {error}")
+                format!("the step continued after the server rolled back its transaction, for example in a deadlock: {error}")
             })?;
         }
         sql.commit().await

@@ -250,7 +250,7 @@ async fn a_compensation_that_fails_waits_for_an_operator() {
         let process = shop.run(&saga, "checkout", shop.database(), options);
         for id in ["1", "2"] {
             assert!(shop.begin(&saga, id).await);
-            assert!(!shop.begin(&saga, id).await, "it was begun before");
+            assert!(!shop.begin(&saga, id).await, "saga begun twice with the same id");
         }
         for id in ["1", "2"] {
             assert_eq!(

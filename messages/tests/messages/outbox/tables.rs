@@ -107,7 +107,9 @@ async fn a_process_starts_while_a_transaction_has_messages() {
     sender.send("a1").await.unwrap();
     let mut starting = postgres(&world.url).await;
     let created = timeout(TIMEOUT, Outbox::create_tables(&mut starting)).await;
-    created.expect("it waits for the transaction").unwrap();
+    created
+        .expect("create_tables must not block on an open transaction")
+        .unwrap();
 }
 
 async fn limits_are_refused_before_the_database(world: TestOutbox) {
