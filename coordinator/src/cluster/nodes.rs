@@ -67,7 +67,7 @@ pub(crate) enum AddError {
     NotReady { node: NodeId, address: String },
     #[error("node {node} is a member, and does not run: {source}")]
     NotRunning { node: NodeId, source: PeerError },
-    #[error("node {node} stays at {listed}: {source}")]
+    #[error("cannot change the address of node {node}, which stays at {listed}: {source}")]
     NotMoved {
         node: NodeId,
         listed: String,

@@ -42,7 +42,7 @@ pub enum PeerError {
         reason: String,
     },
     /// The node belongs to another cluster.
-    #[error("{address} is not of this cluster: {reason}")]
+    #[error("{address} does not belong to this cluster: {reason}")]
     Foreign {
         /// The address.
         address: String,

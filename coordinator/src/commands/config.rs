@@ -61,7 +61,7 @@ impl ConfigCommand {
 
 /// Finds problems that would otherwise appear only when the node starts. Changes nothing.
 fn check_machine(draft: &mut Draft) {
-    if let Some(problem) = draft.data.as_deref().and_then(unusable_folder) {
+    if let Some(problem) = draft.data.as_deref().and_then(check_writable) {
         draft.findings.add("data", problem);
     }
     if let Some(problem) = certificate_problem(draft) {
@@ -86,7 +86,7 @@ fn check_machine(draft: &mut Draft) {
 }
 
 /// Why a node could not write to its data folder. A missing folder is no problem, because the node creates it.
-fn unusable_folder(folder: &Path) -> Option<String> {
+fn check_writable(folder: &Path) -> Option<String> {
     let existing = folder.ancestors().find_map(|path| {
         // The last ancestor of a relative path is empty.
         let path = if path.as_os_str().is_empty() {

@@ -62,7 +62,7 @@ impl File {
             };
             let at = error.span();
             match at.as_ref().and_then(|at| remove(table.get_mut(), at)) {
-                Some(key) => findings.add(&key, plain(error.message())),
+                Some(key) => findings.add(&key, replace_type_names(error.message())),
                 None => {
                     findings.add_unreadable(place(at), error.message());
                     return (Self::default(), findings);
@@ -110,7 +110,7 @@ fn remove_within(value: &mut Spanned<DeValue<'_>>, at: &Range<usize>) -> Option<
 }
 
 /// Replaces Rust's names of types in an error by words for operators.
-fn plain(message: &str) -> String {
+fn replace_type_names(message: &str) -> String {
     ["usize", "u64", "u32"]
         .iter()
         .fold(message.to_owned(), |text, kind| {

@@ -125,7 +125,7 @@ impl Driver {
         let shared = &self.shared;
         shared.leading()?;
         shared.check_audit_level()?;
-        let time = self.date(&entry);
+        let time = self.assign_timestamp(&entry);
         let entry = AuditEntry { time, ..entry };
         shared.propose(Command::Audit(entry.bounded())).await?;
         Ok(())
@@ -166,7 +166,7 @@ impl Driver {
         }
     }
 
-    fn date(&self, entry: &AuditEntry) -> Timestamp {
+    fn assign_timestamp(&self, entry: &AuditEntry) -> Timestamp {
         let shared = &self.shared;
         let outcomes = [CommandOutcome::Done, CommandOutcome::Failed].into_iter();
         let recorded = outcomes

@@ -234,7 +234,7 @@ impl DriverState {
                 Err(error) if Instant::now() >= deadline => {
                     tracing::warn!(
                         %error,
-                        "the cluster has no settings before all first members have replied"
+                        "cluster settings not initialized: all initial members must reply first"
                     );
                     return;
                 }

@@ -84,7 +84,7 @@ impl Driver {
         let leading = shared.tasks.until_cancelled(leading);
         shared
             .tasks
-            .spawn(shared.replica.watched("the task that leads", leading));
+            .spawn(shared.replica.watched("the leader task", leading));
         let requests = Arc::new(RequestState {
             newcomers: Newcomers::default(),
             doubts: InDoubtTransactions::default(),

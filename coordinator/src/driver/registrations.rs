@@ -46,7 +46,9 @@ impl Driver {
         self.shared.check_level(&participant, &registration.addresses)?;
         if let Addresses::One(address) = &mut registration.addresses {
             let generation = registration.witness.generation;
-            *address = self.shared.reachable(&participant, address, generation, origin)?;
+            *address = self
+                .shared
+                .resolve_address(&participant, address, generation, origin)?;
         }
         let _counted = self.admit_participant(&participant).await?;
         let offered = registration.clone();
@@ -56,7 +58,9 @@ impl Driver {
         };
         match self.shared.propose(command).await? {
             CommandResult::Registered => {
-                self.shared.participants.moved(&participant, &offered.addresses);
+                self.shared
+                    .participants
+                    .drop_stale_connections(&participant, &offered.addresses);
                 tracing::info!(%participant, address = %offered.addresses, generation = %offered.witness.generation, "registered");
                 Ok(())
             }
@@ -130,7 +134,7 @@ impl DriverState {
     }
 
     /// The address at which coordinators reach a participant that registers a single address.
-    fn reachable(
+    fn resolve_address(
         &self,
         participant: &ParticipantId,
         registered: &str,

@@ -88,7 +88,7 @@ async fn lead(
         tokio::select! {
             changed = leadership.changed() => if changed.is_err() { return },
             () = returned.notified() => {
-                sweep.hurry();
+                sweep.skip_pauses();
                 next_page = Instant::now();
             }
             () = sleep(CHECK_INTERVAL) => {}
@@ -119,7 +119,7 @@ impl Sweep {
     }
 
     /// Skips the pauses in this pass and the next, because the decisions of a member that is reachable again may be anywhere in the table.
-    fn hurry(&mut self) {
+    fn skip_pauses(&mut self) {
         self.urgent_passes = 2;
     }
 

@@ -125,7 +125,7 @@ pub(crate) fn decided(decision: &Decision) {
 }
 
 /// Records the time from the start of a transaction to its decision.
-pub(crate) fn took(decision: &Decision, time: Duration) {
+pub(crate) fn record_decision_time(decision: &Decision, time: Duration) {
     histogram!(DECISION_TIME, "outcome" => decision.outcome()).record(time);
 }
 
@@ -199,7 +199,7 @@ pub(crate) fn reply_ignored(reply: Reply, why: IgnoredReply, count: usize) {
 }
 
 /// Counts decisions that were deleted at the end of their retention.
-pub(crate) fn forgotten(count: usize) {
+pub(crate) fn count_forgotten(count: usize) {
     counter!(FORGOTTEN).increment(count as u64);
 }
 

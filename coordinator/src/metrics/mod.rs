@@ -12,9 +12,9 @@ mod process;
 
 pub(crate) use catalogue::describe;
 pub(crate) use events::{
-    Alarm, Call, IgnoredReply, InquiryResult, Reply, address_failing, adopted, alarm,
-    count_refused_connections, count_tls, decided, forbidden, forgotten, inquired, leader_changed,
-    log_synced, participant_failing, refused, reply_ignored, took,
+    Alarm, Call, IgnoredReply, InquiryResult, Reply, address_failing, adopted, alarm, count_forgotten,
+    count_refused_connections, count_tls, decided, forbidden, inquired, leader_changed, log_synced,
+    participant_failing, record_decision_time, refused, reply_ignored,
 };
 pub(crate) use gauges::{
     NodeGauges, ParticipantGauges, WaitingDecisions, peer_gauges, plain_text_accepted, waiting_decisions,

@@ -133,7 +133,7 @@ async fn run_node(
     }
     let disk = DiskSpaceReader::of(config.data.clone(), parts.background);
     let observer = observe(replica.clone(), driver.clone(), clock, credentials, disk.clone());
-    let observer = tokio::spawn(replica.watched("the observer of the metrics", observer));
+    let observer = tokio::spawn(replica.watched("the metrics observer", observer));
     let observer = AbortOnDropHandle::new(observer);
 
     let local = LocalNode::new(&config, parts.ids.random() as u64);
@@ -159,7 +159,7 @@ async fn run_node(
     let server = tokio::spawn(replica.watched("the server", server));
     tracing::info!(cluster = %config.cluster, node = %config.node, listen = config.listen, "serving");
     let own_address = OwnAddress::new(nodes).keep();
-    let own_address = replica.watched("the task that keeps this node's address", own_address);
+    let own_address = replica.watched("the address update task", own_address);
     let own_address = AbortOnDropHandle::new(tokio::spawn(own_address));
     let node = Node {
         replica: replica.clone(),
@@ -259,7 +259,7 @@ async fn until_stopped(
         cause = failed => Err(match cause {
             Some(cause @ Cause::Panic { .. }) => RunError::Panicked(cause.to_string()),
             Some(Cause::Storage(reason)) => RunError::StorageFailed(reason),
-            None => RunError::StorageFailed("the replica is gone".to_owned()),
+            None => RunError::StorageFailed("the replica was dropped".to_owned()),
         }),
         error = bootstrap.run() => Err(error.into()),
     }

@@ -69,7 +69,8 @@ fn document() -> Response<Full<Bytes>> {
     let document = DOCUMENT.replace(NONCE, &nonce);
     let mut response = response(StatusCode::OK, "text/html; charset=utf-8", document);
     let policy = HeaderValue::try_from(policy);
-    let policy = policy.unwrap_or_else(|error| unreachable!("it has visible characters only: {error}"));
+    let policy =
+        policy.unwrap_or_else(|error| unreachable!("invalid Content-Security-Policy header: {error}"));
     response.headers_mut().insert(CONTENT_SECURITY_POLICY, policy);
     response
 }

@@ -123,7 +123,7 @@ impl CertCommand {
                         let (cluster, peers) = Config::load_members(&file)?;
                         (cluster, peers.keys().map(|node| node.0).collect())
                     }
-                    (None, None) => unreachable!("the parser demands one of them"),
+                    (None, None) => unreachable!("the argument parser requires --cluster or --config"),
                 };
                 return init(cluster, nodes, &place);
             }

@@ -148,7 +148,7 @@ impl ClusterOperator {
 
 /// Warns instead of failing: a node may fail between two calls, and then operators need the rest of the answer.
 pub(super) fn warn_of_gap(error: &OperatorError) {
-    tracing::warn!(%error, "the answer is not complete");
+    tracing::warn!(%error, "call to a node failed; the output is incomplete");
 }
 
 impl ClusterStatus {

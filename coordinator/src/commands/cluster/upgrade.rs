@@ -40,8 +40,8 @@ fn describe(view: &ClusterView, participants: &[v1::ParticipantStatus]) -> Strin
                     waits_for.push(format!("update node {id}"));
                 }
                 let version = match status.commit.as_str() {
-                    "" => named(&status.version),
-                    commit => format!("{} ({commit})", named(&status.version)),
+                    "" => describe_version(&status.version),
+                    commit => format!("{} ({commit})", describe_version(&status.version)),
                 };
                 programs.insert(version.clone());
                 let level = status.highest_level;
@@ -57,7 +57,7 @@ fn describe(view: &ClusterView, participants: &[v1::ParticipantStatus]) -> Strin
         };
     }
     for known in participants {
-        let version = named(&known.version);
+        let version = describe_version(&known.version);
         let _ = writeln!(text, "participant  {}: {version}", known.participant);
     }
     if known.level >= highest && programs.len() > 1 {
@@ -75,7 +75,7 @@ fn describe(view: &ClusterView, participants: &[v1::ParticipantStatus]) -> Strin
 }
 
 /// A reported version as text. The first versions do not report theirs.
-fn named(version: &str) -> String {
+fn describe_version(version: &str) -> String {
     match version {
         "" => "an earlier version".to_owned(),
         version => format!("version {version}"),

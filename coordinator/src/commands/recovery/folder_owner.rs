@@ -32,7 +32,7 @@ impl FolderOwner {
         }
     }
 
-    fn give(&self, path: &Path) -> io::Result<()> {
+    fn chown_recursively(&self, path: &Path) -> io::Result<()> {
         let found = fs::symlink_metadata(path)?;
         if found.uid() == ROOT {
             lchown(path, Some(self.user), Some(self.group))?;
@@ -41,7 +41,7 @@ impl FolderOwner {
             for entry in fs::read_dir(path)? {
                 let entry = entry?;
                 if entry.file_name() != LOST_AND_FOUND {
-                    self.give(&entry.path())?;
+                    self.chown_recursively(&entry.path())?;
                 }
             }
         }
@@ -55,7 +55,7 @@ impl Drop for FolderOwner {
             return;
         }
         // The data folder may be a link to a folder on another disk.
-        match fs::canonicalize(&self.folder).and_then(|folder| self.give(&folder)) {
+        match fs::canonicalize(&self.folder).and_then(|folder| self.chown_recursively(&folder)) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 let folder = self.folder.display();
                 tracing::warn!(%folder, user = self.user, %error, "cannot change the owner of the files in the data folder; run chown");

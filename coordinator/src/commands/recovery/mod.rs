@@ -130,7 +130,7 @@ impl BackupArguments {
             return Ok(report::describe(&file, &contents));
         }
         let (Some(to), node) = (self.to, self.node) else {
-            unreachable!("the parser demands it without a subcommand")
+            unreachable!("the argument parser requires a destination if there is no subcommand")
         };
         backup_file::check_target(&to)?;
         let cluster = ClusterOperator::new(connector, vec![node]);

@@ -46,7 +46,7 @@ pub(super) async fn restore(file: &Path, config: &Path) -> Result<String, Backup
         // The new node may get its certificate later. Without it the command cannot probe the nodes of the lost cluster.
         Err(_) => Vec::new(),
     };
-    Ok(report::begun(&contents, &first, &running))
+    Ok(report::describe_next_steps(&contents, &first, &running))
 }
 
 /// Creates a cluster from the data of a node whose cluster has lost its majority. Returns a report.
@@ -101,7 +101,7 @@ pub(super) async fn recover(from: &Path, config: &Path, accepts_loss: bool) -> R
     folder.write(&first, &config, backup).await?;
     Ok(format!(
         "{statement}\n{}",
-        report::begun(&contents, &first, &running)
+        report::describe_next_steps(&contents, &first, &running)
     ))
 }
 

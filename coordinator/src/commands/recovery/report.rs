@@ -59,7 +59,11 @@ pub(super) fn survivor(contents: &BackupContents, node: NodeId, committed: u64) 
 
 /// The next steps for an operator after a cluster was created with this data. `running` are nodes of the lost cluster that still
 /// answer.
-pub(super) fn begun(contents: &BackupContents, first: &FirstNode, running: &[String]) -> String {
+pub(super) fn describe_next_steps(
+    contents: &BackupContents,
+    first: &FirstNode,
+    running: &[String],
+) -> String {
     let BackupContents { index, term, .. } = contents;
     let FirstNode {
         cluster,

@@ -184,7 +184,7 @@ impl Participants {
                 let (vote, witness) = match vote {
                     Vote::No { reason } => (
                         Vote::No {
-                            reason: shortened(&reason),
+                            reason: truncate_reason(&reason),
                         },
                         None,
                     ),
@@ -329,7 +329,7 @@ impl Participants {
     }
 
     /// Drops the connections to addresses that are missing from the participant's registration.
-    pub(crate) fn moved(&self, participant: &ParticipantId, addresses: &Addresses) {
+    pub(crate) fn drop_stale_connections(&self, participant: &ParticipantId, addresses: &Addresses) {
         if let Some(known) = self.connections().get_mut(participant) {
             known.retain(|connection| addresses.iter().any(|address| address == connection.address()));
         }
@@ -394,7 +394,7 @@ impl Participants {
 }
 
 /// The reason is part of the decision record, which shares a log entry with others, so its length is bounded (R14).
-fn shortened(reason: &str) -> String {
+fn truncate_reason(reason: &str) -> String {
     match reason.char_indices().nth(REASON_CHARACTERS) {
         Some((end, _)) => format!("{}…", &reason[..end]),
         None => reason.to_owned(),

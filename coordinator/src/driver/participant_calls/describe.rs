@@ -10,7 +10,7 @@ use unanimo_proto::v1::{self, lock_holder::Holder};
 use unanimo_proto::{ErrorReason, reason_of};
 
 use super::client::Participants;
-use super::health::shown;
+use super::health::sanitize;
 use super::settle::is_without_reply;
 use crate::raft::is_connection_refused;
 
@@ -42,7 +42,7 @@ impl Participants {
                 .filter_map(check_holder)
                 .take(MAX_HOLDERS)
                 .collect(),
-            last_error: shown(&branch.last_error),
+            last_error: sanitize(&branch.last_error),
             ..branch
         })
     }
@@ -92,7 +92,7 @@ impl Participants {
 fn check_holder(holder: v1::LockHolder) -> Option<v1::LockHolder> {
     let holder = match holder.holder? {
         Holder::Transaction(text) => Holder::Transaction(text.parse::<TransactionId>().ok()?.to_string()),
-        Holder::Other(text) => Holder::Other(shown(&text)),
+        Holder::Other(text) => Holder::Other(sanitize(&text)),
     };
     Some(v1::LockHolder { holder: Some(holder) })
 }

@@ -24,7 +24,7 @@ impl FailingAddress {
         Self { participant, address }
     }
 
-    pub(super) fn answers_again(self) {
+    pub(super) fn log_recovery(self) {
         let Self { participant, address } = &self;
         tracing::info!(%participant, address, "participant address reachable again");
     }

@@ -386,11 +386,11 @@ impl ParticipantHealth {
 
 /// The error with its causes in one line, for a terminal.
 pub(crate) fn one_line(error: &Status) -> String {
-    shown(&unanimo_proto::describe(error))
+    sanitize(&unanimo_proto::describe(error))
 }
 
 /// A participant's text in one line of bounded length, for a terminal.
-pub(super) fn shown(text: &str) -> String {
+pub(super) fn sanitize(text: &str) -> String {
     let text = unanimo_core::in_one_line(text);
     match text.char_indices().nth(ERROR_CHARACTERS) {
         Some((end, _)) => format!("{}…", &text[..end]),

@@ -71,7 +71,7 @@ impl Liveness {
             if let Some(failing) = failing {
                 let channel = channel.clone();
                 watched.until_replies(move || probe(channel.clone())).await;
-                failing.answers_again();
+                failing.log_recovery();
             }
             watched.until_dead(move || probe(channel.clone())).await;
         });

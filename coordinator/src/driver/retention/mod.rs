@@ -108,7 +108,7 @@ async fn drop_expired(
     let forget = async |transactions: Vec<TransactionId>| {
         let count = transactions.len();
         let applied = shared.propose(Command::Forget { transactions }).await?;
-        crate::metrics::forgotten(count);
+        crate::metrics::count_forgotten(count);
         Ok(applied)
     };
     records.tick(page, forget).await?;

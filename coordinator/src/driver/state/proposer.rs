@@ -66,7 +66,7 @@ impl Proposer {
         let (queue, pending) = mpsc::channel(QUEUE);
         // When this task ends, it drops the queue, and all callers get `Unknown`.
         let grouping = tasks.until_cancelled(group(replica.clone(), pending));
-        tasks.spawn(replica.watched("the proposer of commands", grouping));
+        tasks.spawn(replica.watched("the proposer task", grouping));
         Self { queue }
     }
 
@@ -139,7 +139,7 @@ async fn group(replica: Replica, mut pending: mpsc::Receiver<QueuedCommand>) {
         }
         let full = std::mem::replace(&mut entry, Vec::with_capacity(COMMANDS_PER_ENTRY));
         let proposing = replica.clone();
-        tokio::spawn(replica.watched("a proposal of commands", async move {
+        tokio::spawn(replica.watched("a proposal task", async move {
             propose(full, |commands| {
                 let replica = &proposing;
                 async move { replica.propose(commands.as_slice()).await }

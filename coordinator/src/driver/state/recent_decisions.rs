@@ -32,7 +32,7 @@ impl RecentDecisions {
     pub(in crate::driver) fn new() -> Self {
         let times = match Histogram::new_with_bounds(1, LONGEST_US, 2) {
             Ok(times) => times,
-            Err(error) => unreachable!("the bounds are constants: {error}"),
+            Err(error) => unreachable!("invalid histogram bounds: {error}"),
         };
         Self {
             state: Mutex::new(DecisionSamples {

@@ -388,7 +388,7 @@ impl TransactionTask {
         if let (TransactionResult::Decided(decision), Some(_)) = (&answer, &self.slot) {
             self.fan_out.span().set("outcome", decision.outcome());
             let took = self.started.elapsed();
-            metrics::took(decision, took);
+            metrics::record_decision_time(decision, took);
             let now = self.shared.time.wall_clock();
             self.shared.recent_decisions.record(now, decision, took);
         }

@@ -37,7 +37,7 @@ fn next_seed() -> u64 {
 pub(super) fn generator() -> Generator {
     match SeededRuntime::scope(next_seed(), async { SeededRuntime::thread_rng() }).now_or_never() {
         Some(generator) => generator,
-        None => unreachable!("the future never waits"),
+        None => unreachable!("creating a generator never suspends"),
     }
 }
 

@@ -207,7 +207,12 @@ impl LogIndex {
             .slots
             .back()
             .is_none_or(|last| last.log_id.index + 1 == entry.log_id.index);
-        assert!(follows, "entry {} follows {:?}", entry.log_id, self.last());
+        assert!(
+            follows,
+            "non-contiguous log: entry {} follows {:?}",
+            entry.log_id,
+            self.last()
+        );
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         self.slots.push_back(Slot {
             log_id: entry.log_id,

@@ -271,7 +271,7 @@ impl Replica {
                 drop(wait.metrics(shown, "change shown").await);
                 Ok(())
             }
-            Err(RaftError::APIError(error)) => Err(self.not_changed(error)),
+            Err(RaftError::APIError(error)) => Err(self.to_membership_error(error)),
             Err(RaftError::Fatal(fatal)) => Err(MembershipError::Failed(fatal.to_string())),
         }
     }
@@ -299,7 +299,7 @@ impl Replica {
         Ok(answered(&self.leading()?))
     }
 
-    fn not_changed(&self, error: ClientWriteError<TypeConfig>) -> MembershipError {
+    fn to_membership_error(&self, error: ClientWriteError<TypeConfig>) -> MembershipError {
         match error {
             ClientWriteError::ForwardToLeader(forward) => MembershipError::NotLeader {
                 leader: self.leader_of(forward),

@@ -53,7 +53,7 @@ impl RejoinGuard {
     }
 
     /// Has to run before every reply that commits this node to something: votes, and confirmations of entries and snapshots.
-    pub(super) async fn before_answering(self: &Arc<Self>) -> Result<(), Status> {
+    pub(super) async fn ensure_marked(self: &Arc<Self>) -> Result<(), Status> {
         if self.marked.load(Ordering::Acquire) {
             return Ok(());
         }
@@ -61,7 +61,7 @@ impl RejoinGuard {
         let writing = tokio::spawn(Arc::clone(self).mark());
         if let Err(error) = writing.await {
             self.failure
-                .report(format!("writing the membership marker: {error}"));
+                .report(format!("cannot write the membership marker: {error}"));
         }
         if self.marked.load(Ordering::Acquire) {
             return Ok(());
@@ -111,7 +111,7 @@ mod tests {
         }));
         let cancelled = tokio::spawn({
             let guard = Arc::clone(&guard);
-            async move { guard.before_answering().await }
+            async move { guard.ensure_marked().await }
         });
         tokio::task::spawn_blocking(move || has_started.recv())
             .await
@@ -120,7 +120,7 @@ mod tests {
         cancelled.abort();
         assert!(cancelled.await.unwrap_err().is_cancelled());
         finish.send(()).unwrap();
-        let answered = tokio::time::timeout(Duration::from_secs(60), guard.before_answering()).await;
+        let answered = tokio::time::timeout(Duration::from_secs(60), guard.ensure_marked()).await;
         answered.unwrap().unwrap();
         assert_eq!(failure.reason(), None);
     }

@@ -117,7 +117,7 @@ impl RaftService {
             && **committed.committed_leader_id() > request.vote.leader_id.term
         {
             let message = format!(
-                "a leader with the vote {} cannot know that {committed} is committed",
+                "leader's vote {} has a lower term than its commit position {committed}",
                 request.vote
             );
             return Err(refusal(ErrorReason::Malformed, message));
@@ -202,7 +202,7 @@ impl Raft for RaftService {
         let replies = answers.then(move |answer| {
             let guard = Arc::clone(&guard);
             async move {
-                guard.before_answering().await?;
+                guard.ensure_marked().await?;
                 answer.map(append::answer_to_wire).map_err(stopped)
             }
         });
@@ -229,7 +229,7 @@ impl Raft for RaftService {
         if mutants::is_on(Mutant::M10) {
             (response.vote, response.vote_granted) = (asked, true);
         }
-        self.rejoin_guard.before_answering().await?;
+        self.rejoin_guard.ensure_marked().await?;
         Ok(Response::new(election::vote_reply_to_wire(&response)))
     }
 
@@ -264,7 +264,7 @@ impl Raft for RaftService {
             .install_full_snapshot(vote, snapshot)
             .await
             .map_err(stopped)?;
-        self.rejoin_guard.before_answering().await?;
+        self.rejoin_guard.ensure_marked().await?;
         let vote = Some(vote_to_wire(&response.vote));
         Ok(Response::new(wire::SnapshotReply { vote }))
     }

@@ -64,7 +64,7 @@ impl SnapshotIntake {
         if snapshot.state().meta() != *announced {
             return Err(refusal(
                 ErrorReason::Malformed,
-                "the snapshot is not the announced one",
+                "received snapshot does not match the metadata in its header",
             ));
         }
         Ok(snapshot)

@@ -111,7 +111,7 @@ impl SnapshotWriter {
     fn write_chunk(&mut self, kind: ChunkKind, payload: &[u8]) -> io::Result<()> {
         assert!(
             payload.len() <= MAX_CHUNK_BYTES,
-            "a chunk of {} bytes",
+            "snapshot chunk of {} bytes exceeds the limit",
             payload.len()
         );
         let mut chunk = Vec::with_capacity(CHUNK_HEAD_BYTES + payload.len());
@@ -190,7 +190,7 @@ impl SnapshotReader {
         let ChunkReader { offset, length, .. } = self.chunks;
         if kind != ChunkKind::Trailer as u32 || payload != trailer {
             return Err(damaged(format!(
-                "the chunk that ends at byte {offset} is out of place"
+                "unexpected chunk or mismatched trailer, ending at byte {offset}"
             )));
         }
         if offset != length {

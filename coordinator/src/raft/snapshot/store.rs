@@ -57,7 +57,7 @@ impl Drop for TemporaryFile {
         if !self.kept
             && let Err(error) = self.disk.remove(&self.name)
         {
-            tracing::warn!(name = self.name, %error, "cannot remove a temporary snapshot file; the next start does");
+            tracing::warn!(name = self.name, %error, "cannot remove a temporary snapshot file; the next start removes it");
         }
     }
 }
@@ -151,7 +151,9 @@ impl SnapshotStore {
 
     fn check_not_failed(&self) -> io::Result<()> {
         if self.failed.load(Ordering::SeqCst) {
-            return Err(io::Error::other("the snapshot disk has failed before"));
+            return Err(io::Error::other(
+                "snapshot store unusable after an earlier disk failure",
+            ));
         }
         Ok(())
     }

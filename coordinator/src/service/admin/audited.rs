@@ -11,7 +11,7 @@ use unanimo_proto::v1::{self, admin_server::Admin};
 use unanimo_proto::{ErrorReason, audit_entry_to_wire, reason_of};
 
 use super::recovery::BackupStream;
-use super::{AdminService, MayHaveTakenEffect, malformed, unchanged};
+use super::{AdminService, MayHaveTakenEffect, malformed, setting_error_status};
 use crate::driver::{CommandFailure, Driver};
 use crate::service::GrpcResult;
 use crate::service::access::{caller_name, is_node};
@@ -259,7 +259,7 @@ impl Admin for AuditedAdmin {
         request: Request<v1::GetAuditTrailRequest>,
     ) -> GrpcResult<v1::GetAuditTrailReply> {
         self.admin.check(&request.get_ref().cluster)?;
-        let trail = self.driver.audit_trail().await.map_err(unchanged)?;
+        let trail = self.driver.audit_trail().await.map_err(setting_error_status)?;
         Ok(Response::new(v1::GetAuditTrailReply {
             cluster: self.admin.cluster(),
             entries: trail.into_iter().map(audit_entry_to_wire).collect(),
@@ -273,7 +273,10 @@ impl Admin for AuditedAdmin {
         let request = request.into_inner();
         self.admin.check(&request.cluster)?;
         let entry = decode_audit_entry(&request.entry).map_err(malformed)?;
-        self.driver.record_command(entry).await.map_err(unchanged)?;
+        self.driver
+            .record_command(entry)
+            .await
+            .map_err(setting_error_status)?;
         let cluster = self.admin.cluster();
         Ok(Response::new(v1::RecordCommandReply { cluster }))
     }

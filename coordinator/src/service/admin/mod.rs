@@ -68,7 +68,7 @@ fn bad_state(error: impl Display) -> Status {
 struct MayHaveTakenEffect;
 
 /// The status for a change of the membership that failed.
-fn not_changed(error: impl Display, is_unfinished: bool) -> Status {
+fn failed_change_status(error: impl Display, is_unfinished: bool) -> Status {
     let mut status = bad_state(error);
     if is_unfinished {
         status.set_source(Arc::new(MayHaveTakenEffect));
@@ -81,10 +81,10 @@ fn malformed(error: impl Display) -> Status {
 }
 
 /// The status for a setting of the cluster that was not changed.
-fn unchanged(error: SettingError) -> Status {
+fn setting_error_status(error: SettingError) -> Status {
     match error {
         SettingError::Driver(error) => error.into(),
-        SettingError::Membership(error) => not_changed(&error, error.is_unfinished()),
+        SettingError::Membership(error) => failed_change_status(&error, error.is_unfinished()),
         other => bad_state(other),
     }
 }
@@ -97,7 +97,7 @@ impl AdminService {
         let request = request.into_inner();
         self.check(&request.cluster)?;
         let transferred = self.replica.transfer_leader(NodeId(request.to)).await;
-        transferred.map_err(|error| not_changed(&error, error.is_unfinished()))?;
+        transferred.map_err(|error| failed_change_status(&error, error.is_unfinished()))?;
         let cluster = self.cluster();
         Ok(Response::new(v1::TransferLeaderReply { cluster }))
     }
@@ -117,7 +117,7 @@ impl AdminService {
         added.map_err(|error| match error {
             AddError::NeedsOperator { .. } => refuse_new_member(error.to_string()),
             _ if error.is_copy() => refusal(ErrorReason::Outdated, error.to_string()),
-            _ => not_changed(&error, error.is_unfinished()),
+            _ => failed_change_status(&error, error.is_unfinished()),
         })
     }
 
@@ -125,7 +125,7 @@ impl AdminService {
         let request = request.into_inner();
         self.check(&request.cluster)?;
         let removed = self.replica.remove_node(NodeId(request.node)).await;
-        removed.map_err(|error| not_changed(&error, error.is_unfinished()))?;
+        removed.map_err(|error| failed_change_status(&error, error.is_unfinished()))?;
         let cluster = self.cluster();
         Ok(Response::new(v1::RemoveNodeReply { cluster }))
     }
@@ -135,7 +135,12 @@ impl AdminService {
         request: Request<v1::FinishUpgradeRequest>,
     ) -> GrpcResult<v1::FinishUpgradeReply> {
         self.check(&request.get_ref().cluster)?;
-        let level = self.driver.finish_upgrade().await.map_err(unchanged)?.0;
+        let level = self
+            .driver
+            .finish_upgrade()
+            .await
+            .map_err(setting_error_status)?
+            .0;
         let cluster = self.cluster();
         Ok(Response::new(v1::FinishUpgradeReply { cluster, level }))
     }
@@ -147,7 +152,7 @@ impl AdminService {
         let request = request.into_inner();
         self.check(&request.cluster)?;
         let changed = self.driver.set_window(request.window_seconds).await;
-        changed.map_err(unchanged)?;
+        changed.map_err(setting_error_status)?;
         let cluster = self.cluster();
         Ok(Response::new(v1::SetRetentionReply { cluster }))
     }
@@ -160,7 +165,7 @@ impl AdminService {
         self.check(&request.cluster)?;
         let lost: ClusterIdentity = request.identity.parse().map_err(malformed)?;
         let changed = self.driver.accept_participants_of(lost).await;
-        changed.map_err(unchanged)?;
+        changed.map_err(setting_error_status)?;
         let cluster = self.cluster();
         Ok(Response::new(v1::AcceptParticipantsReply { cluster }))
     }
@@ -180,7 +185,7 @@ impl AdminService {
                 self.driver.remove_lost_participant(participant).await
             }
         };
-        removed.map_err(unchanged)?;
+        removed.map_err(setting_error_status)?;
         let cluster = self.cluster();
         Ok(Response::new(v1::RemoveParticipantReply { cluster, settled }))
     }
@@ -202,7 +207,7 @@ impl AdminService {
             true => self.driver.undo_revocation(serial).await,
             false => self.driver.revoke_certificate(serial, expires, by).await,
         };
-        changed.map_err(unchanged)?;
+        changed.map_err(setting_error_status)?;
         let cluster = self.cluster();
         Ok(Response::new(v1::RevokeCertificateReply { cluster }))
     }

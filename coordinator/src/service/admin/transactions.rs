@@ -9,7 +9,7 @@ use unanimo_proto::v1::{self, member_status, transaction_status};
 use unanimo_proto::{MalformedMessage, Outcome, transaction_from_wire};
 
 use super::status::{failure_to_wire, millis};
-use super::{AdminService, bad_state, malformed, not_changed};
+use super::{AdminService, bad_state, failed_change_status, malformed};
 use crate::driver::{
     DriverError, KnownMember, KnownTransaction, MemberProgress, SettleError, TransactionFilter,
     TransactionState,
@@ -110,7 +110,9 @@ impl AdminService {
         let decision = settled.map_err(|error| match error {
             SettleError::Driver(error) => Status::from(error),
             // The participant may have settled the branch, although its reply was lost.
-            SettleError::Refused { .. } | SettleError::Unreachable { .. } => not_changed(error, true),
+            SettleError::Refused { .. } | SettleError::Unreachable { .. } => {
+                failed_change_status(error, true)
+            }
             SettleError::Undecided(_) | SettleError::NotAMember { .. } => bad_state(error),
         })?;
         Ok(Response::new(v1::SettleBranchReply {
