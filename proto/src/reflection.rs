@@ -18,7 +18,7 @@ static REFLECTION: LazyLock<Routes> = LazyLock::new(|| {
         // Older tools know only v1alpha.
         (Ok(current), Ok(older)) => Routes::new(current).add_service(older),
         (Err(error), _) | (_, Err(error)) => {
-            unreachable!("the descriptors were made together with this code: {error}")
+            unreachable!("invalid generated file descriptors: {error}")
         }
     }
 });

@@ -39,10 +39,10 @@ pub use settings::{settings_from_disk, settings_to_disk};
 #[derive(Clone, Debug, Error)]
 pub enum UnreadableRecord {
     /// Not a protobuf message.
-    #[error("not a readable record: {0}")]
+    #[error("cannot decode record: {0}")]
     Encoding(#[from] prost::DecodeError),
     /// A field is missing or malformed.
-    #[error("not a readable record: {0}")]
+    #[error("cannot decode record: {0}")]
     Content(#[from] MalformedMessage),
 }
 

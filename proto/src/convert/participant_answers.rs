@@ -152,7 +152,7 @@ fn read(last: &mut Option<Sender>, answer: v1::ParticipantAnswer) -> AnswerResul
             reached: position.map(witness),
         },
         Answer::Aborted(wire::Aborted {}) => ParticipantReply::Aborted,
-        Answer::Error(_) => unreachable!("it was returned above"),
+        Answer::Error(_) => unreachable!("error answers are returned before this match"),
     };
     Ok(ParticipantAnswer {
         cluster: sender.cluster,

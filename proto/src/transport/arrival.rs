@@ -204,7 +204,7 @@ impl ArrivingBody {
         if fits || self.counted < before {
             return Ok(());
         }
-        let full = "too many messages are arriving, and nothing was started; retry";
+        let full = "memory limit for incoming messages reached, and nothing was started; retry";
         Err(with_retry_after(ErrorReason::Overloaded, full, RETRY_AFTER))
     }
 
@@ -238,7 +238,7 @@ impl http_body::Body for ArrivingBody {
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = self.get_mut();
         let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(context) else {
-            return this.poll_late(context).map(|()| Some(Err(late())));
+            return this.poll_late(context).map(|()| Some(Err(timeout_status())));
         };
         if let Some(Ok(frame)) = &frame
             && let Some(data) = frame.data_ref()
@@ -258,7 +258,7 @@ impl http_body::Body for ArrivingBody {
     }
 }
 
-fn late() -> Status {
+fn timeout_status() -> Status {
     Status::deadline_exceeded(format!(
         "the request was not complete within {ARRIVAL_TIMEOUT:?}, and nothing was started; send it as a whole"
     ))

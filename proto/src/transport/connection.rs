@@ -74,7 +74,7 @@ impl<IO> Connection<IO> {
         if let Some(end) = &mut self.end
             && end.as_mut().poll(context).is_ready()
         {
-            return Err(late("plain text is refused here"));
+            return Err(timeout_error("plain text is refused here"));
         }
         Ok(())
     }
@@ -101,7 +101,7 @@ impl<IO> Connection<IO> {
             Some(preface) => tokio::select! {
                 biased;
                 upgraded = upgraded => upgraded?,
-                () = &mut preface.deadline => return Err(late("no TLS handshake in time").into()),
+                () = &mut preface.deadline => return Err(timeout_error("no TLS handshake in time").into()),
             },
         };
         Ok(Connection {
@@ -113,7 +113,7 @@ impl<IO> Connection<IO> {
     }
 }
 
-fn late(what: &str) -> io::Error {
+fn timeout_error(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, what)
 }
 
@@ -144,7 +144,7 @@ impl<IO: AsyncRead + Unpin> AsyncRead for Connection<IO> {
             let deadline = preface.deadline.as_mut();
             return deadline
                 .poll(context)
-                .map(|()| Err(late("no HTTP/2 preface in time")));
+                .map(|()| Err(timeout_error("no HTTP/2 preface in time")));
         }
         let came = buffer.filled().len() - before;
         preface.missing = preface.missing.saturating_sub(came);
