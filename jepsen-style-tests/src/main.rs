@@ -203,7 +203,7 @@ enum TestLayer {
 
 impl MutantsArguments {
     fn in_simulation(self) -> Result<ExitCode, AnyError> {
-        let all_found = simulated_mutants::hunt(&SimulatedMutants {
+        let all_found = simulated_mutants::run(&SimulatedMutants {
             only: self.only,
             seeds: self.seeds,
             json: self.json,
@@ -232,7 +232,7 @@ async fn main() -> ExitCode {
         Command::Messages(arguments) => send_messages(&arguments).await,
         Command::List => list(),
         Command::Mutants(arguments) if arguments.by == TestLayer::Simulate => arguments.in_simulation(),
-        Command::Mutants(arguments) => hunt_mutants(arguments).await,
+        Command::Mutants(arguments) => test_mutants(arguments).await,
         Command::Simulate(simulation) if simulation.full_stack => {
             simulate_stack(&simulation.protocol, simulation.program)
         }
@@ -329,7 +329,7 @@ fn named(mut faults: Vec<Box<dyn Fault>>, asked: &[String]) -> Result<Vec<Box<dy
 }
 
 #[cfg(feature = "mutants")]
-async fn hunt_mutants(arguments: MutantsArguments) -> Result<ExitCode, AnyError> {
+async fn test_mutants(arguments: MutantsArguments) -> Result<ExitCode, AnyError> {
     use jepsen_style_tests::mutants::{Campaign, chosen};
     let campaign = Campaign {
         mutants: chosen(&arguments.only)?,
@@ -352,7 +352,7 @@ async fn hunt_mutants(arguments: MutantsArguments) -> Result<ExitCode, AnyError>
 }
 
 #[cfg(not(feature = "mutants"))]
-async fn hunt_mutants(_: MutantsArguments) -> Result<ExitCode, AnyError> {
+async fn test_mutants(_: MutantsArguments) -> Result<ExitCode, AnyError> {
     Err(
         "this build has no planted bugs: cargo run -p jepsen-style-tests --features mutants -- mutants"
             .into(),

@@ -91,7 +91,7 @@ pub enum RunError {
     #[error(transparent)]
     Executor(#[from] ExecutorError),
     /// The opening balances of this participant cannot be committed.
-    #[error("the opening transaction of {0} does not commit")]
+    #[error("the opening transaction of {0} did not commit")]
     Opening(String),
     /// A file cannot be written.
     #[error("cannot write {}: {source}", path.display())]
@@ -109,7 +109,7 @@ pub async fn run(plan: Plan) -> Result<RunResult, RunError> {
     let unusable = |source| RunError::Place { source };
     let (place, addresses) = Place::best(plan.layout, plan.seed).map_err(unusable)?;
     let runtime = ClientRuntime(Some(place.clients_runtime().map_err(unusable)?));
-    let mut running = runtime.spawn(run_there(plan, place, addresses));
+    let mut running = runtime.spawn(run_in_namespace(plan, place, addresses));
     let signal = tokio::select! {
         ended = &mut running => return match ended {
             Ok(result) => result,
@@ -158,7 +158,7 @@ pub(crate) async fn interrupted() -> &'static str {
 }
 
 /// Executes a run in the clients' namespace.
-async fn run_there(mut plan: Plan, place: Place, addresses: Addresses) -> Result<RunResult, RunError> {
+async fn run_in_namespace(mut plan: Plan, place: Place, addresses: Addresses) -> Result<RunResult, RunError> {
     let data = plan.folder.join("data");
     make(&data)?;
     let unavailable = take_unavailable(&mut plan.faults);
@@ -312,7 +312,7 @@ fn start_clients(
             let mut process = recorder.new_process();
             while !stop.load(Ordering::Relaxed) {
                 if let Err(error) = executor.keep_up() {
-                    tracing::error!(%error, "a client keeps its old list of nodes");
+                    tracing::error!(%error, "cannot update a client's list of nodes");
                 }
                 process = executor.turn(process, work.as_mut()).await;
             }

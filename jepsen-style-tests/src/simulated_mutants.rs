@@ -7,7 +7,7 @@ use std::process::{Command, ExitStatus};
 
 use crate::cargo;
 
-/// Options of the hunt.
+/// Options of the mutation test.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SimulatedMutants {
     /// Only these mutants, such as M4. By default all that concern the protocol.
@@ -18,13 +18,13 @@ pub struct SimulatedMutants {
     pub json: bool,
 }
 
-/// Builds the simulator with planted bugs if necessary, and runs the hunt. Its exit status is success only if every mutant was
+/// Builds the simulator with planted bugs if necessary, and runs the mutation test. Its exit status is success only if every mutant was
 /// found.
 ///
 /// # Errors
 ///
 /// Cargo cannot be started.
-pub fn hunt(asked: &SimulatedMutants) -> io::Result<ExitStatus> {
+pub fn run(asked: &SimulatedMutants) -> io::Result<ExitStatus> {
     command(asked).status()
 }
 

@@ -44,14 +44,14 @@ impl Checker for Agreement {
                 }
             }
         }
-        among_journals(&journals, &transactions, &mut findings);
+        compare_journals(&journals, &transactions, &mut findings);
         needs::something(&mut findings, "transactions");
         findings
     }
 }
 
 /// Compares the journals about transactions whose ids are not in the history: submitted under a key and never answered.
-fn among_journals(
+fn compare_journals(
     journals: &[(String, &ParticipantEvidence)],
     transactions: &Transactions<'_>,
     findings: &mut Findings,

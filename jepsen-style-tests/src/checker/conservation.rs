@@ -57,7 +57,7 @@ impl Checker for Conservation {
                 }
                 let read: BTreeMap<Account<'_>, i64> = steps.iter().filter_map(number_read).collect();
                 let who = format!("{tx}");
-                below(&who, &read, &floors, Some(attempt.line()), &mut findings);
+                check_floors(&who, &read, &floors, Some(attempt.line()), &mut findings);
                 if is_audit && accounts.iter().all(|account| read.contains_key(account)) {
                     heard += 1;
                     compare(
@@ -74,14 +74,14 @@ impl Checker for Conservation {
         if asked > 0 && heard == 0 {
             findings.miss(format!("none of {asked} audits committed"));
         }
-        at_the_end(case, &accounts, total, &floors, &mut findings);
+        check_final_state(case, &accounts, total, &floors, &mut findings);
         needs::something(&mut findings, "accounts");
         findings
     }
 }
 
 /// Checks the final total and floors.
-fn at_the_end(
+fn check_final_state(
     case: &Case<'_>,
     accounts: &BTreeSet<Account<'_>>,
     total: i128,
@@ -96,7 +96,7 @@ fn at_the_end(
         }
     }
     findings.count("accounts", found.len() as u64);
-    below("the end", &found, floors, None, findings);
+    check_floors("the end", &found, floors, None, findings);
     let here: BTreeSet<&str> = participants.iter().map(|(name, _)| name.as_str()).collect();
     if accounts.iter().all(|(participant, _)| here.contains(participant)) {
         // All cells, so that money in an unknown account is included.
@@ -120,7 +120,7 @@ fn compare(
     findings.violate(kind, format!("{who}: {found} instead of {total}"), line);
 }
 
-fn below(
+fn check_floors(
     who: &str,
     read: &BTreeMap<Account<'_>, i64>,
     floors: &BTreeMap<Account<'_>, i64>,

@@ -51,16 +51,16 @@ impl Checker for Keys {
         for (key, attempts) in &keys {
             findings.count("keys", 1);
             findings.count("repetitions", attempts.len() as u64 - 1);
-            for attempts in lives(attempts, case.evidence.retention_ms) {
-                one_transaction(key, &attempts, &transactions, &applied, &mut findings);
-                one_request(&format!("key {key}"), &attempts, &mut findings);
+            for attempts in split_by_retention(attempts, case.evidence.retention_ms) {
+                check_one_transaction(key, &attempts, &transactions, &applied, &mut findings);
+                check_one_request(&format!("key {key}"), &attempts, &mut findings);
             }
         }
         for (tx, transaction) in &transactions.known {
             if transaction.attempts.len() > 1 {
                 findings.count("repetitions", transaction.attempts.len() as u64 - 1);
-                one_request(&format!("id {tx}"), &transaction.attempts, &mut findings);
-                one_outcome(*tx, &transaction.attempts, &transaction.requests(), &mut findings);
+                check_one_request(&format!("id {tx}"), &transaction.attempts, &mut findings);
+                check_one_outcome(*tx, &transaction.attempts, &transaction.requests(), &mut findings);
             }
         }
         let nameless = UnnamedEffects::of(case, &transactions, &participants);
@@ -79,7 +79,7 @@ impl Checker for Keys {
 }
 
 /// Splits the answered requests of a key where its retention may have expired in between.
-fn lives<'a>(attempts: &[Attempt<'a>], window_ms: Option<u64>) -> Vec<Vec<Attempt<'a>>> {
+fn split_by_retention<'a>(attempts: &[Attempt<'a>], window_ms: Option<u64>) -> Vec<Vec<Attempt<'a>>> {
     let mut reported: Vec<(Tx, Attempt<'a>)> = attempts
         .iter()
         .filter_map(|attempt| Some((attempt.call().transaction()?, *attempt)))
@@ -95,7 +95,7 @@ fn lives<'a>(attempts: &[Attempt<'a>], window_ms: Option<u64>) -> Vec<Vec<Attemp
 }
 
 /// Checks that a key stands for one transaction.
-fn one_transaction(
+fn check_one_transaction(
     key: &str,
     attempts: &[Attempt<'_>],
     transactions: &Transactions<'_>,
@@ -137,7 +137,7 @@ fn one_transaction(
 }
 
 /// Checks that all retries of a request receive the same outcome.
-fn one_outcome(tx: Tx, attempts: &[Attempt<'_>], requests: &[&[Step]], findings: &mut Findings) {
+fn check_one_outcome(tx: Tx, attempts: &[Attempt<'_>], requests: &[&[Step]], findings: &mut Findings) {
     for request in requests {
         let same = attempts
             .iter()
@@ -154,7 +154,7 @@ fn one_outcome(tx: Tx, attempts: &[Attempt<'_>], requests: &[&[Step]], findings:
 }
 
 /// Checks that only one request committed under a key or id.
-fn one_request(name: &str, attempts: &[Attempt<'_>], findings: &mut Findings) {
+fn check_one_request(name: &str, attempts: &[Attempt<'_>], findings: &mut Findings) {
     let mut requests: Vec<&[Step]> = Vec::new();
     for attempt in attempts
         .iter()

@@ -46,7 +46,7 @@ impl Checker for LostPromises {
         }
         findings.count("rolled back by hand", by_hand.len() as u64);
         for transaction in by_hand.difference(&reported) {
-            let what = format!("{transaction} was rolled back by hand, and no log says so");
+            let what = format!("{transaction} was rolled back by hand, but no log reports the loss");
             findings.violate("loss_not_reported", what, None);
         }
         findings

@@ -2,16 +2,23 @@
 //!
 //! # Conventions for the names and evidence of faults
 //!
-//! A fault's name consists of words joined by `-`. `clock`, `drift` or `monotonic`: clocks of processes were changed, so their
-//! times are not compared. `c1` or `p2` in its description: the affected processes; a `kill`, `pause`, `power`, … that names
-//! its processes excuses less than one without names (see `in_doubt`). `replay`, `late` or `hold`: messages were late, so
-//! refusing some is right. `restore`, `stale`, `copy` or `wiped`: a process ran with an old or empty data folder; the evidence
-//! has to say `refused`, and until the end of the fault commits may have been refused whose prepare was lost. `flip`,
-//! `truncate`, `corrupt` or `damage`: files were damaged, and the evidence has to say `refused` or `served`, and not `does not
-//! name the file`. `error`: a disk call failed, and the evidence has to say `exited on its own`. Evidence without the required
-//! word leaves the verdict unknown. `accepted` in the evidence of late messages, data folders, files or disk calls is a violation.
+//! A fault's name consists of words joined by `-`. These words tell the checkers what the fault did:
 //!
-//! `rollback`: the evidence names the transactions that an administrator has rolled back by hand, and no other promise may be lost.
+//! | Word in the name | What the fault did | Consequence for the checkers |
+//! |---|---|---|
+//! | `clock`, `drift`, `monotonic` | It changed clocks of processes. | Times from those clocks are not compared. |
+//! | `replay`, `late`, `hold` | It delayed or replayed messages. | A process may refuse such messages. |
+//! | `restore`, `stale`, `copy`, `wiped` | It started a process with an old or empty data folder. | The evidence must say `refused`. |
+//! | `flip`, `truncate`, `corrupt`, `damage` | It damaged files. | The evidence must say `refused` or `served`. |
+//! | `error` | It made a disk call fail. | The evidence must say `exited on its own`. |
+//! | `rollback` | It rolled back prepared transactions by hand. | Only the promises that the evidence names may be lost. |
+//!
+//! Evidence without the required words leaves the verdict unknown. It is a violation if the evidence of late messages, data folders,
+//! damaged files or disk calls says `accepted`, or if that of damaged files says `does not name the file`. While a participant runs with
+//! an old or empty data folder, it may refuse commits whose prepare it has lost.
+//!
+//! A fault's description names the affected processes, such as `c1` or `p2`. A process fault such as `kill`, `pause` or `power` excuses
+//! less time in doubt if it names its processes than if it does not (see `in_doubt`).
 //!
 //! A panic is expected as often as evidence quotes its line after `expected panic: `.
 //!

@@ -53,7 +53,7 @@ impl<'a> UnnamedEffects<'a> {
                 one.push((name.as_str(), effect));
             }
         }
-        unknown.retain(|_, effects| !asks(&case.evidence.opening, effects));
+        unknown.retain(|_, effects| !covers_effects(&case.evidence.opening, effects));
         let keys = keys(transactions);
         let window = case.evidence.retention_ms;
         let (left, accounted) = account(&unknown, &keys, window.unwrap_or(u64::MAX));
@@ -78,7 +78,11 @@ impl<'a> UnnamedEffects<'a> {
             found.from_nowhere.insert(tx, places);
             let under: BTreeSet<&str> = keys
                 .iter()
-                .filter(|(_, key)| key.requests.iter().any(|request| asks(request, effects)))
+                .filter(|(_, key)| {
+                    key.requests
+                        .iter()
+                        .any(|request| covers_effects(request, effects))
+                })
                 .filter_map(|(name, _)| *name)
                 .collect();
             if !under.is_empty() {
@@ -149,7 +153,7 @@ fn account(
             key.reported
                 .iter()
                 .all(|reported| apart_ms(*reported, *tx) >= window_ms)
-                && key.unheard.iter().any(|request| asks(request, effects))
+                && key.unheard.iter().any(|request| covers_effects(request, effects))
         };
         let fitting = slots.iter().enumerate().filter(|(_, key)| fits(key));
         matching
@@ -214,7 +218,7 @@ impl Matching {
 }
 
 /// Whether all these effects are parts of one request.
-fn asks(request: &[Step], effects: &Effects<'_>) -> bool {
+fn covers_effects(request: &[Step], effects: &Effects<'_>) -> bool {
     effects
         .iter()
         .all(|(name, effect)| is_part(name, request, &effect.steps))

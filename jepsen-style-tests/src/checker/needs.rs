@@ -22,7 +22,7 @@ pub(super) fn participants<'a>(
     case: &Case<'a>,
     findings: &mut Findings,
 ) -> Vec<(String, &'a ParticipantEvidence)> {
-    those(case, findings, "cells and effects", |participant| {
+    select_participants(case, findings, "cells and effects", |participant| {
         participant.answered
     })
 }
@@ -32,12 +32,12 @@ pub(super) fn journals<'a>(
     case: &Case<'a>,
     findings: &mut Findings,
 ) -> Vec<(String, &'a ParticipantEvidence)> {
-    those(case, findings, "whole journal", |participant| {
+    select_participants(case, findings, "whole journal", |participant| {
         participant.journal_whole
     })
 }
 
-fn those<'a>(
+fn select_participants<'a>(
     case: &Case<'a>,
     findings: &mut Findings,
     what: &str,
@@ -74,6 +74,6 @@ pub(super) fn nodes(case: &Case<'_>, findings: &mut Findings) -> Vec<u64> {
 /// Records missing evidence if a checker that applies has checked nothing.
 pub(super) fn something(findings: &mut Findings, what: &str) {
     if findings.counted.get(what).copied().unwrap_or_default() == 0 {
-        findings.miss(format!("there were no {what} to look at"));
+        findings.miss(format!("there were no {what} to check"));
     }
 }

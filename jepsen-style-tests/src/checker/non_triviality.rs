@@ -49,7 +49,7 @@ impl Checker for NonTriviality {
             let until = attempt.completed.map_or(u64::MAX, |event| event.time_ns);
             disturbed.is_quiet(attempt.invoked.time_ns, until)
         };
-        let left = keys_left(&transactions, is_quiet);
+        let left = excluded_keys(&transactions, is_quiet);
         let unnamed = Transaction::default();
         let named = transactions
             .known
@@ -87,7 +87,7 @@ impl Checker for NonTriviality {
 }
 
 /// Excluded keys: used for two requests, during a fault, or by a cancelled operation.
-fn keys_left<'a>(
+fn excluded_keys<'a>(
     transactions: &Transactions<'a>,
     is_quiet: impl Fn(&Attempt<'_>) -> bool,
 ) -> BTreeSet<&'a str> {

@@ -41,7 +41,14 @@ impl Checker for Validity {
             let promises = judge(*tx, transaction, &journals, &mut findings);
             if !clocks_moved {
                 for (name, found) in promises {
-                    in_time(*tx, transaction, name, found, case.evidence, &mut findings);
+                    check_prepare_precedes_commit(
+                        *tx,
+                        transaction,
+                        name,
+                        found,
+                        case.evidence,
+                        &mut findings,
+                    );
                 }
             }
         }
@@ -91,7 +98,7 @@ fn judge<'a>(
 }
 
 /// Checks that a prepare precedes the first report of the commit.
-fn in_time(
+fn check_prepare_precedes_commit(
     tx: Tx,
     transaction: &Transaction<'_>,
     name: &str,

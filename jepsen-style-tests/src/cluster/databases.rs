@@ -24,7 +24,7 @@ impl Cluster {
     ) -> Result<T, ClusterError> {
         let Self { place, databases, .. } = self;
         let Some(database) = databases.get_mut(&member) else {
-            let source = io::Error::other("this participant has none");
+            let source = io::Error::other("the participant has no database");
             return Err(unusable(member, source));
         };
         let acted = tokio::task::block_in_place(|| place.at(member, || Ok(act(database))));

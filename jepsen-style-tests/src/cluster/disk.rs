@@ -41,7 +41,7 @@ pub fn sweep() {
         let Ok(image) = fs::read_to_string(device.path().join(BACKING_FILE)) else {
             continue;
         };
-        if maker(Path::new(image.trim())).is_some_and(|maker| !exists(maker)) {
+        if creator_pid(Path::new(image.trim())).is_some_and(|maker| !exists(maker)) {
             let device = Path::new("/dev").join(device.file_name());
             tracing::warn!(device = %device.display(), "unmounting a disk of an earlier run");
             if let Err(error) = unmount_lazily(&device) {
@@ -171,7 +171,7 @@ fn unescape(field: &str) -> String {
 }
 
 /// The id of the process that created an image. None for images of other programs.
-fn maker(image: &Path) -> Option<u32> {
+fn creator_pid(image: &Path) -> Option<u32> {
     // The kernel appends "(deleted)" if the file was deleted while mounted.
     let name = image.file_name()?.to_str()?;
     let (process, _) = name.strip_prefix(PREFIX)?.split_once('-')?;
@@ -187,12 +187,12 @@ fn run(command: &mut Command) -> io::Result<()> {
     let program = command.get_program().to_string_lossy().into_owned();
     let output = command
         .output()
-        .map_err(|error| io::Error::new(error.kind(), format!("the command {program}: {error}")))?;
+        .map_err(|error| io::Error::new(error.kind(), format!("cannot run {program}: {error}")))?;
     if output.status.success() {
         Ok(())
     } else {
         Err(io::Error::other(format!(
-            "the command {program}: {}",
+            "{program} failed: {}",
             String::from_utf8_lossy(&output.stderr).trim()
         )))
     }

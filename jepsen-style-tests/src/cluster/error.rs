@@ -28,7 +28,7 @@ pub enum ClusterError {
     #[error(transparent)]
     Process(#[from] ProcessError),
     /// The database server of a participant fails.
-    #[error("the database server of {member}: {source}")]
+    #[error("operation on the database server of {member} failed: {source}")]
     Database {
         /// The participant.
         member: Member,

@@ -42,7 +42,7 @@ impl Cluster {
             let address = address.clone();
             async move { operator.add_node(node, address).await }
         };
-        self.until_member(node, true, add).await?;
+        self.retry_membership_change(node, true, add).await?;
         Ok(node)
     }
 
@@ -52,7 +52,7 @@ impl Cluster {
         let node = self.layout.replaced + 1;
         let member = Member::Coordinator(node);
         let remove = |operator: Operator| async move { operator.remove_node(node).await };
-        self.until_member(node, false, remove).await?;
+        self.retry_membership_change(node, false, remove).await?;
         self.layout.replaced += 1;
         self.addresses.remove(member);
         self.terminate(member)?;
@@ -74,7 +74,7 @@ impl Cluster {
 
     /// Retries a membership change at the leader until the leader reports it. An operator retries, too, after a change of the
     /// leader, or while the new node has to catch up.
-    async fn until_member<F>(
+    async fn retry_membership_change<F>(
         &self,
         node: u64,
         is_to_be: bool,

@@ -105,7 +105,7 @@ impl Place {
             Self::Namespaces(_) => reached_at.to_owned(),
             Self::Loopback(_) => match reached_at.parse::<SocketAddr>() {
                 Ok(proxy) => behind(proxy).to_string(),
-                Err(error) => unreachable!("{reached_at:?} is an address of ours: {error}"),
+                Err(error) => unreachable!("generated address {reached_at:?} is invalid: {error}"),
             },
         }
     }

@@ -36,7 +36,7 @@ impl Cluster {
             return Ok(());
         }
         let second = SecondProcess(member);
-        let address = next_to(self.addresses.of(member));
+        let address = second_address(self.addresses.of(member));
         let data = self.seconds.data(second);
         let program = Program {
             executable: self.executable.clone(),
@@ -80,7 +80,7 @@ impl Cluster {
     /// New connections to all processes of a participant, in this role.
     pub fn channels(&self, caller: &Caller, member: Member) -> Result<Vec<Channel>, BadAddress> {
         let first = self.addresses.of(member);
-        let second = self.is_without_folder(member).then(|| next_to(first));
+        let second = self.is_without_folder(member).then(|| second_address(first));
         let addresses = [Some(first.to_owned()), second].into_iter().flatten();
         let connect = |address: String| self.connections().channel(caller, member, &address);
         addresses.map(connect).collect()
@@ -103,12 +103,12 @@ impl Cluster {
 }
 
 /// The address of the second process: that of the first, with the port offset.
-fn next_to(first: &str) -> String {
+fn second_address(first: &str) -> String {
     match first.parse::<SocketAddr>() {
         Ok(mut address) => {
             address.set_port(address.port() + NEXT_PORT);
             address.to_string()
         }
-        Err(error) => unreachable!("{first:?} is an address of ours: {error}"),
+        Err(error) => unreachable!("generated address {first:?} is invalid: {error}"),
     }
 }

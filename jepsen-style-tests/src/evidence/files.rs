@@ -83,25 +83,25 @@ pub fn add_files(evidence: &mut Evidence, cluster: &mut Cluster) {
         if has_database {
             continue;
         }
-        match heard(&data.join(CELLS)) {
+        match read_decision_times(&data.join(CELLS)) {
             Ok(heard) => found.heard = heard,
             Err(error) => evidence
                 .missing
                 .push(format!("{member}: cannot read its cells: {error}")),
         }
     }
-    evidence.raft_logs = raft_log::together(raft_logs);
+    evidence.raft_logs = raft_log::evaluate_logs(raft_logs);
 }
 
 /// The time at which a store received the decision of each prepared branch.
-fn heard(cells: &Path) -> Result<BTreeMap<Tx, u64>, String> {
+fn read_decision_times(cells: &Path) -> Result<BTreeMap<Tx, u64>, String> {
     if !cells.is_dir() {
         // Opening a missing table would create one.
-        return Err("there are none".to_owned());
+        return Err("the table's folder is missing".to_owned());
     }
     let opened = SledTable::open(cells, SledOptions::new("cells")).map_err(|error| error.to_string())?;
     if opened.set_aside.is_some() {
-        return Err("they were damaged".to_owned());
+        return Err("the table is damaged".to_owned());
     }
     let mut heard = BTreeMap::new();
     let mut from = vec![HEARD];
@@ -115,7 +115,7 @@ fn heard(cells: &Path) -> Result<BTreeMap<Tx, u64>, String> {
         };
         from = [last.as_slice(), &[0]].concat();
         for (key, value) in page {
-            let (transaction, at) = entry(&key, &value).ok_or("an entry that no store writes")?;
+            let (transaction, at) = entry(&key, &value).ok_or("malformed table entry")?;
             heard.insert(transaction, at);
         }
     }

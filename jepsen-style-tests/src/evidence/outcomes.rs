@@ -81,7 +81,7 @@ async fn of_node(
                 match local_outcome(node.clone(), tx, deadline).await {
                     Ok(answer) => return Ok((tx, answer.unwrap_or(Answer::Undecided))),
                     Err(error) if Instant::now() >= deadline => {
-                        return Err(format!("the outcome of {tx}: {error}"));
+                        return Err(format!("outcome query for {tx} failed: {error}"));
                     }
                     Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
                 }

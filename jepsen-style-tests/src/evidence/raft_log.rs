@@ -46,7 +46,7 @@ impl NodeLog {
         let mut log = Self::default();
         Journal::open(Arc::new(disk), Options::new("raft log"), &mut |_, bytes| {
             let record = RaftRecord::decode(bytes).map_err(|error| error.to_string())?;
-            log.take(record.record.ok_or("a record of an unknown kind")?);
+            log.take(record.record.ok_or("unknown record kind in the Raft log")?);
             Ok(())
         })?;
         log.found.entries = log.entries.len() as u64;
@@ -181,7 +181,7 @@ impl NodeLog {
 }
 
 /// Evaluates all logs, individually and against each other.
-pub(super) fn together(logs: BTreeMap<u64, NodeLog>) -> LogsEvidence {
+pub(super) fn evaluate_logs(logs: BTreeMap<u64, NodeLog>) -> LogsEvidence {
     let mut found = LogsEvidence::default();
     for (one, log) in &logs {
         for (two, other) in logs.range(one + 1..) {
@@ -270,7 +270,7 @@ mod tests {
     #[test]
     fn logs_that_contradict_each_other_are_found() {
         let committed = |index| Record::Committed(id(1, index));
-        let compare = |one: NodeLog, two: NodeLog| together(BTreeMap::from([(1, one), (2, two)]));
+        let compare = |one: NodeLog, two: NodeLog| evaluate_logs(BTreeMap::from([(1, one), (2, two)]));
         let right = compare(
             log([vote(1, 1), entry(1, 1, Some(b"x")), entry(1, 2, Some(b"y"))]),
             log([vote(1, 1), entry(1, 1, Some(b"x"))]),

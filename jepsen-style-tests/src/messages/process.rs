@@ -42,7 +42,7 @@ pub async fn run_process(arguments: &ProcessArguments) -> Result<(), BoxError> {
     let role = arguments.role;
     match role {
         Role::Relay1 | Role::Relay2 => {
-            let _relay = until_up(async || {
+            let _relay = retry_connect(async || {
                 let options = RelayOptions::new(&setup.shop.database, &setup.shop.name);
                 setup.broker.start_relay(&setup.broker_url, options).await
             })
@@ -51,7 +51,7 @@ pub async fn run_process(arguments: &ProcessArguments) -> Result<(), BoxError> {
         }
         Role::Consumer1 | Role::Consumer2 => {
             let database = &setup.shop.database;
-            let database = until_up(async || PostgresConnector::new(database, None).await).await?;
+            let database = retry_connect(async || PostgresConnector::new(database, None).await).await?;
             let participating = participate(&setup, role, &setup.shop, |postgres| postgres.operation(ship));
             tokio::select! {
                 ended = participating => ended,
@@ -75,14 +75,14 @@ async fn participate(
     let (cluster, name) = (CLUSTER.parse()?, service.name.parse()?);
     let mut options = ParticipantOptions::without_folder(cluster, name, address, setup.coordinators.clone());
     options.in_flight = IN_FLIGHT;
-    let postgres = until_up(async || Postgres::connect(&service.database, &options).await).await?;
+    let postgres = retry_connect(async || Postgres::connect(&service.database, &options).await).await?;
     let options = options.with_credentials(Credentials::open(&service.certificate)?);
     let participant = Participant::start(options, add_operation(postgres)).await?;
     Ok(participant.serve(listener, pending()).await?)
 }
 
 /// Retries a first connection while the server restarts.
-async fn until_up<T, E: Display>(connect: impl AsyncFn() -> Result<T, E>) -> Result<T, E> {
+async fn retry_connect<T, E: Display>(connect: impl AsyncFn() -> Result<T, E>) -> Result<T, E> {
     let deadline = Instant::now() + CONNECT_TIMEOUT;
     loop {
         match connect().await {

@@ -4,8 +4,8 @@
 //! A bug is found if a run of real processes with it is *invalid*, or if a test fails that passes without it. An *unknown* run
 //! finds nothing. As a control, each run and test is first executed without a bug, and must find nothing.
 
-mod hunt;
-mod hunts;
+mod detector;
+mod plan;
 mod table;
 
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use unanimo_core::mutants::Mutant;
 
-use hunt::{Detector, HuntOutcome};
+use detector::{Detector, DetectorOutcome};
 pub use table::{KillTable, MutantRow};
 
 /// Maximum attempts to get a conclusive result from a control run.
@@ -23,7 +23,7 @@ const CONTROL_ATTEMPTS: u64 = 3;
 pub struct Campaign {
     /// The mutants, in order.
     pub mutants: Vec<Mutant>,
-    /// Maximum time of each hunt.
+    /// Maximum time of each detector for one mutant.
     pub timeout: Duration,
     /// This program.
     pub executable: PathBuf,
@@ -45,7 +45,7 @@ pub fn chosen(names: &[String]) -> Result<Vec<Mutant>, String> {
 }
 
 impl Campaign {
-    /// Hunts all mutants.
+    /// Tests all mutants.
     ///
     /// # Errors
     ///
@@ -54,14 +54,14 @@ impl Campaign {
         let mut table = KillTable::default();
         let mut checked = Vec::new();
         for mutant in &self.mutants {
-            let needed = hunts::all_are_needed(*mutant);
-            let runs_needed = hunts::runs_are_needed(*mutant);
-            for hunt in hunts::of(*mutant) {
-                if !checked.contains(&hunt.to_string()) && hunt.unavailable().is_none() {
-                    checked.push(hunt.to_string());
-                    table.without_bug.push(self.hunt(None, &hunt).await?);
+            let needed = plan::all_are_needed(*mutant);
+            let runs_needed = plan::runs_are_needed(*mutant);
+            for detector in plan::of(*mutant) {
+                if !checked.contains(&detector.to_string()) && detector.unavailable().is_none() {
+                    checked.push(detector.to_string());
+                    table.without_bug.push(self.run_detector(None, &detector).await?);
                 }
-                let mut row = self.hunt(Some(*mutant), &hunt).await?;
+                let mut row = self.run_detector(Some(*mutant), &detector).await?;
                 row.needed = needed;
                 row.runs_needed = runs_needed;
                 let caught = row.caught_by.is_some();
@@ -74,9 +74,9 @@ impl Campaign {
         Ok(table)
     }
 
-    async fn hunt(&self, mutant: Option<Mutant>, hunt: &Detector) -> std::io::Result<MutantRow> {
-        let mut row = MutantRow::of(mutant, hunt);
-        if let Some(reason) = hunt.unavailable() {
+    async fn run_detector(&self, mutant: Option<Mutant>, detector: &Detector) -> std::io::Result<MutantRow> {
+        let mut row = MutantRow::of(mutant, detector);
+        if let Some(reason) = detector.unavailable() {
             row.note = Some(reason);
             return Ok(row);
         }
@@ -84,19 +84,19 @@ impl Campaign {
         let name = mutant.map_or_else(|| "no-bug".to_owned(), Mutant::name);
         loop {
             row.attempts += 1;
-            let place = hunt.to_string().replace([' ', ',', ':', '(', ')'], "-");
+            let place = detector.to_string().replace([' ', ',', ':', '(', ')'], "-");
             let folder = self.folder.join(format!("{name}-{place}-{}", row.attempts));
-            let attempt = hunt
+            let attempt = detector
                 .attempt(mutant, row.attempts, &self.executable, &folder)
                 .await?;
-            tracing::info!(mutant = name, %hunt, attempt = row.attempts, ?attempt, "hunted");
+            tracing::info!(mutant = name, %detector, attempt = row.attempts, ?attempt, "detector attempt finished");
             row.seconds = started.elapsed().as_secs();
             match attempt {
-                HuntOutcome::Caught(by) => {
+                DetectorOutcome::Caught(by) => {
                     row.caught_by = Some(by);
                     return Ok(row);
                 }
-                HuntOutcome::Escaped => {
+                DetectorOutcome::Escaped => {
                     std::fs::remove_dir_all(&folder)?;
                     row.note = None;
                     // Without a bug, one conclusive run is enough.
@@ -104,14 +104,14 @@ impl Campaign {
                         return Ok(row);
                     }
                 }
-                HuntOutcome::Unclear(why) => row.note = Some(why),
+                DetectorOutcome::Unclear(why) => row.note = Some(why),
             }
             let enough = match mutant {
                 // A control run that is still inconclusive after these attempts fails the campaign.
                 None => row.attempts >= CONTROL_ATTEMPTS,
                 Some(_) => started.elapsed() >= self.timeout,
             };
-            if !hunt.is_real() || enough {
+            if !detector.is_real() || enough {
                 return Ok(row);
             }
         }

@@ -1,11 +1,11 @@
-//! The kill table: which planted bugs were found, and by which hunts.
+//! The kill table: which planted bugs were found, and by which detectors.
 
 use std::fmt;
 
 use serde::Serialize;
 use unanimo_core::mutants::Mutant;
 
-use super::hunt::Detector;
+use super::detector::Detector;
 
 /// The result of a campaign.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -16,21 +16,22 @@ pub struct KillTable {
     pub rows: Vec<MutantRow>,
 }
 
-/// One hunt of one mutant.
+/// The result of one detector for one mutant.
 #[derive(Clone, Debug, Serialize)]
 pub struct MutantRow {
     /// The mutant; None for a control run.
     pub mutant: Option<String>,
     /// The behaviour that the mutant breaks.
     pub breaks: &'static str,
-    /// Whether this hunt has to find the mutant, because no other hunt covers the same part of the bug.
+    /// Whether this detector has to find the mutant, because no other detector covers the same part of the bug.
     pub needed: bool,
     /// Whether runs of real processes have to find the mutant, so that a test does not count.
     pub runs_needed: bool,
-    /// Whether this hunt uses real processes.
+    /// Whether this detector uses real processes.
     pub real: bool,
     /// Its description.
-    pub hunt: String,
+    #[serde(rename = "hunt")]
+    pub detector: String,
     /// The checkers with their violations, or the tests, that found the mutant.
     pub caught_by: Option<String>,
     /// Number of attempts.
@@ -42,14 +43,14 @@ pub struct MutantRow {
 }
 
 impl MutantRow {
-    pub(super) fn of(mutant: Option<Mutant>, hunt: &Detector) -> Self {
+    pub(super) fn of(mutant: Option<Mutant>, detector: &Detector) -> Self {
         Self {
             mutant: mutant.map(Mutant::name),
             breaks: mutant.map_or("nothing", Mutant::breaks),
             needed: false,
             runs_needed: false,
-            real: hunt.is_real(),
-            hunt: hunt.to_string(),
+            real: detector.is_real(),
+            detector: detector.to_string(),
             caught_by: None,
             attempts: 0,
             seconds: 0,
@@ -92,7 +93,7 @@ impl fmt::Display for KillTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "| Mutant | What is wrong | Hunted by | Caught by | Attempts | Seconds |"
+            "| Mutant | What is wrong | Detector | Caught by | Attempts | Seconds |"
         )?;
         writeln!(f, "|---|---|---|---|---|---|")?;
         for row in self.without_bug.iter().chain(&self.rows) {
@@ -100,14 +101,15 @@ impl fmt::Display for KillTable {
             let nothing = row.note.as_deref().unwrap_or("nothing");
             let by = row.caught_by.as_deref();
             let by = by.map_or_else(|| format!("({nothing})"), ToOwned::to_owned);
-            let (breaks, hunt, attempts, seconds) = (row.breaks, &row.hunt, row.attempts, row.seconds);
+            let (breaks, detector, attempts, seconds) =
+                (row.breaks, &row.detector, row.attempts, row.seconds);
             let mut by = by.replace('|', "/");
             if row.runs_needed && !row.real {
                 by.push_str(" (additional: does not count)");
             }
             writeln!(
                 f,
-                "| {name} | {breaks} | {hunt} | {by} | {attempts} | {seconds} |"
+                "| {name} | {breaks} | {detector} | {by} | {attempts} | {seconds} |"
             )?;
         }
         let escaped = self.escaped();
@@ -115,7 +117,7 @@ impl fmt::Display for KillTable {
             writeln!(
                 f,
                 "\ncontrol run found something or is inconclusive: {}",
-                row.hunt
+                row.detector
             )?;
         }
         match escaped.as_slice() {
@@ -130,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bug_is_caught_by_any_of_its_hunts_and_nothing_may_be_caught_without_one() {
+    fn a_bug_is_caught_by_any_of_its_detectors_and_nothing_may_be_caught_without_one() {
         let row = |mutant, caught_by: Option<&str>| MutantRow {
             caught_by: caught_by.map(ToOwned::to_owned),
             ..MutantRow::of(mutant, &Detector::run("bank", "kill-leader"))
@@ -154,10 +156,10 @@ mod tests {
 
     #[test]
     fn a_test_does_not_replace_a_required_run_of_real_processes() {
-        let row = |hunt: Detector, caught_by: Option<&str>| MutantRow {
+        let row = |detector: Detector, caught_by: Option<&str>| MutantRow {
             caught_by: caught_by.map(ToOwned::to_owned),
             runs_needed: true,
-            ..MutantRow::of(Some(Mutant::M9), &hunt)
+            ..MutantRow::of(Some(Mutant::M9), &detector)
         };
         let run = || Detector::run("bank", "kill-leader");
         let test = || Detector::unit_tests("unanimo-coordinator", "raft::tests::crash");

@@ -97,7 +97,7 @@ impl Fault for Clock {
             if let (Target::Leader, Member::Coordinator(node)) = (target, member) {
                 cluster.transfer_leader(node).await?;
             }
-            let (what, moved) = self.what.happen(member, clock, random)?;
+            let (what, moved) = self.what.inject(member, clock, random)?;
             self.moved = Some(moved);
             Ok(match target {
                 Target::Leader => format!("{member}, the leader: {what}"),
@@ -134,7 +134,7 @@ impl Fault for Clock {
 
 /// Restarts a process under libfaketime, and waits for a healthy cluster.
 async fn restart_under(cluster: &mut Cluster, member: Member) -> Result<FakeClock, NemesisError> {
-    let unusable = |error| NemesisError::Other(format!("the clock of {member}: {error}"));
+    let unusable = |error| NemesisError::Other(format!("cannot set the clock of {member}: {error}"));
     let file = cluster.log(member).with_extension("clock");
     let mut clock = FakeClock::new(file).map_err(unusable)?;
     let options = clock.start_options().map_err(unusable)?;
@@ -154,13 +154,13 @@ async fn restart_under(cluster: &mut Cluster, member: Member) -> Result<FakeCloc
 
 impl ClockFault {
     /// Starts the fault and returns its description.
-    fn happen(
+    fn inject(
         self,
         member: Member,
         clock: FakeClock,
         random: &mut StdRng,
     ) -> Result<(String, WrongClock), NemesisError> {
-        let unusable = |error| NemesisError::Other(format!("the clock of {member}: {error}"));
+        let unusable = |error| NemesisError::Other(format!("cannot set the clock of {member}: {error}"));
         Ok(match self {
             Self::Jump => {
                 let ms = jump(random);
@@ -233,7 +233,7 @@ async fn strobe(clock: FakeClock, ms: i64, every: Duration) {
         for wrong in [ClockError::By(ms), ClockError::By(0)] {
             if let Err(error) = clock.set(wrong) {
                 // The fault then has no visible effect, and counts as not injected.
-                tracing::error!(%error, "a clock cannot be set");
+                tracing::error!(%error, "cannot set a fake clock");
             }
             tokio::time::sleep(every).await;
         }

@@ -141,7 +141,7 @@ impl LimitedProcess {
     /// Checks that the process exited because of the limit.
     fn ended(&self, cluster: &Cluster, ended: ExitStatus) -> Result<String, NemesisError> {
         let member = self.member;
-        let said = said_since(cluster, member, self.log_from)?;
+        let said = read_log_from(cluster, member, self.log_from)?;
         let Some(reason) = said.lines().rev().find(|line| line.contains(REASON)) else {
             let what =
                 format!("{member} exited on its own ({ended}), and does not name the limit of open files");
@@ -155,7 +155,7 @@ impl LimitedProcess {
 }
 
 /// Its log output from this offset on.
-fn said_since(cluster: &Cluster, member: Member, from: usize) -> Result<String, NemesisError> {
+fn read_log_from(cluster: &Cluster, member: Member, from: usize) -> Result<String, NemesisError> {
     let log = cluster.log(member);
     let said = fs::read(&log).map_err(|error| NemesisError::Other(format!("{}: {error}", log.display())))?;
     Ok(String::from_utf8_lossy(said.get(from..).unwrap_or_default()).into_owned())
@@ -166,7 +166,7 @@ fn unavailable() -> Option<String> {
     let tried = Command::new("prlimit").arg("--version").output();
     tried
         .err()
-        .map(|error| format!("the command prlimit of util-linux: {error}"))
+        .map(|error| format!("cannot run prlimit (util-linux): {error}"))
 }
 
 /// Sets the soft limit only.
@@ -178,8 +178,8 @@ fn limit_files(process: u32, limit: &str) -> Result<(), NemesisError> {
         Ok(output) if output.status.success() => Ok(()),
         Ok(output) => {
             let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-            Err(NemesisError::Other(format!("the command prlimit: {said}")))
+            Err(NemesisError::Other(format!("prlimit failed: {said}")))
         }
-        Err(error) => Err(NemesisError::Other(format!("the command prlimit: {error}"))),
+        Err(error) => Err(NemesisError::Other(format!("cannot run prlimit: {error}"))),
     }
 }

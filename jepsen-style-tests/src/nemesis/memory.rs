@@ -73,8 +73,9 @@ impl Fault for Memory {
             let member = target.member(cluster, random).await?;
             let process = process_of(cluster, member)?;
             let more = random.random_range(0..64) << 10;
-            let limit = MemoryLimit::impose(process, more)
-                .map_err(|error| NemesisError::Other(format!("the memory of {member}: {error}")))?;
+            let limit = MemoryLimit::impose(process, more).map_err(|error| {
+                NemesisError::Other(format!("cannot limit the memory of {member}: {error}"))
+            })?;
             self.limited = Some((member, process, limit));
             Ok(format!(
                 "{member} (process {process}) gets no more than {} KiB of new memory",
@@ -98,9 +99,9 @@ impl Fault for Memory {
                 sleep(POLL_EVERY).await;
             }
             let hits = limit.hits();
-            limit
-                .lift()
-                .map_err(|error| NemesisError::Other(format!("the memory of {member}: {error}")))?;
+            limit.lift().map_err(|error| {
+                NemesisError::Other(format!("cannot lift the memory limit of {member}: {error}"))
+            })?;
             cluster.note_healed();
             let ended = cluster.wait_until_healthy_except(member, HEALTHY_TIMEOUT).await?;
             evaluate(member, process, ended, hits)

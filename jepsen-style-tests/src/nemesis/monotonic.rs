@@ -57,7 +57,8 @@ impl Fault for MonotonicOffset {
             .output();
         match tried {
             Ok(output)
-                if output.status.success() && Some(output.stdout.trim_ascii()) != our_time().as_deref() =>
+                if output.status.success()
+                    && Some(output.stdout.trim_ascii()) != own_time_namespace().as_deref() =>
             {
                 None
             }
@@ -65,7 +66,7 @@ impl Fault for MonotonicOffset {
                 "time namespaces of new processes need root and Linux 5.19: {}",
                 String::from_utf8_lossy(&output.stderr).trim()
             )),
-            Err(error) => Some(format!("the command unshare of util-linux: {error}")),
+            Err(error) => Some(format!("cannot run unshare (util-linux): {error}")),
         }
     }
 
@@ -147,7 +148,7 @@ fn offset(random: &mut StdRng) -> i64 {
 }
 
 /// The time namespace of this process.
-fn our_time() -> Option<Vec<u8>> {
+fn own_time_namespace() -> Option<Vec<u8>> {
     let link = fs::read_link("/proc/self/ns/time").ok()?;
     Some(link.to_str()?.as_bytes().to_vec())
 }
@@ -155,7 +156,7 @@ fn our_time() -> Option<Vec<u8>> {
 /// The shift of a process's monotonic clock in seconds, if it has its own time namespace.
 fn offset_of(process: u32) -> Option<i64> {
     let theirs = fs::read_link(format!("/proc/{process}/ns/time")).ok()?;
-    if our_time()? == theirs.to_str()?.as_bytes() {
+    if own_time_namespace()? == theirs.to_str()?.as_bytes() {
         return None;
     }
     let offsets = fs::read_to_string(format!("/proc/{process}/timens_offsets")).ok()?;

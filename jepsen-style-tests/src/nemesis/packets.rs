@@ -77,7 +77,7 @@ impl PacketFault {
     }
 
     /// The number of affected packets.
-    fn happened(self, counts: Counts) -> u64 {
+    fn count_affected(self, counts: Counts) -> u64 {
         match self {
             Self::Delay => counts.delayed,
             Self::Loss => counts.lost,
@@ -147,7 +147,7 @@ impl Fault for Packets {
             let network = cluster.network();
             network.set(&links, Rule::default());
             let counts = network.counts(&links) - before;
-            Ok((self.what.happened(counts) > 0).then(|| counts.to_string()))
+            Ok((self.what.count_affected(counts) > 0).then(|| counts.to_string()))
         }
         .boxed()
     }

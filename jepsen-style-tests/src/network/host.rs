@@ -19,7 +19,7 @@ impl Host {
     pub fn address(self) -> Ipv4Addr {
         let last = |number: u64| match u8::try_from(number) {
             Ok(number @ 1..=254) => number,
-            Ok(_) | Err(_) => unreachable!("{number} is no number of a member"),
+            Ok(_) | Err(_) => unreachable!("invalid member number {number}"),
         };
         match self {
             Self::Member(Member::Coordinator(node)) => Ipv4Addr::new(10, 77, 1, last(node)),

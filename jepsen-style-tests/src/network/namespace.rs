@@ -26,7 +26,7 @@ impl Namespace {
     pub(super) fn create() -> io::Result<Self> {
         // `unshare` moves the calling thread, so it runs on a new one; the handle keeps the namespace alive after that thread
         // has ended.
-        on_a_thread(|| {
+        run_on_thread(|| {
             unshare(CloneFlags::CLONE_NEWNET)?;
             let handle = File::open("/proc/thread-self/ns/net")?;
             Ok(Self { handle })
@@ -40,7 +40,7 @@ impl Namespace {
 
     /// Runs a function in the namespace, on a new thread.
     pub(super) fn inside<T: Send>(&self, act: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
-        on_a_thread(|| {
+        run_on_thread(|| {
             self.enter()?;
             act()
         })
@@ -61,7 +61,7 @@ impl Namespace {
     }
 }
 
-fn on_a_thread<T: Send>(act: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+fn run_on_thread<T: Send>(act: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     thread::scope(|scope| match scope.spawn(act).join() {
         Ok(result) => result,
         Err(panic) => std::panic::resume_unwind(panic),

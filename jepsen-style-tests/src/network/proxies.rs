@@ -152,8 +152,8 @@ impl ProxyState {
             return;
         };
         let (there, back) = (Link { from, to }, Link { from: to, to: from });
-        self.until_up(there).await;
-        self.until_up(back).await;
+        self.wait_until_up(there).await;
+        self.wait_until_up(back).await;
         let Ok(reached) = TcpStream::connect(behind).await else {
             return;
         };
@@ -205,17 +205,17 @@ impl ProxyState {
     ) {
         while let Some((due, piece)) = pieces.recv().await {
             tokio::time::sleep_until(due.into()).await;
-            self.until_up(link).await;
+            self.wait_until_up(link).await;
             if to.write_all(&piece).await.is_err() {
                 return;
             }
         }
         // The end of the stream is delayed like data.
-        self.until_up(link).await;
+        self.wait_until_up(link).await;
         let _ = to.shutdown().await;
     }
 
-    async fn until_up(&self, link: Link) {
+    async fn wait_until_up(&self, link: Link) {
         let mut changed = self.changed.subscribe();
         loop {
             changed.mark_unchanged();

@@ -61,7 +61,7 @@ impl Page<'_> {
         page.open("div", &[("class", &format!("verdict {verdict}"))]);
         page.raw("<h1><b>").text(verdict.to_uppercase()).raw("</b> ");
         page.text(self.headline()).close("h1");
-        page.element("p", &[], self.story());
+        page.element("p", &[], self.describe_run());
         if self.result.verdict == Verdict::Unknown {
             page.raw("<p>The run is inconclusive and does not pass:</p>");
             list(page, &self.reasons());
@@ -96,7 +96,7 @@ impl Page<'_> {
     }
 
     /// A summary of the run.
-    fn story(&self) -> String {
+    fn describe_run(&self) -> String {
         let (result, summary) = (self.result, self.summary);
         let happened = summary.faults.values().sum();
         let kinds = many(summary.faults.len() as u64, "kind");
@@ -181,7 +181,7 @@ impl Page<'_> {
             }
             page.open("p", &[])
                 .element("b", &[("class", &"invalid")], &findings.checker);
-            page.element("span", &[("class", &"soft")], stands_for(findings))
+            page.element("span", &[("class", &"soft")], describe_checker(findings))
                 .close("p");
             let lines = findings.violations.iter().take(VIOLATIONS).map(|violation| {
                 let line = violation
@@ -289,7 +289,12 @@ impl Page<'_> {
                 .as_deref()
                 .unwrap_or("none: unknown whether it had an effect");
             cell(page, "wide", "evidence:", evidence);
-            cell(page, "number", "ok, fail, info meanwhile:", self.meanwhile(fault));
+            cell(
+                page,
+                "number",
+                "ok, fail, info meanwhile:",
+                self.describe_results_during(fault),
+            );
             cell(page, "number", "next commit after it:", self.next_commit(fault));
             page.close("tr");
         }
@@ -297,7 +302,7 @@ impl Page<'_> {
     }
 
     /// The results of operations during a fault.
-    fn meanwhile(&self, fault: &InjectedFault) -> String {
+    fn describe_results_during(&self, fault: &InjectedFault) -> String {
         let ended = |kind: Kind| {
             let within = |at: u64| at >= fault.begun_ns && at <= fault.ended_ns;
             let operations = self.seen.operations.iter();
@@ -332,7 +337,7 @@ impl Page<'_> {
             page.open("td", &[])
                 .element("b", &[("class", &verdict)], verdict)
                 .close("td");
-            cell(page, "wide", "", stands_for(findings));
+            cell(page, "wide", "", describe_checker(findings));
             let counted = findings
                 .counted
                 .iter()
@@ -447,7 +452,7 @@ impl Page<'_> {
     }
 }
 
-fn stands_for(findings: &Findings) -> String {
+fn describe_checker(findings: &Findings) -> String {
     let known = checker::all();
     let checker = known.iter().find(|checker| checker.name() == findings.checker);
     checker.map_or(String::new(), |checker| checker.checks().to_owned())

@@ -97,7 +97,7 @@ impl Summary {
             info,
             faults,
             faults_missing: result.faults_missing.clone(),
-            violations: result.findings.iter().flat_map(objections).collect(),
+            violations: result.findings.iter().flat_map(list_violations).collect(),
             missing: missing(result),
             in_doubt_ms: quantiles(&result.findings, "in-doubt"),
             recovery_ms: quantiles(&result.findings, "availability"),
@@ -107,7 +107,7 @@ impl Summary {
     }
 }
 
-fn objections(findings: &Findings) -> Vec<ReportedViolation> {
+fn list_violations(findings: &Findings) -> Vec<ReportedViolation> {
     let objection = |violation: &crate::checker::Violation| ReportedViolation {
         checker: findings.checker.clone(),
         kind: violation.kind.clone(),

@@ -204,7 +204,7 @@ impl<T: Future<Output = ()>> StoreProcess<T> {
         };
         // The process exits after the first completion, so dropping the other futures loses nothing.
         tokio::select! {
-            served = serve(service, Tap::noting(self.replies), self.listener) => served,
+            served = serve(service, Tap::with_reply_log(self.replies), self.listener) => served,
             reason = participant.stopped() => Err(StoreError::Stopped(reason)),
             () = self.terminated => {
                 participant.shutdown().await;

@@ -81,7 +81,7 @@ impl ReplyLog {
 
     fn append(&self, transaction: TransactionId, line: &str) {
         if let Err(error) = (&self.0).write_all(line.as_bytes()) {
-            tracing::warn!(%transaction, %error, "cannot record what has happened to a branch");
+            tracing::warn!(%transaction, %error, "cannot record a branch event");
         }
     }
 }

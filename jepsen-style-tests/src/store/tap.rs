@@ -68,7 +68,7 @@ pub(super) struct TappedService {
 
 impl Tap {
     /// A tap that records binding replies before they are sent.
-    pub(super) fn noting(said: Arc<ReplyLog>) -> Self {
+    pub(super) fn with_reply_log(said: Arc<ReplyLog>) -> Self {
         Self {
             said: Some(said),
             ..Self::default()

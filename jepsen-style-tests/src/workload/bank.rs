@@ -64,7 +64,7 @@ impl Work for BankClient {
         } else if lot.is(REFUSED) {
             self.refused().into()
         } else if lot.is(AT_HOME) {
-            self.at_home().into()
+            self.local_transfer().into()
         } else if lot.is(INTERACTIVE) {
             self.interactive().into()
         } else if lot.is(UNANSWERED) {
@@ -98,7 +98,7 @@ impl BankClient {
     }
 
     /// A transfer within one participant.
-    fn at_home(&mut self) -> Call {
+    fn local_transfer(&mut self) -> Call {
         let names = self.layout.names();
         let name = &names[self.random.random_range(0..names.len())];
         let mut numbers: Vec<u64> = (0..ACCOUNTS).collect();

@@ -160,10 +160,10 @@ impl Executor {
             // Refused locally, before anything was sent.
             Err(error) => Outcome::Fail(None, error.to_string()),
         };
-        self.write_down(process, pending, call, outcome)
+        self.record_outcome(process, pending, call, outcome)
     }
 
-    fn write_down(
+    fn record_outcome(
         &self,
         process: Process,
         pending: PendingCall,

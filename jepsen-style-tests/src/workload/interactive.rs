@@ -106,10 +106,10 @@ async fn commit(transaction: InteractiveTransaction, timeout: Duration) -> Outco
 /// Aborts the transaction. Without a Commit request it cannot commit, even if the abort fails. If the cluster reports a commit,
 /// the history has a failure with that answer, which the checkers report.
 async fn give_up(transaction: InteractiveTransaction, timeout: Duration, error: String) -> Outcome {
-    gave_up(transaction.abort(timeout).await.ok(), error)
+    outcome_after_abort(transaction.abort(timeout).await.ok(), error)
 }
 
-fn gave_up(decision: Option<Decision>, error: String) -> Outcome {
+fn outcome_after_abort(decision: Option<Decision>, error: String) -> Outcome {
     match decision {
         Some(Decision::Commit) => Outcome::Fail(
             Some(Answer::Committed),
@@ -127,13 +127,16 @@ mod tests {
     #[test]
     fn a_commit_without_a_request_is_a_failure_with_that_answer() {
         let failed = || "p1: unavailable".to_owned();
-        let committed = gave_up(Some(Decision::Commit), failed());
+        let committed = outcome_after_abort(Some(Decision::Commit), failed());
         assert!(matches!(committed, Outcome::Fail(Some(Answer::Committed), _)));
-        let aborted = gave_up(
+        let aborted = outcome_after_abort(
             Some(Decision::Abort(unanimo_core::AbortReason::Requested)),
             failed(),
         );
         assert!(matches!(aborted, Outcome::Fail(Some(Answer::Aborted(_)), _)));
-        assert!(matches!(gave_up(None, failed()), Outcome::Fail(None, _)));
+        assert!(matches!(
+            outcome_after_abort(None, failed()),
+            Outcome::Fail(None, _)
+        ));
     }
 }

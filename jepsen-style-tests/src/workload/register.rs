@@ -79,7 +79,7 @@ impl Work for RegisterClient {
         let mut lot = PercentChoice::draw(&mut self.random);
         if lot.is(OLD) && !self.known.is_empty() {
             let (old, _) = self.known();
-            return Request::Together(self.everywhere(old, 0));
+            return Request::Together(self.query_all_nodes(old, 0));
         }
         if lot.is(REPEATED) && !self.known.is_empty() {
             let (_, call) = self.known();
@@ -100,7 +100,7 @@ impl Work for RegisterClient {
             // The cluster has to refuse a later submission under the aborted id.
             let abort = abort_of(tx, &call);
             let submit = self.somewhere(call);
-            let questions = Request::Together(self.everywhere(tx, 0));
+            let questions = Request::Together(self.query_all_nodes(tx, 0));
             self.next.extend([submit, questions]);
             return abort.into();
         }
@@ -117,7 +117,7 @@ impl Work for RegisterClient {
             None,
         ) = (call, answer)
         {
-            let questions = self.everywhere(*tx, 0);
+            let questions = self.query_all_nodes(*tx, 0);
             self.next.push_back(Request::Together(questions));
         }
     }
@@ -126,7 +126,7 @@ impl Work for RegisterClient {
 impl RegisterClient {
     /// A transaction with concurrent queries and aborts.
     fn race(&mut self, tx: Tx, call: Call) -> Request {
-        let mut asks = self.everywhere(tx, MAX_RACE_DELAY_MS);
+        let mut asks = self.query_all_nodes(tx, MAX_RACE_DELAY_MS);
         if self.random.random_ratio(1, ONE_ABORTED_IN) {
             let after = self.moment(MAX_RACE_DELAY_MS);
             asks.push(Ask::from(abort_of(tx, &call)).after(after));
@@ -137,7 +137,7 @@ impl RegisterClient {
     }
 
     /// Queries the outcome at every node, each after a random delay up to this.
-    fn everywhere(&mut self, transaction: Tx, within_ms: u64) -> Vec<Ask> {
+    fn query_all_nodes(&mut self, transaction: Tx, within_ms: u64) -> Vec<Ask> {
         let nodes = self.layout.nodes();
         nodes
             .map(|node| Ask::from(Call::Query { transaction, node }).after(self.moment(within_ms)))

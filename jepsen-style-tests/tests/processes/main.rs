@@ -55,7 +55,7 @@ fn allowed(fault: &dyn Fault) -> bool {
 }
 
 /// Injects a fault for its minimum duration, and returns its evidence.
-async fn happen(fault: &mut dyn Fault, cluster: &mut Cluster, random: &mut StdRng) -> Option<String> {
+async fn inject_fault(fault: &mut dyn Fault, cluster: &mut Cluster, random: &mut StdRng) -> Option<String> {
     let what = fault.begin(cluster, random).await.unwrap();
     let shortest = (0..20).map(|_| fault.lasts(random)).min().unwrap();
     tokio::time::sleep(shortest).await;
@@ -73,7 +73,7 @@ async fn inject_all(names: &[&str], seed: u64) {
     for name in names {
         let mut fault = fault(name);
         if allowed(fault.as_ref()) {
-            let evidence = happen(fault.as_mut(), &mut cluster, &mut random).await;
+            let evidence = inject_fault(fault.as_mut(), &mut cluster, &mut random).await;
             assert!(evidence.is_some(), "{name} did not happen");
             cluster.wait_until_healthy(TIMEOUT).await.unwrap();
             assert!(cluster.ended().is_empty());
@@ -155,7 +155,7 @@ async fn memory_runs_out() {
     let mut random = Seed(6).stream("faults");
     let happening = async {
         for _ in 0..3 {
-            let evidence = happen(fault.as_mut(), &mut cluster, &mut random).await;
+            let evidence = inject_fault(fault.as_mut(), &mut cluster, &mut random).await;
             assert!(evidence.is_some());
             cluster.wait_until_healthy(TIMEOUT).await.unwrap();
         }
@@ -177,7 +177,9 @@ async fn clients_and_participants_continue_after_every_node_was_replaced() {
     let mut random = Seed(4).stream("faults");
     let mut fault = fault("membership");
     for replaced in 1..=3 {
-        let evidence = happen(fault.as_mut(), &mut cluster, &mut random).await.unwrap();
+        let evidence = inject_fault(fault.as_mut(), &mut cluster, &mut random)
+            .await
+            .unwrap();
         let votes = format!("c{} votes, c{replaced} does not", replaced + 3);
         assert!(evidence.contains(&votes), "{evidence}");
         cluster.wait_until_healthy(TIMEOUT).await.unwrap();

@@ -171,7 +171,7 @@ impl Graph {
                 }
                 reached[next] = Some(place);
                 if edge.to == to {
-                    return Some(self.back(from, to, within, &reached));
+                    return Some(self.reconstruct_path(from, to, within, &reached));
                 }
                 queue.push_back(edge.to);
             }
@@ -180,7 +180,7 @@ impl Graph {
     }
 
     /// Reconstructs the path from its end.
-    fn back(&self, from: u32, to: u32, within: &[u32], reached: &[Option<usize>]) -> Vec<Edge> {
+    fn reconstruct_path(&self, from: u32, to: u32, within: &[u32], reached: &[Option<usize>]) -> Vec<Edge> {
         let mut way = Vec::new();
         let mut at = to;
         while let Some(place) = within.binary_search(&at).ok().and_then(|node| reached[node]) {

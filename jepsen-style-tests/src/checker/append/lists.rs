@@ -231,7 +231,8 @@ impl<'a> Lists<'a> {
         if let Some(end) = self.ends[list as usize]
             && !order.starts_with(end)
         {
-            let what = format!("{name} ends as {end:?}, and was read as {order:?}");
+            let what =
+                format!("final value {end:?} of {name} is not a prefix of the observed order {order:?}");
             findings.violate("incompatible_order", what, None);
         }
     }
@@ -241,7 +242,7 @@ impl<'a> Lists<'a> {
         let order = self.orders[read.list as usize];
         if !order.starts_with(read.values) {
             let what = format!(
-                "{txn} read {name} as {:?}, and another reads it as {order:?}",
+                "{txn} read {name} as {:?}, which is not a prefix of the observed order {order:?}",
                 read.values
             );
             findings.violate("incompatible_order", what, line);
@@ -288,7 +289,7 @@ impl<'a> Lists<'a> {
             if *seen.entry(read.list).or_insert(others) != others {
                 findings.violate(
                     "internal",
-                    format!("{txn} read {name} twice, and differently"),
+                    format!("non-repeatable read of {name} in {txn}"),
                     Some(txn.line),
                 );
             }

@@ -217,7 +217,7 @@ fn search(graph: &mut Graph, lists: &Lists<'_>, findings: &mut Findings) {
                 name.to_owned()
             };
             let line = txns.iter().map(|node| lists.txns[*node as usize].line).max();
-            findings.violate(&name, format!("{name}: {}", in_words(&way, lists)), line);
+            findings.violate(&name, format!("{name}: {}", describe_cycle(&way, lists)), line);
         }
     }
 }
@@ -252,7 +252,7 @@ fn find_single_rw_cycle(
 }
 
 /// The edges of a cycle in words.
-fn in_words(way: &[Edge], lists: &Lists<'_>) -> String {
+fn describe_cycle(way: &[Edge], lists: &Lists<'_>) -> String {
     let txns = lists.txns.len();
     // Completion nodes are omitted: the path through them is one step.
     let start = way

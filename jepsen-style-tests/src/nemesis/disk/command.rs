@@ -15,12 +15,12 @@ pub(super) async fn run<A: AsRef<OsStr>>(
         .kill_on_drop(true)
         .output()
         .await
-        .map_err(|error| io::Error::new(error.kind(), format!("the command {program}: {error}")))?;
+        .map_err(|error| io::Error::new(error.kind(), format!("cannot run {program}: {error}")))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     match output.status.success() {
         true => Ok(text(&output.stdout)),
         false => Err(io::Error::other(format!(
-            "the command {program}: {}",
+            "{program} failed: {}",
             text(&output.stderr)
         ))),
     }

@@ -57,9 +57,9 @@ impl Fault for DamagedFile {
             let (member, process) = one_process(cluster, random).await?;
             cluster.kill_together(&[member])?;
             let saved = FolderCopy::of(cluster, member, "").await;
-            let saved = saved.map_err(failed(format!("the data of {member}")))?;
+            let saved = saved.map_err(failed(format!("cannot save the data of {member}")))?;
             let damage = Damage::inflict(&cluster.data(member), self.kind, random);
-            let damage = damage.map_err(failed(format!("the data of {member}")))?;
+            let damage = damage.map_err(failed(format!("cannot damage the data of {member}")))?;
             // A later power loss must not undo the damage.
             sync(&cluster.data(member)).await.map_err(failed(member))?;
             let start = Start::of(cluster, member)?;

@@ -83,7 +83,7 @@ impl Fault for OldCopy {
             let then = reached(cluster, member).await?;
             cluster.kill_together(&[member])?;
             let old = FolderCopy::of(cluster, member, part(member)).await;
-            let old = old.map_err(failed(format!("a copy of the data of {member}")))?;
+            let old = old.map_err(failed(format!("cannot copy the data of {member}")))?;
             cluster.start_again(member)?;
             cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
             self.taken = Some(NodeCopy { member, old, then });
@@ -106,7 +106,7 @@ impl Fault for OldCopy {
             let Some(taken) = self.taken.take() else {
                 return Ok(None);
             };
-            let said = taken.come_back(cluster).await;
+            let said = taken.restart_from_copy(cluster).await;
             restore_health(cluster, None).await?;
             said
         }
@@ -115,14 +115,14 @@ impl Fault for OldCopy {
 }
 
 impl NodeCopy {
-    async fn come_back(&self, cluster: &mut Cluster) -> Result<Option<String>, NemesisError> {
+    async fn restart_from_copy(&self, cluster: &mut Cluster) -> Result<Option<String>, NemesisError> {
         let member = self.member;
         let now = self.wait_for_progress(cluster).await?;
         // Gracefully, so that the node's table is complete.
         cluster.terminate(member)?;
         cluster.wait_for_end(member, END).await?;
         let newest = FolderCopy::of(cluster, member, part(member)).await;
-        let newest = newest.map_err(failed(format!("a copy of the data of {member}")))?;
+        let newest = newest.map_err(failed(format!("cannot copy the data of {member}")))?;
         self.old.put_back().await.map_err(failed(member))?;
         let Member::Coordinator(_) = member else {
             let start = Start::of(cluster, member)?;
@@ -187,7 +187,7 @@ pub(super) async fn outcome(
     newest.put_back().await.map_err(failed(member))?;
     let said = match (
         outcome,
-        written.map_err(failed(format!("the journal of {member}")))?,
+        written.map_err(failed(format!("cannot read the journal of {member}")))?,
     ) {
         (_, Some(written)) => format!("accepted: {member}, with old data, {written}"),
         (StartOutcome::Refused { why, .. }, None) if is_refusal(&why) => {
@@ -200,7 +200,9 @@ pub(super) async fn outcome(
         (StartOutcome::Served, None) => format!("accepted: {member} served with old data"),
         (StartOutcome::Neither, None) => format!("accepted: {member} did not end within {TIMEOUT:?}"),
     };
-    let panics = start.expected_panics().map_err(failed("its log"))?;
+    let panics = start
+        .expected_panics()
+        .map_err(failed("cannot read the process log"))?;
     Ok(said + &panics)
 }
 

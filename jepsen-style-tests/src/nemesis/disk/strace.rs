@@ -29,7 +29,7 @@ pub(super) fn unavailable() -> Option<String> {
         }
         let said = attach_to_a_process().unwrap_or_else(|error| error.to_string());
         (!said.contains("attached"))
-            .then(|| format!("strace does not attach, it needs root: {}", said.trim()))
+            .then(|| format!("cannot attach strace, which needs root: {}", said.trim()))
     });
     tried.clone()
 }
@@ -80,10 +80,7 @@ impl Injection {
         stderr.read_line(&mut said).await?;
         if !said.contains("attached") {
             strace.kill().await?;
-            return Err(io::Error::other(format!(
-                "strace does not attach: {}",
-                said.trim()
-            )));
+            return Err(io::Error::other(format!("cannot attach strace: {}", said.trim())));
         }
         // Its messages about new threads are discarded, so that it never blocks on a full pipe.
         tokio::spawn(async move { tokio::io::copy(&mut stderr, &mut tokio::io::sink()).await });
@@ -96,7 +93,7 @@ impl Injection {
         self.strace.wait().await?;
         let log = fs::read_to_string(&self.log)?;
         fs::remove_file(&self.log)?;
-        Ok(happened(&log))
+        Ok(parse_injected_calls(&log))
     }
 
     /// Sends SIGTERM: strace detaches and exits.
@@ -105,7 +102,7 @@ impl Injection {
         if let Some(id) = self.strace.id().and_then(|id| i32::try_from(id).ok())
             && let Err(error) = kill(Pid::from_raw(id), Signal::SIGTERM)
         {
-            tracing::warn!(%error, "strace cannot be ended");
+            tracing::warn!(%error, "cannot terminate strace");
         }
     }
 }
@@ -117,7 +114,7 @@ impl Drop for Injection {
 }
 
 /// The affected calls. Joins calls that strace has split into two lines because of concurrent ones.
-fn happened(log: &str) -> Vec<String> {
+fn parse_injected_calls(log: &str) -> Vec<String> {
     let mut unfinished: BTreeMap<&str, &str> = BTreeMap::new();
     let mut happened = Vec::new();
     for line in log.lines() {
@@ -156,7 +153,7 @@ mod tests {
                    18 fdatasync(7</data/b>) = 0\n\
                    17 <... fdatasync resumed>) = 0 (DELAYED)\n\
                    18 fdatasync(7</data/b>) = -1 EIO (Input/output error) (INJECTED)\n";
-        let both = happened(log);
+        let both = parse_injected_calls(log);
         assert_eq!(both.len(), 2);
         assert_eq!(file_of(&both[0]), Some("/data/a"));
         assert_eq!(file_of(&both[1]), Some("/data/b"));

@@ -139,7 +139,7 @@ impl Fault for Syncs {
                 SyncFault::Stall => cluster.end_of(member)?,
             };
             let calls = begun.injection.detach().await.map_err(failed(member))?;
-            let log = fs::read(cluster.log(member)).map_err(failed("its log"))?;
+            let log = fs::read(cluster.log(member)).map_err(failed("cannot read the process log"))?;
             let said = log.get(begun.log_from..).map(String::from_utf8_lossy);
             restore_health(cluster, Some(member)).await?;
             let Some(first) = calls.first() else {

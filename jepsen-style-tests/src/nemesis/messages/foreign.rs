@@ -92,11 +92,15 @@ impl OtherCluster {
                 }),
             });
         }
-        envelopes.extend(newcomers(cluster).into_iter().map(|message| CoordinatorEnvelope {
-            about,
-            transaction: None,
-            message: ToCoordinator::Register(message),
-        }));
+        envelopes.extend(
+            foreign_registrations(cluster)
+                .into_iter()
+                .map(|message| CoordinatorEnvelope {
+                    about,
+                    transaction: None,
+                    message: ToCoordinator::Register(message),
+                }),
+        );
         for envelope in &mut envelopes {
             envelope.about = about;
             envelope.message = envelope.message.clone().of_cluster(ELSEWHERE);
@@ -127,7 +131,7 @@ impl OtherCluster {
 }
 
 /// Registrations under our participants' names, with much higher generation numbers.
-fn newcomers(cluster: &Cluster) -> Vec<RegisterRequest> {
+fn foreign_registrations(cluster: &Cluster) -> Vec<RegisterRequest> {
     let participants = participants(cluster).into_iter();
     participants
         .map(|participant| RegisterRequest {

@@ -112,7 +112,7 @@ impl Replay {
             ));
             envelopes.extend(to_participants::contradiction(&self.memory, process, kept));
             if random.random_bool(0.3) {
-                envelopes.extend(to_participants::to_the_wrong_one(cluster, kept));
+                envelopes.extend(to_participants::misdirect(cluster, kept));
             }
         }
         let mut answers = Answers::default();

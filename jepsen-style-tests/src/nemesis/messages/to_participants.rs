@@ -95,7 +95,7 @@ pub(super) fn again(
 }
 
 /// Sends the message to every other participant.
-pub(super) fn to_the_wrong_one(cluster: &Cluster, kept: &RecordedCall) -> Vec<ParticipantEnvelope> {
+pub(super) fn misdirect(cluster: &Cluster, kept: &RecordedCall) -> Vec<ParticipantEnvelope> {
     let others = participants(cluster).into_iter().filter(|to| *to != kept.to);
     others
         .map(|to| ParticipantEnvelope {

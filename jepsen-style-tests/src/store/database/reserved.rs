@@ -125,7 +125,7 @@ async fn take(sql: &mut Sql, steps: &[Step]) -> Result<BTreeMap<String, Cell>, B
     let wanted = names.len() as u64;
     let take = format!(
         "update cells set holder = ? where holder is null and name in ({})",
-        places(&names, "?")
+        placeholders(&names, "?")
     );
     let mut values = vec![sql.transaction().to_string()];
     values.extend(names.iter().cloned());
@@ -133,7 +133,10 @@ async fn take(sql: &mut Sql, steps: &[Step]) -> Result<BTreeMap<String, Cell>, B
     let mut taken = sql.affected_rows();
     let known: Vec<Row> = sql.exec(select(&names), names.clone()).await?;
     if (known.len() as u64) < wanted {
-        let insert = format!("insert ignore into cells (name) values {}", places(&names, "(?)"));
+        let insert = format!(
+            "insert ignore into cells (name) values {}",
+            placeholders(&names, "(?)")
+        );
         sql.exec_drop(insert, names.clone()).await?;
         sql.exec_drop(take, values).await?;
         taken += sql.affected_rows();
@@ -149,7 +152,7 @@ async fn free(sql: &mut Sql, steps: &[Step]) -> Result<(), BoxError> {
     let names = names(steps);
     let free = format!(
         "update cells set holder = null where holder = ? and name in ({})",
-        places(&names, "?")
+        placeholders(&names, "?")
     );
     let mut values = vec![sql.transaction().to_string()];
     values.extend(names);
@@ -163,12 +166,12 @@ fn names(steps: &[Step]) -> Vec<String> {
 fn select(names: &[String]) -> String {
     format!(
         "select name, number, list from cells where name in ({})",
-        places(names, "?")
+        placeholders(names, "?")
     )
 }
 
 /// A placeholder for each name.
-fn places(names: &[String], place: &str) -> String {
+fn placeholders(names: &[String], place: &str) -> String {
     vec![place; names.len()].join(", ")
 }
 

@@ -1,4 +1,4 @@
-//! Hunts one planted bug, with runs of real processes or with tests, and judges whether it was found.
+//! Runs real processes or tests against one mutant, and judges whether they killed it.
 
 use std::fmt;
 use std::path::Path;
@@ -44,7 +44,7 @@ pub(super) enum Detector {
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum HuntOutcome {
+pub(super) enum DetectorOutcome {
     /// Found, with the checkers or tests that did.
     Caught(String),
     /// Not found.
@@ -79,7 +79,7 @@ impl Detector {
         matches!(self, Self::Run { .. })
     }
 
-    /// The reason why this machine does not support the hunt. None if it does.
+    /// The reason why this machine does not support the detector. None if it does.
     pub(super) fn unavailable(&self) -> Option<String> {
         let Self::Run { workload, nemesis } = self else {
             return None;
@@ -104,7 +104,7 @@ impl Detector {
         seed: u64,
         executable: &Path,
         folder: &Path,
-    ) -> std::io::Result<HuntOutcome> {
+    ) -> std::io::Result<DetectorOutcome> {
         std::fs::create_dir_all(folder)?;
         match self {
             Self::Run { workload, nemesis } => {
@@ -119,8 +119,10 @@ impl Detector {
                     .and_then(|text| serde_json::from_slice::<Value>(&text).ok());
                 Ok(match (result, ended) {
                     (Some(result), _) => judge(mutant, &result),
-                    (None, Some(status)) => HuntOutcome::Unclear(format!("{status}: {}", last_line(folder))),
-                    (None, None) => HuntOutcome::Unclear(format!("a run did not end within {within:?}")),
+                    (None, Some(status)) => {
+                        DetectorOutcome::Unclear(format!("{status}: {}", last_line(folder)))
+                    }
+                    (None, None) => DetectorOutcome::Unclear(format!("a run did not end within {within:?}")),
                 })
             }
             Self::Tests {
@@ -130,14 +132,14 @@ impl Detector {
             } => {
                 let built = run_command(cargo_test(package, *program, &["--no-run"]), None, folder, BUILD);
                 if !built.await?.is_some_and(|status| status.success()) {
-                    return Ok(HuntOutcome::Unclear(format!(
-                        "the tests of {package} are not built: {}",
+                    return Ok(DetectorOutcome::Unclear(format!(
+                        "cannot build the tests of {package}: {}",
                         last_line(folder)
                     )));
                 }
                 let command = cargo_test(package, *program, &["--", filter]);
                 Ok(match run_command(command, mutant, folder, TESTS).await? {
-                    None => HuntOutcome::Caught(format!("{self} timed out")),
+                    None => DetectorOutcome::Caught(format!("{self} timed out")),
                     Some(_) => read_tests(&std::fs::read_to_string(folder.join(OUTPUT))?),
                 })
             }
@@ -165,7 +167,7 @@ impl fmt::Display for Detector {
     }
 }
 
-/// The output file of a hunted process.
+/// The output file of a process under test.
 const OUTPUT: &str = "output.log";
 
 /// Runs a command with a planted bug. Returns its exit status; None if it had to be killed.
@@ -241,18 +243,18 @@ fn cargo_test(package: &str, program: Option<&str>, arguments: &[&str]) -> Comma
 }
 
 /// Evaluates the result of a run.
-fn judge(mutant: Option<Mutant>, result: &Value) -> HuntOutcome {
+fn judge(mutant: Option<Mutant>, result: &Value) -> DetectorOutcome {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let missing: Vec<String> = list(&result["faults_missing"]).iter().map(text).collect();
     match result["verdict"].as_str() {
-        Some("valid") => HuntOutcome::Escaped,
-        Some("invalid") if let Some(kinds) = conclusive_violations(result) => HuntOutcome::Caught(kinds),
+        Some("valid") => DetectorOutcome::Escaped,
+        Some("invalid") if let Some(kinds) = conclusive_violations(result) => DetectorOutcome::Caught(kinds),
         // A missing fault counts only for the mutant of the fault injection itself.
         _ if mutant == Some(Mutant::M30) && !missing.is_empty() => {
-            HuntOutcome::Caught(format!("faults_missing: {}", missing.join(", ")))
+            DetectorOutcome::Caught(format!("faults_missing: {}", missing.join(", ")))
         }
-        _ => HuntOutcome::Unclear(format!(
+        _ => DetectorOutcome::Unclear(format!(
             "inconclusive: {}",
             serde_json::json!([
                 result["problems"],
@@ -302,7 +304,7 @@ fn conclusive_violations(result: &Value) -> Option<String> {
 }
 
 /// Evaluates the output of `cargo test`.
-fn read_tests(output: &str) -> HuntOutcome {
+fn read_tests(output: &str) -> DetectorOutcome {
     let failed = |line: &str| {
         let name = line.strip_prefix("test ")?.strip_suffix(" ... FAILED")?;
         Some(name.to_owned())
@@ -310,13 +312,15 @@ fn read_tests(output: &str) -> HuntOutcome {
     let failed: Vec<String> = output.lines().filter_map(failed).collect();
     match failed.as_slice() {
         // A filter without a match proves nothing.
-        [] if output.contains("test result: ok. 0 passed") => HuntOutcome::Unclear("no test ran".to_owned()),
-        [] if output.contains("test result: ok.") => HuntOutcome::Escaped,
-        [] => HuntOutcome::Unclear("the tests say neither ok nor failed".to_owned()),
-        [one] => HuntOutcome::Caught(one.clone()),
-        [first, second] => HuntOutcome::Caught(format!("{first}, {second}")),
+        [] if output.contains("test result: ok. 0 passed") => {
+            DetectorOutcome::Unclear("no test ran".to_owned())
+        }
+        [] if output.contains("test result: ok.") => DetectorOutcome::Escaped,
+        [] => DetectorOutcome::Unclear("the test output has no result".to_owned()),
+        [one] => DetectorOutcome::Caught(one.clone()),
+        [first, second] => DetectorOutcome::Caught(format!("{first}, {second}")),
         [first, second, others @ ..] => {
-            HuntOutcome::Caught(format!("{first}, {second} and {} more", others.len()))
+            DetectorOutcome::Caught(format!("{first}, {second} and {} more", others.len()))
         }
     }
 }

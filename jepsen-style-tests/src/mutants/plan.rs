@@ -2,7 +2,7 @@
 
 use unanimo_core::mutants::Mutant;
 
-use super::hunt::Detector;
+use super::detector::Detector;
 
 /// The detectors of a mutant, in order. The search ends when one detector finds the mutant, unless [`all_are_needed`].
 pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
@@ -131,14 +131,14 @@ mod tests {
     }
 
     #[test]
-    fn every_hunt_selects_a_test() {
+    fn every_detector_selects_a_test() {
         let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        for hunt in Mutant::ALL.into_iter().flat_map(of) {
+        for detector in Mutant::ALL.into_iter().flat_map(of) {
             let Detector::Tests {
                 package,
                 program,
                 filter,
-            } = hunt
+            } = detector
             else {
                 continue;
             };
@@ -160,10 +160,10 @@ mod tests {
     #[test]
     fn mutants_that_need_runs_have_some_and_they_come_first() {
         for mutant in Mutant::ALL.into_iter().filter(|mutant| runs_are_needed(*mutant)) {
-            let hunts = of(mutant);
-            assert!(hunts[0].is_real(), "{}", mutant.name());
+            let detectors = of(mutant);
+            assert!(detectors[0].is_real(), "{}", mutant.name());
             assert!(
-                hunts.is_sorted_by_key(|hunt| !hunt.is_real()),
+                detectors.is_sorted_by_key(|detector| !detector.is_real()),
                 "{}",
                 mutant.name()
             );
