@@ -131,7 +131,7 @@ impl Entry {
     pub(crate) fn inquiry(&self) -> Inquiry {
         let Some(promise) = self.branch.in_doubt() else {
             unreachable!(
-                "only a branch in doubt asks, not one in {:?}",
+                "inquiry for a branch that is not in doubt: phase {:?}",
                 self.branch.phase()
             );
         };

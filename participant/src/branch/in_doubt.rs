@@ -51,7 +51,7 @@ impl BranchesInDoubt {
 
     fn add(&self, add: impl FnOnce(&mut InquirySchedule)) {
         let mut state = self.lock();
-        // While other branches are in doubt, `some_due` needs no notification: it wakes at least every `inquiry_after`.
+        // While other branches are in doubt, `wait_until_due` needs no notification: it wakes at least every `inquiry_after`.
         let is_first = state.schedule.in_doubt().len() == 0;
         add(&mut state.schedule);
         drop(state);
@@ -92,7 +92,7 @@ impl BranchesInDoubt {
     }
 
     /// Resolves when a branch is due. Cancel-safe.
-    pub(crate) async fn some_due(&self) {
+    pub(crate) async fn wait_until_due(&self) {
         loop {
             let next = self.lock().schedule.next_due();
             let now = self.started.elapsed();

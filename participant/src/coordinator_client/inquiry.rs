@@ -48,7 +48,7 @@ impl Inquirer {
                 () = self.lifecycle.stopping() => return,
                 asked = self.ask_round(pause, rounds.failures) => asked,
             };
-            let begins_outage = rounds.ended(&asked);
+            let begins_outage = rounds.record_round(&asked);
             match asked {
                 Ok(_) => {}
                 // Logged once per outage, not at every round.
@@ -160,14 +160,14 @@ impl Rounds {
     /// that had inquired. Refused inquiries have a backoff of their own.
     async fn until_due(&mut self, in_doubt: &BranchesInDoubt) {
         let begun = Instant::now();
-        in_doubt.some_due().await;
+        in_doubt.wait_until_due().await;
         if self.backoff.reset_if_idle(begun.elapsed()) {
             self.is_failing = false;
         }
     }
 
     /// Notes the result of a round: whether anything was decided. True if an outage begins with it.
-    fn ended<E>(&mut self, asked: &Result<bool, E>) -> bool {
+    fn record_round<E>(&mut self, asked: &Result<bool, E>) -> bool {
         if matches!(asked, Ok(true)) {
             self.backoff.reset();
         }
@@ -194,7 +194,11 @@ mod tests {
         for round in 0..8 {
             rounds.until_due(&in_doubt).await;
             assert_eq!(in_doubt.take_due(rounds.backoff.next_pause()), [first]);
-            assert_eq!(rounds.ended(&failed), round == 0, "an outage is logged once");
+            assert_eq!(
+                rounds.record_round(&failed),
+                round == 0,
+                "an outage is logged once"
+            );
             sleep(FIRST_INQUIRY_PAUSE).await;
         }
         assert_eq!(
@@ -210,6 +214,6 @@ mod tests {
         };
         tokio::join!(rounds.until_due(&in_doubt), next_outage);
         assert_eq!(rounds.backoff.next_pause(), FIRST_INQUIRY_PAUSE);
-        assert!(rounds.ended(&failed), "the next outage is logged");
+        assert!(rounds.record_round(&failed), "the next outage is logged");
     }
 }

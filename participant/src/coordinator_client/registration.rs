@@ -147,7 +147,7 @@ impl Registrar {
                     let (participant, generation) = (&self.options.name, self.generation);
                     tracing::info!(%participant, %generation, "registered");
                     note_replaced(&self.options, &self.identity, identity);
-                    self.confirmed(identity).await;
+                    self.handle_confirmation(identity).await;
                     return self.watch_for_replacement().await;
                 }
                 Err(CallError::Refused {
@@ -171,7 +171,7 @@ impl Registrar {
     }
 
     /// Handles the cluster's confirmation. It has to complete before the first prepare and the first acknowledgement of this generation.
-    async fn confirmed(&self, identity: Option<ClusterIdentity>) {
+    async fn handle_confirmation(&self, identity: Option<ClusterIdentity>) {
         let recorded = self.store.record_registration(self.generation, identity).await;
         if let Err(reason) = recorded {
             return self.lifecycle.stop(reason);

@@ -130,12 +130,12 @@ impl SharedRegistrar {
             };
             match self.with_heartbeats(self.register(&state, witness)).await {
                 Ok(identity) => {
-                    let confirmed = self.with_heartbeats(self.confirmed(generation, identity));
+                    let confirmed = self.with_heartbeats(self.handle_confirmation(generation, identity));
                     if confirmed.await.is_none() {
                         return HeartbeatOutcome::Stopped;
                     }
                 }
-                Err(error) => return self.refused(&state, error, refusals).await,
+                Err(error) => return self.handle_refusal(&state, error, refusals).await,
             }
             *refusals = Refusals::default();
             *registered = Some(LastRegistration {
@@ -194,7 +194,11 @@ impl SharedRegistrar {
         Some(state)
     }
 
-    async fn confirmed(&self, generation: Generation, identity: Option<ClusterIdentity>) -> Option<()> {
+    async fn handle_confirmation(
+        &self,
+        generation: Generation,
+        identity: Option<ClusterIdentity>,
+    ) -> Option<()> {
         if identity.is_none() && self.identity.known().is_some() {
             let message = WITHOUT_IDENTITY.to_owned();
             self.lifecycle.stop(StopReason::Refused { message });
@@ -223,7 +227,7 @@ impl SharedRegistrar {
         self.identity.set(identity);
     }
 
-    async fn refused(
+    async fn handle_refusal(
         &self,
         refused: &SharedState,
         error: CallError,

@@ -256,7 +256,7 @@ pub trait ResourceManager: Send + Sync + 'static {
     ///
     /// Retried after `Unavailable`.
     fn sync(&self) -> impl Future<Output = Result<(), ResourceError>> + Send {
-        let missing = "a commit is durable after `sync`, which this resource manager does not have";
+        let missing = "the resource manager defers durability to `sync`, but does not implement it";
         ready(Err(ResourceError::failed(missing)))
     }
 

@@ -275,7 +275,7 @@ impl ResourceCalls {
             {
                 Ok(done) => {
                     if !self.stuck.is_empty() {
-                        self.stuck.carried_out(transaction);
+                        self.stuck.record_success(transaction);
                     }
                     return Ok(done);
                 }
@@ -316,7 +316,7 @@ impl ResourceCalls {
     ) -> Result<(), Interruption> {
         match failure {
             CallFailure::Unavailable(error) | CallFailure::Panicked(error) => {
-                self.stuck.failed_attempt(transaction, what, error);
+                self.stuck.record_failed_attempt(transaction, what, error);
                 self.supervisor.wait(pause).await.ok_or(Interruption::Stopping)
             }
             CallFailure::PromiseLost(error) => self.wait_for_operator(transaction, what, error).await,
@@ -362,7 +362,7 @@ impl ResourceCalls {
         // Both are cancel-safe.
         let released = tokio::select! {
             () = self.lifecycle.stopping() => return Err(Interruption::Stopping),
-            released = self.stuck.released(transaction) => released,
+            released = self.stuck.wait_for_release(transaction) => released,
         };
         match released {
             Release::Retry => Ok(()),
@@ -381,7 +381,7 @@ impl ResourceCalls {
         let call = async {
             if self.stuck.is_unrestored(transaction) {
                 self.manager.restore(transaction, redo.clone()).await?;
-                self.stuck.restored(transaction);
+                self.stuck.record_restore(transaction);
             }
             match what {
                 StuckCall::Abort => self.manager.abort(transaction, Some(redo)).await,

@@ -112,7 +112,7 @@ impl HoldRestorer {
         if self.stuck.failed_restore_before(transaction) {
             self.supervisor.remove_failure(transaction).await;
         }
-        self.stuck.restored(transaction);
+        self.stuck.record_restore(transaction);
         Ok(())
     }
 

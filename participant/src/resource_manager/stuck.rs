@@ -176,7 +176,7 @@ impl StuckBranches {
     }
 
     /// Records a failed call for the branch, which is retried.
-    pub(crate) fn failed_attempt(&self, transaction: TransactionId, call: StuckCall, error: String) {
+    pub(crate) fn record_failed_attempt(&self, transaction: TransactionId, call: StuckCall, error: String) {
         let mut branches = self.lock();
         let stuck = branches.entry(transaction).or_insert_with(|| StuckState {
             call,
@@ -234,7 +234,7 @@ impl StuckBranches {
     }
 
     /// Records that the holds of the branch are restored. If it was set aside because of them, its decision is retried.
-    pub(crate) fn restored(&self, transaction: TransactionId) {
+    pub(crate) fn record_restore(&self, transaction: TransactionId) {
         let mut branches = self.lock();
         let Some(stuck) = branches.get_mut(&transaction) else {
             return;
@@ -248,7 +248,7 @@ impl StuckBranches {
     }
 
     /// Records that a call has succeeded after failures.
-    pub(crate) fn carried_out(&self, transaction: TransactionId) {
+    pub(crate) fn record_success(&self, transaction: TransactionId) {
         self.remove(self.lock(), transaction);
     }
 
@@ -291,7 +291,7 @@ impl StuckBranches {
     }
 
     /// Resolves when a branch that was set aside is released.
-    pub(crate) async fn released(&self, transaction: TransactionId) -> Release {
+    pub(crate) async fn wait_for_release(&self, transaction: TransactionId) -> Release {
         loop {
             let mut released = std::pin::pin!(self.released.notified());
             // Enabled before the check, so that no notification is missed.

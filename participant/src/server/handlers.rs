@@ -77,7 +77,7 @@ impl<A> ReplyHandle<A> for StreamReply<A> {
         };
         let replied = answer.and_then(|answer| (self.reply)(&handlers, answer));
         let answer = replied.map(|reply| handlers.to_answer(reply));
-        let answer = handlers.counted(self.call, answer.map_err(Status::from));
+        let answer = handlers.count_refusal(self.call, answer.map_err(Status::from));
         self.responder.send(answer);
     }
 
@@ -93,8 +93,9 @@ impl EndpointHandlers {
         call: Result<ParticipantCall, MalformedMessage>,
         responder: Responder<Participants>,
     ) {
-        let refuse =
-            |kind, error, responder: Responder<Participants>| responder.send(self.counted(kind, Err(error)));
+        let refuse = |kind, error, responder: Responder<Participants>| {
+            responder.send(self.count_refusal(kind, Err(error)))
+        };
         let ParticipantCall {
             cluster,
             message,
@@ -177,7 +178,7 @@ impl EndpointHandlers {
             let vote = span.scope(asked).await?;
             Ok(vote.to_wire(&self.options.cluster, &self.options.name, transaction))
         };
-        self.counted(metrics::Call::Prepare, voting.await)
+        self.count_refusal(metrics::Call::Prepare, voting.await)
     }
 
     pub(crate) async fn commit(
@@ -204,7 +205,7 @@ impl EndpointHandlers {
                 }),
             })
         };
-        self.counted(metrics::Call::Commit, committing.await)
+        self.count_refusal(metrics::Call::Commit, committing.await)
     }
 
     pub(crate) async fn abort(
@@ -226,7 +227,7 @@ impl EndpointHandlers {
                 participant: self.options.name.as_str().into(),
             })
         };
-        self.counted(metrics::Call::Abort, aborting.await)
+        self.count_refusal(metrics::Call::Abort, aborting.await)
     }
 
     /// Describes a branch for an operator.
@@ -294,7 +295,7 @@ impl EndpointHandlers {
     }
 
     /// Counts a refusal. An error without a reason is not a refusal: the branch continues, and its caller retries.
-    fn counted<A>(&self, call: metrics::Call, result: Result<A, Status>) -> Result<A, Status> {
+    fn count_refusal<A>(&self, call: metrics::Call, result: Result<A, Status>) -> Result<A, Status> {
         if let Some(reason) = result.as_ref().err().and_then(reason_of) {
             self.metrics.refused(call, reason);
         }

@@ -165,7 +165,7 @@ impl Participant {
         // Set before the first request. Nothing else has the reporter yet, so the future is ready
         // immediately.
         let reported = set_status(&reporter, &now).now_or_never();
-        assert!(reported.is_some(), "the reporter is ours alone");
+        assert!(reported.is_some(), "the health reporter is not shared yet");
         let reporting = report(Arc::clone(self.lifecycle()), reporter);
         spawn_watched(self.lifecycle(), reporting);
         HealthServer::new(service)

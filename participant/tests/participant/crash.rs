@@ -72,7 +72,7 @@ async fn run(peer: Peer, history: SharedHistory, tx: TransactionId, plan: Plan) 
             history.lock().unwrap().voted_no.push(tx);
             return Some(());
         }
-        Vote::ReadOnly => panic!("nothing here only reads"),
+        Vote::ReadOnly => panic!("unexpected ReadOnly vote"),
     }
     match plan {
         Plan::Commit => tell_commit(&peer, &history, tx).await,
@@ -136,7 +136,7 @@ async fn start(world: &World) -> Option<Participant> {
 
 /// Checks the state after the restart.
 async fn check(world: &World, history: &History, context: &str) {
-    let participant = start(world).await.expect("it starts again");
+    let participant = start(world).await.expect("the participant restarts");
     let peer = Peer::new(&participant);
     let recorder = &world.recorder;
     // The holds are checked first, because they are restored before any message is answered.
@@ -163,7 +163,7 @@ async fn check(world: &World, history: &History, context: &str) {
             continue;
         }
         let again = peer.prepare_again(*tx).await.unwrap();
-        assert_eq!(again.vote, Vote::Yes, "{context}: {tx} takes its promise back");
+        assert_eq!(again.vote, Vote::Yes, "{context}: {tx} retracted its Yes vote");
         let again = again.witness.unwrap();
         assert!(
             again.position >= witness.position,
@@ -216,7 +216,7 @@ fn every_answer_still_holds_after_a_power_loss_at_any_operation() {
     let undisturbed = World::with(coordinator.clone());
     let complete = first_process(&undisturbed);
     let operations = undisturbed.disk.operations();
-    assert!(operations > 10, "the power has {operations} moments to fail in");
+    assert!(operations > 10, "only {operations} crash points");
     // The undisturbed run reaches every planned state, so that no assertion above is vacuous.
     assert_eq!(complete.voted_yes.len(), 6);
     assert_eq!(complete.commit_acknowledged.len(), 3);

@@ -176,7 +176,7 @@ async fn a_slow_disk_refuses_new_branches_and_does_not_stop_the_participant() {
             }
         }
     }
-    let refused = refused.expect("everything was taken");
+    let refused = refused.expect("no request was refused");
     assert_eq!(reason(&refused), Some(ErrorReason::Overloaded), "{refused}");
     assert!(refused.message().contains("journal"), "{refused}");
     assert_eq!(participant.statistics().overloads, 1);
@@ -562,7 +562,7 @@ async fn an_unspecified_address_is_not_registered_again_in_a_cluster_without_an_
     let (_participant, _) = world.start_with(options).await;
     let mut registrations = world.coordinator.hold_registrations();
     let again = timeout(Duration::from_secs(1), registrations.begun()).await;
-    assert!(again.is_err(), "it has registered again");
+    assert!(again.is_err(), "the participant registered again");
 }
 
 /// Without the cancellation the abort would continue during the next generation, and could affect a branch that is prepared in that
@@ -660,7 +660,7 @@ async fn a_shutdown_waits_for_a_resource_manager_that_blocks_its_thread() {
     let stopping = participant.clone();
     let mut shutdown = tokio::spawn(async move { stopping.shutdown().await });
     let waited = tokio::time::timeout(Duration::from_millis(300), &mut shutdown).await;
-    assert!(waited.is_err(), "it has not waited");
+    assert!(waited.is_err(), "shutdown did not wait for the running call");
     // `prepare` and `vote` each wait for one message.
     for _ in 0..2 {
         go_on.send(()).unwrap();

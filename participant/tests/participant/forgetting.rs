@@ -273,7 +273,7 @@ async fn check(world: &World, history: &SentAnswers, context: &str) -> bool {
         let tx = transaction(n);
         let prepared = recorder.count(Call::Prepare, tx);
         match peer.prepare(tx, "yes").await {
-            Ok(voted) => assert_eq!(voted.vote, Vote::Yes, "{context}: {n} takes its promise back"),
+            Ok(voted) => assert_eq!(voted.vote, Vote::Yes, "{context}: {n} retracted its Yes vote"),
             Err(status) => {
                 assert_eq!(reason(&status), Some(ErrorReason::Expired), "{context}: {n}");
                 assert!(

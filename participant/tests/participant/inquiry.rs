@@ -184,7 +184,7 @@ async fn a_refused_inquiry_backs_off_without_slowing_others() {
         participant.statistics().committed == 3
     })
     .await;
-    eventually("it asks again", || {
+    eventually("another inquiry", || {
         participant.statistics().inquiries_refused >= 4
     })
     .await;
@@ -196,7 +196,10 @@ async fn a_refused_inquiry_backs_off_without_slowing_others() {
     );
     assert_eq!(world.recorder.holds(), [refused]);
     world.coordinator.refuse_to_answer_about(None);
-    eventually("it has its decision", || participant.statistics().committed == 4).await;
+    eventually("the last branch is committed", || {
+        participant.statistics().committed == 4
+    })
+    .await;
     assert_eq!(participant.statistics().violations, 0);
 }
 

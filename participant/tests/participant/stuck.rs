@@ -73,7 +73,10 @@ async fn a_lost_promise_is_set_aside_until_an_operator_releases_it() {
 
     let (participant, peer) = world.start().await;
     is_set_aside(&participant, &peer, StuckCall::Commit).await;
-    assert!(participant.retry_branch(transaction(2)).is_err(), "it has ended");
+    assert!(
+        participant.retry_branch(transaction(2)).is_err(),
+        "an ended branch was retried"
+    );
     world.recorder.stop_failing(transaction(1));
     participant.retry_branch(transaction(1)).unwrap();
     eventually("carried out", || participant.stuck_branches().is_empty()).await;
@@ -89,7 +92,7 @@ async fn what_an_operator_has_done_by_hand_is_acknowledged() {
     peer.yes(transaction(2)).await;
     assert!(
         participant.settle_branch(transaction(1)).await.is_err(),
-        "it is in doubt"
+        "the branch is in doubt"
     );
     world
         .recorder
@@ -419,7 +422,7 @@ async fn a_branch_without_its_holds_is_aborted_when_they_are_restored() {
     assert_eq!(log.count("a branch is set aside"), 1);
     assert!(
         participant.retry_branch(transaction(1)).is_err(),
-        "it is in doubt"
+        "the branch is in doubt"
     );
     assert_eq!(log.count("then retry it"), 0, "the log advises what is refused");
     let status = peer.abort(transaction(1)).await.unwrap_err();

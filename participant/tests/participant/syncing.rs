@@ -57,7 +57,7 @@ async fn a_commit_during_a_sync_waits_for_the_next_one() {
     recorder.release(Call::Sync);
     early.await.unwrap().unwrap();
     late.await.unwrap().unwrap();
-    assert!(recorder.is_durable(second), "acknowledged, and not on disk");
+    assert!(recorder.is_durable(second), "acknowledged commit is not durable");
     assert_eq!(recorder.syncs(), 2);
 }
 
@@ -71,7 +71,7 @@ async fn an_unsynced_commit_is_repeated_after_a_crash() {
     recorder.hold(Call::Sync);
     let commit = committing(&peer, tx);
     eventually("syncing", || recorder.syncs() == 1).await;
-    assert!(!commit.is_finished(), "it is not on disk");
+    assert!(!commit.is_finished(), "commit acknowledged before sync");
     world.crash(0);
     assert_eq!(recorder.applied(tx), 0);
 

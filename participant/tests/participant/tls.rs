@@ -103,7 +103,7 @@ async fn messages_are_accepted_from_nodes_only() {
     let roles = ["client", "none", "operator", "participant"];
     let expected = roles.map(|role| format!("forbidden_total{{role={role}}}"));
     assert_eq!(metrics.risen(), once(&expected.each_ref().map(String::as_str)));
-    assert!(idle.await.unwrap(), "it takes a place for ever");
+    assert!(idle.await.unwrap(), "the idle connection was not closed");
 }
 
 #[tokio::test]

@@ -46,7 +46,9 @@ impl InFlightLimit {
                 self.count.fetch_sub(1, Ordering::Relaxed);
                 self.finished.notify_waiters();
             }
-            (false, true) => unreachable!("only a new Prepare or Join begins a branch, and it has a place"),
+            (false, true) => {
+                unreachable!("only a new Prepare or Join begins a branch, and it has reserved a slot")
+            }
             (true, true) | (false, false) => {}
         }
     }

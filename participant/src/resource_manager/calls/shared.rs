@@ -161,7 +161,7 @@ impl ResourceCalls {
         Some(match self.supervisor.attempt(transaction, "unlock", call).await {
             Ok(true) => Ok(()),
             Ok(false) => Err(format!(
-                "{BUSY} the connection that kept the transaction for this process was lost"
+                "{BUSY} the connection that held this process's lock on the transaction was lost"
             )),
             Err(failure) => Err(truncated(self.supervisor.reason_if_survivable(failure)?)),
         })

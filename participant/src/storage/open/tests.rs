@@ -280,7 +280,7 @@ fn compare(disk: &SimulatedDisk, table: &MemoryTable, room: usize, context: &str
         Ok(opened) => opened,
         Err(StartError::Journal(OpenError::Unfamiliar { .. })) => {
             let (first, position) = (journal.first(), Sequence::new(bookmark.position.0));
-            assert!(first > position, "{context}: {bookmark:?} is not believed");
+            assert!(first > position, "{context}: valid {bookmark:?} was rejected");
             return false;
         }
         Err(error) => panic!("{context}: {error}"),
@@ -294,7 +294,7 @@ fn compare(disk: &SimulatedDisk, table: &MemoryTable, room: usize, context: &str
     let promises = [&from_bookmark, &from_everything].map(|replayed| replayed.retention.sizes().0);
     assert_eq!(
         promises[0], promises[1],
-        "{context}: promises that keep the journal"
+        "{context}: numbers of promises that pin the journal differ"
     );
     // The watermark only rises.
     let closed = from_bookmark.checkpoint_state.latest().closed;
@@ -307,7 +307,7 @@ fn compare(disk: &SimulatedDisk, table: &MemoryTable, room: usize, context: &str
         let must_be_kept = first_needed(disk, below);
         assert!(
             must_be_kept.is_none_or(|first| needed.is_some_and(|needed| needed.0 <= first.get())),
-            "{context}: from {needed:?} on it is kept, {must_be_kept:?} is needed"
+            "{context}: journal retained from {needed:?}, but needed from {must_be_kept:?}"
         );
     }
     true
@@ -362,7 +362,7 @@ fn a_start_from_the_bookmark_finds_the_same_as_a_full_replay() {
     }
     assert!(
         of_use > 500 && of_use_after_a_release > 100 && useless > 10,
-        "{of_use} of use, {of_use_after_a_release} after a release, {useless} useless"
+        "too few bookmarks: {of_use} usable, {of_use_after_a_release} after a release, {useless} unusable"
     );
 }
 
@@ -392,7 +392,7 @@ fn a_generation_that_only_closed_transactions_does_not_block_the_next_start() {
         stop(&store, &mut writer).unwrap();
         assert!(
             compare(&disk, &table, usize::MAX, "after a graceful shutdown"),
-            "everything is read"
+            "the bookmark was not used"
         );
     }
 }

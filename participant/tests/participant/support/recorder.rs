@@ -93,7 +93,7 @@ impl Recorder {
     pub(crate) fn do_first(&self, first: impl Fn(TransactionId) + Send + Sync + 'static) {
         assert!(
             self.first.set(Box::new(first)).is_ok(),
-            "there is one thing to do first"
+            "do_first was called twice"
         );
     }
 
