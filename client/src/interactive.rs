@@ -263,7 +263,7 @@ impl SharedTransaction {
         let report = BranchReport::from_wire(text).map_err(|error| error.to_string())?;
         if report.cluster != self.cluster || report.transaction != self.transaction {
             return Err(format!(
-                "it is about transaction {} of cluster {}",
+                "the report names transaction {} of cluster {}",
                 report.transaction, report.cluster
             ));
         }

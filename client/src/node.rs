@@ -108,7 +108,7 @@ impl Node {
             return Ok(Arc::clone(connection));
         }
         let Some(connector) = &self.connector else {
-            unreachable!("without a connector there is a connection from the beginning");
+            unreachable!("a node without a connector is created with a connection");
         };
         let channel = connector.channel(&self.address)?;
         let connection = Arc::new(Connection::new(
@@ -207,5 +207,5 @@ pub(crate) fn within<M>(message: M, until: Instant) -> Request<M> {
 
 /// The error for a reply that belongs to another call. It leaves the outcome unknown.
 fn answer_to_another_call() -> Status {
-    Status::internal("malformed reply: it answers another call")
+    Status::internal("malformed reply: it belongs to another call")
 }
