@@ -11,7 +11,7 @@ use crate::sequence::Sequence;
 #[non_exhaustive]
 pub enum OpenError {
     /// The options contradict each other, or exceed a limit.
-    #[error("the options of the {journal} are wrong: {reason}")]
+    #[error("invalid options for the {journal}: {reason}")]
     Options {
         /// The name of the journal.
         journal: &'static str,
@@ -81,9 +81,7 @@ pub enum OpenError {
     },
     /// The replay hint belongs to another journal, or is older than a release. Nothing was changed. The journal itself may be intact:
     /// open it again without the hint.
-    #[error(
-        "the replay hint does not fit the {journal}: record {sequence} is not the one that the owner knows"
-    )]
+    #[error("the replay hint does not fit the {journal}: record {sequence} differs from the hint's landmark")]
     Unfamiliar {
         /// The name of the journal.
         journal: &'static str,
@@ -150,7 +148,7 @@ impl AppendError {
 #[non_exhaustive]
 pub enum ReadError {
     /// The journal was opened without [`reads_back`](crate::Options::reads_back), so it has no index for reads.
-    #[error("record {sequence} cannot be read: the {journal} was opened to be replayed only")]
+    #[error("record {sequence} cannot be read: the {journal} was opened for replay only")]
     ReplayedOnly {
         /// The name of the journal.
         journal: &'static str,

@@ -62,7 +62,7 @@ impl DeferredCheck {
     ) -> Result<DeferredCheck, OpenError> {
         // Records after the landmark were released. The owner does not have them, and they may still be in the journal.
         if known.released > known.landmark.next() {
-            return Err(known.unfamiliar(options));
+            return Err(known.mismatch_error(options));
         }
         let mut heads = Vec::with_capacity(numbers.len());
         for number in numbers {
@@ -71,7 +71,7 @@ impl DeferredCheck {
         // Returns the error before the scan, which would read every segment, and then not find the landmark.
         let oldest = heads.first().copied().flatten();
         if oldest.is_some_and(|oldest| oldest.start.first > known.landmark) {
-            return Err(known.unfamiliar(options));
+            return Err(known.mismatch_error(options));
         }
         let is_before = |head: &Option<SegmentHead>| head.is_some_and(|head| head.start.first <= known.from);
         let position = heads.iter().rposition(is_before).unwrap_or(0);

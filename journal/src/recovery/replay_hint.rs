@@ -33,7 +33,7 @@ impl ReplayHint<'_> {
     }
 
     /// The error for a hint that does not match the journal.
-    pub(crate) fn unfamiliar(&self, options: &Options) -> OpenError {
+    pub(crate) fn mismatch_error(&self, options: &Options) -> OpenError {
         OpenError::Unfamiliar {
             journal: options.name,
             sequence: self.landmark,

@@ -46,7 +46,7 @@ impl ScannedJournal {
         let (numbers, temporaries) = list(directory)?;
         if let Some(gap) = numbers.windows(2).find(|pair| pair[1] != pair[0] + 1) {
             let file = directory.names.segment(gap[0] + 1);
-            return Err(options.missing_segment(file, "later segments are there".to_string()));
+            return Err(options.missing_segment(file, "later segments exist".to_string()));
         }
         let unread = match known {
             Some(known) => DeferredCheck::plan(directory, options, &numbers, known)?,
@@ -82,7 +82,7 @@ impl ScannedJournal {
         if self.recognised && self.scan.released <= known.landmark.next() {
             return Ok(());
         }
-        Err(known.unfamiliar(options))
+        Err(known.mismatch_error(options))
     }
 
     /// Closes the segments that a repair cannot change, because a long journal would exceed the process' limit of open files. A repair

@@ -260,16 +260,16 @@ mod tests {
             state.pop_front().unwrap();
         }
         append(&mut state, Priority::Deferrable);
-        assert!(!state.is_urgent(), "the urgent one is gone");
+        assert!(!state.is_urgent(), "no urgent record is queued");
         state.wake_requested = true;
-        assert!(state.is_urgent(), "something else has to be done");
+        assert!(state.is_urgent(), "a requested wake-up is urgent");
     }
 
     #[test]
     fn the_writer_is_woken_once_and_only_for_what_it_waits_for() {
         let mut state = state();
         append(&mut state, Priority::Urgent);
-        assert!(!state.wake(), "it is awake, and looks again before it sleeps");
+        assert!(!state.wake(), "a running writer needs no wake-up");
         state.pop_front().unwrap();
         state.sleep = Sleep::UntilAnyWork;
         append(&mut state, Priority::Deferrable);

@@ -59,19 +59,31 @@ mod tests {
     #[test]
     fn a_truncation_removes_the_positions_after_the_kept_one() {
         assert_eq!(survivors(&[(2, 5)], 6), [1, 2, 5, 6]);
-        assert_eq!(survivors(&[(4, 5)], 6), [1, 2, 3, 4, 5, 6], "nothing lay between");
+        assert_eq!(survivors(&[(4, 5)], 6), [1, 2, 3, 4, 5, 6], "empty truncation");
         assert_eq!(survivors(&[(0, 5)], 6), [5, 6]);
     }
 
     #[test]
     fn later_truncations_merge_with_earlier_ones() {
-        assert_eq!(survivors(&[(4, 6), (2, 8)], 9), [1, 2, 8, 9], "wholly over it");
-        assert_eq!(survivors(&[(2, 6), (4, 8)], 9), [1, 2, 8, 9], "from within it");
-        assert_eq!(survivors(&[(2, 5), (5, 8)], 9), [1, 2, 5, 8, 9], "right after it");
+        assert_eq!(
+            survivors(&[(4, 6), (2, 8)], 9),
+            [1, 2, 8, 9],
+            "second truncation covers the first"
+        );
+        assert_eq!(
+            survivors(&[(2, 6), (4, 8)], 9),
+            [1, 2, 8, 9],
+            "second truncation overlaps the first"
+        );
+        assert_eq!(
+            survivors(&[(2, 5), (5, 8)], 9),
+            [1, 2, 5, 8, 9],
+            "adjacent truncations"
+        );
         assert_eq!(
             survivors(&[(1, 4), (5, 7)], 9),
             [1, 4, 5, 7, 8, 9],
-            "apart from it"
+            "disjoint truncations"
         );
     }
 

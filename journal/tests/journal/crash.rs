@@ -52,7 +52,7 @@ fn step(driver: &mut Driver, oracle: &mut Oracle) {
 }
 
 /// Opens the journal and checks its records. Then appends more, and checks them after another power loss.
-fn go_on(disk: &SimulatedDisk, oracle: &mut Oracle, context: &str) {
+fn recover_and_append(disk: &SimulatedDisk, oracle: &mut Oracle, context: &str) {
     let mut driver = Driver::try_open(disk, small()).unwrap_or_else(|error| panic!("{context}: {error}"));
     oracle.check(&driver, context);
     oracle.append(&driver, b"first after the restart".to_vec());
@@ -87,7 +87,7 @@ fn for_each_power_loss(mut each: impl FnMut(u64, &SimulatedDisk, &Oracle)) {
         let operations = disk.operations()..whole.operations();
         assert!(
             operations.end - operations.start > 80,
-            "the workload has many operations: {operations:?}"
+            "too few disk operations: {operations:?}"
         );
         for operation in operations {
             let (disk, mut oracle) = (disk.fork(), oracle.clone());
@@ -105,7 +105,7 @@ fn a_power_loss_at_any_operation_loses_nothing_acknowledged() {
         for seed in 0..40 {
             let (disk, mut oracle) = (disk.fork(), oracle.clone());
             disk.crash(seed);
-            go_on(&disk, &mut oracle, &format!("off at {operation}, crash {seed}"));
+            recover_and_append(&disk, &mut oracle, &format!("off at {operation}, crash {seed}"));
         }
     });
 }
@@ -115,7 +115,7 @@ fn a_killed_process_loses_nothing_it_has_written() {
     for_each_power_loss(|operation, disk, oracle| {
         let (disk, mut oracle) = (disk.fork(), oracle.clone());
         disk.power_on();
-        go_on(&disk, &mut oracle, &format!("killed at {operation}"));
+        recover_and_append(&disk, &mut oracle, &format!("killed at {operation}"));
     });
 }
 
@@ -137,7 +137,7 @@ fn a_power_loss_during_recovery_loses_nothing_acknowledged() {
                     );
                     disk.crash(third);
                     let context = format!("off at {operation}, crash {seed}, off at {second}, crash {third}");
-                    go_on(&disk, &mut oracle, &context);
+                    recover_and_append(&disk, &mut oracle, &context);
                 }
             }
         }
@@ -154,7 +154,7 @@ fn failing(
         let whole = disk.fork();
         run_workload(&whole, &mut oracle.clone()).unwrap();
         let faults = count(&whole) - count(&disk);
-        assert!(faults > 20, "the workload has many of them: {faults}");
+        assert!(faults > 20, "too few injected faults: {faults}");
         for nth in 1..=faults {
             let (disk, mut oracle) = (disk.fork(), oracle.clone());
             fail(&disk, nth);
@@ -174,7 +174,7 @@ fn a_failed_sync_acknowledges_no_lost_record_even_if_it_drops_the_data() {
             |nth, disk, oracle| {
                 let (restarted, mut expected) = (disk.fork(), oracle.clone());
                 restarted.power_on();
-                go_on(
+                recover_and_append(
                     &restarted,
                     &mut expected,
                     &format!("sync {nth} failed ({lose:?}), restart"),
@@ -182,7 +182,7 @@ fn a_failed_sync_acknowledges_no_lost_record_even_if_it_drops_the_data() {
                 for seed in 0..10 {
                     let (crashed, mut expected) = (disk.fork(), oracle.clone());
                     crashed.crash(seed);
-                    go_on(
+                    recover_and_append(
                         &crashed,
                         &mut expected,
                         &format!("sync {nth} failed ({lose:?}), crash {seed}"),
@@ -203,7 +203,7 @@ fn a_recovery_repeats_what_an_earlier_one_failed_to_sync() {
             let first = Driver::try_open(&disk, small()).map(drop);
             disk.power_on();
             let context = format!("killed at {operation}, recovery {first:?} at sync {nth}");
-            go_on(&disk, &mut oracle, &context);
+            recover_and_append(&disk, &mut oracle, &context);
         }
     });
 }
@@ -217,7 +217,7 @@ fn a_failed_write_acknowledges_no_lost_record() {
             |nth, disk, oracle| {
                 let (restarted, mut expected) = (disk.fork(), oracle.clone());
                 restarted.power_on();
-                go_on(
+                recover_and_append(
                     &restarted,
                     &mut expected,
                     &format!("write {nth} failed ({errno}), restart"),
@@ -225,7 +225,7 @@ fn a_failed_write_acknowledges_no_lost_record() {
                 for seed in 0..10 {
                     let (crashed, mut expected) = (disk.fork(), oracle.clone());
                     crashed.crash(seed);
-                    go_on(
+                    recover_and_append(
                         &crashed,
                         &mut expected,
                         &format!("write {nth} failed ({errno}), crash {seed}"),

@@ -83,7 +83,7 @@ fn opens_whole(disk: &SimulatedDisk, records: &Records, context: &str) -> bool {
 
 /// The bytes of a segment whose damage must be detected: its header, and its frames without their padding. Seals are
 /// excepted, because the next group overwrites them.
-fn precious(disk: &SimulatedDisk, file: &str) -> Vec<bool> {
+fn protected_bytes(disk: &SimulatedDisk, file: &str) -> Vec<bool> {
     let inspection = inspect(disk).unwrap();
     let segment = inspection
         .segments
@@ -107,7 +107,7 @@ fn precious(disk: &SimulatedDisk, file: &str) -> Vec<bool> {
 fn every_flipped_bit_is_refused_or_harmless() {
     for image in images() {
         for file in image.disk.list().unwrap() {
-            let precious = precious(&image.disk, &file);
+            let precious = protected_bytes(&image.disk, &file);
             for (offset, precious) in precious.into_iter().enumerate() {
                 // Elsewhere one bit of each byte is enough.
                 let bits = if precious {
@@ -176,7 +176,7 @@ fn a_missing_newest_segment_is_noticed_by_the_seal_before_it() {
 fn every_zeroed_sector_before_the_last_is_refused() {
     let [image, _] = images();
     for file in image.disk.list().unwrap() {
-        let precious = precious(&image.disk, &file);
+        let precious = protected_bytes(&image.disk, &file);
         let until = precious.iter().rposition(|precious| *precious).unwrap_or(0);
         for sector in 0..until / 512 {
             let mut bytes = image.disk.contents(&file).unwrap();

@@ -91,7 +91,11 @@ fn a_failed_sync_is_final() {
     assert!(failed.to_string().contains("test journal"), "{failed}");
     assert_eq!(heard.lock().unwrap().len(), 1);
     assert_eq!(driver.writer.step(), Step::Failed);
-    assert_eq!(disk.operations(), before, "nothing is tried again");
+    assert_eq!(
+        disk.operations(),
+        before,
+        "disk operation retried after a failure"
+    );
 
     let late = Arc::clone(&heard);
     driver

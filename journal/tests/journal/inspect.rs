@@ -14,13 +14,13 @@ fn used() -> (SimulatedDisk, Driver) {
     (disk, driver)
 }
 
-fn shown(disk: &SimulatedDisk) -> String {
+fn render(disk: &SimulatedDisk) -> String {
     inspect(disk).unwrap().to_string()
 }
 
 #[test]
 fn an_empty_directory_holds_no_journal() {
-    assert_eq!(shown(&SimulatedDisk::new()), "There is no journal here.");
+    assert_eq!(render(&SimulatedDisk::new()), "There is no journal here.");
 }
 
 #[test]
@@ -36,7 +36,7 @@ test-journal-0000000000000001.segment: segment 1, 4096 bytes, header valid
        264  seal            3  durable      3       0 bytes  crc ok
   records end at 264, zeros behind
 The journal ends after record 3 in test-journal-0000000000000001.segment at 264: sealed.";
-    assert_eq!(shown(&disk), expected);
+    assert_eq!(render(&disk), expected);
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn a_journal_without_a_seal_is_open_or_torn() {
 fn damage_is_named_with_its_proof() {
     let (disk, _driver) = used();
     disk.flip_bit(FIRST_SEGMENT, 96 + 32, 0);
-    let text = shown(&disk);
+    let text = render(&disk);
     assert!(
         text.ends_with(
             "DAMAGED: test-journal-0000000000000001.segment holds no valid record at 96, after record 0, but \

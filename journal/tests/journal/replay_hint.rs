@@ -254,7 +254,10 @@ fn damage_is_refused_where_records_are_wanted_and_left_to_the_deferred_check_els
         segment_of(&disk, *hint.also.first().unwrap()),
         segment_of(&disk, hint.from),
     );
-    assert!(also > 0 && also + 2 < from, "{also} and {from} of {files:?}");
+    assert!(
+        also > 0 && also + 2 < from,
+        "unsuitable hint: segments {also} and {from} of {files:?}"
+    );
     let segments = inspect(&disk).unwrap().segments;
     let (mut refused, mut overlooked) = (0, 0);
     for (number, segment) in segments.iter().enumerate() {
@@ -275,7 +278,7 @@ fn damage_is_refused_where_records_are_wanted_and_left_to_the_deferred_check_els
                 }
                 Err(error) => {
                     assert!(!is_whole && (is_read || is_first), "{context}: {error}");
-                    assert_eq!(disk.operations(), before, "{context}: something was changed");
+                    assert_eq!(disk.operations(), before, "{context}: the disk was modified");
                     refused += 1;
                 }
             }
