@@ -40,7 +40,7 @@ impl<'a> Iterator for Entries<'a> {
         Some(self.read(rest).ok_or_else(|| TableError::Failed {
             table: "packed",
             operation: "read a block",
-            reason: "it ends too early".into(),
+            reason: "the block is truncated".into(),
         }))
     }
 }

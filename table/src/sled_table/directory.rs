@@ -61,7 +61,7 @@ impl Directory {
             return Err(TableError::open(
                 "use as a table",
                 path,
-                "it has no name of its own",
+                "the path has no final component",
             ));
         };
         create_durably(parent)?;

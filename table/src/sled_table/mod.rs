@@ -192,13 +192,13 @@ impl Table for SledTable {
         if log_end.is_due(&batch) {
             self.call("flush", Database::flush)?;
             let moved = log_end.has_moved(&self.file);
-            if moved.map_err(|error| self.failure.fail("read where the log ends", error))? {
+            if moved.map_err(|error| self.failure.fail("read the log's end offset", error))? {
                 self.checkpoint()?;
             }
         }
         let mut digest = *self.digest.read().unwrap_or_else(PoisonError::into_inner);
         digest.batches += 1;
-        let mut changes = self.call("read what a batch changes", |database| {
+        let mut changes = self.call("read a batch's old values", |database| {
             let mut changes = sled::Batch::default();
             for (key, value) in batch.into_changes() {
                 let old = database.get(key.as_slice())?;
@@ -270,7 +270,7 @@ impl Table for SledTable {
             .map_err(|error| self.failure.fail("sync", error))?;
         checkpoint_count
             .raise(batches)
-            .map_err(|error| self.failure.fail("note a checkpoint", error))
+            .map_err(|error| self.failure.fail("record a checkpoint", error))
     }
 }
 

@@ -86,7 +86,7 @@ pub(crate) fn start() -> io::Result<()> {
 fn run() {
     loop {
         thread::sleep(TICK);
-        let failed = lock().look(Instant::now());
+        let failed = lock().check_pending(Instant::now());
         match failed {
             Ok(failed) => failed.into_iter().for_each(wake),
             Err(overdue) => end_process(&overdue),
@@ -114,7 +114,7 @@ struct OverdueCall {
 impl Calls {
     /// Returns the databases that have failed while a call waits, so that the caller wakes them. Returns an error if a call has exceeded
     /// its limit.
-    fn look(&mut self, now: Instant) -> Result<Vec<SledHandle>, OverdueCall> {
+    fn check_pending(&mut self, now: Instant) -> Result<Vec<SledHandle>, OverdueCall> {
         let mut failed = Vec::new();
         for call in self.pending.values_mut() {
             let error = call.database.error();
@@ -195,10 +195,10 @@ mod tests {
             pending: BTreeMap::from([(0, call(begun))]),
         };
         for after in [Duration::ZERO, Duration::from_secs(120)] {
-            let looked = calls.look(begun + after);
+            let looked = calls.check_pending(begun + after);
             assert!(looked.is_ok_and(|failed| failed.is_empty()), "{after:?}");
         }
-        let overdue = calls.look(begun + LIMIT).map(drop).unwrap_err();
+        let overdue = calls.check_pending(begun + LIMIT).map(drop).unwrap_err();
         let expected = OverdueCall {
             table: "test",
             operation: "flush",
@@ -226,8 +226,8 @@ mod tests {
                 },
             )]),
         };
-        assert!(calls.look(begun + LIMIT_AFTER_ERROR).is_ok());
-        assert!(calls.look(begun + TICK + LIMIT_AFTER_ERROR).is_err());
+        assert!(calls.check_pending(begun + LIMIT_AFTER_ERROR).is_ok());
+        assert!(calls.check_pending(begun + TICK + LIMIT_AFTER_ERROR).is_err());
     }
 
     #[test]

@@ -246,7 +246,7 @@ fn a_scan_never_sees_half_a_batch(table: Arc<dyn Table>) {
             assert!(entries.is_empty() || entries.len() == 20);
             assert!(
                 entries.windows(2).all(|pair| pair[0].1 == pair[1].1),
-                "half a batch: {entries:?}"
+                "partially applied batch: {entries:?}"
             );
         }
     });

@@ -58,5 +58,5 @@ fn work(opened: Result<unanimo_table::OpenedTable, TableError>) -> TableError {
             return error;
         }
     }
-    unreachable!("there are more numbers than writes")
+    unreachable!("no write failed")
 }

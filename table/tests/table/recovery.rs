@@ -111,7 +111,7 @@ fn a_killed_process_loses_no_checkpoint() {
         let complete = found.len() as u64 / 2;
         assert!(
             complete > announced,
-            "{announced} was announced, {complete} are there"
+            "checkpoint lost: {announced} reported durable, {complete} recovered"
         );
         for number in 0..complete {
             for name in [b"a", b"b"] {
@@ -229,7 +229,7 @@ fn a_table_that_lost_a_checkpoint_is_damaged() {
     put(&table, "a", "2");
     table.checkpoint().unwrap();
     drop(table);
-    assert_eq!(open(&old).set_aside, None, "it is sound");
+    assert_eq!(open(&old).set_aside, None, "an intact copy was set aside");
     // The file with the checkpoint count is the newer one.
     fs::copy(directory.join("table.floor"), old.join("table.floor")).unwrap();
     assert!(open(&old).set_aside.is_some());

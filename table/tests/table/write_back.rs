@@ -60,7 +60,7 @@ fn wait(may_go_on: &Mutex<Receiver<()>>) {
     assert_eq!(
         waited,
         Err(RecvTimeoutError::Disconnected),
-        "the test did not drop its end"
+        "the test did not drop its sender"
     );
 }
 
@@ -186,7 +186,7 @@ fn readers_see_whole_batches_during_write_backs() {
                 let now = table.get(b"z").unwrap().unwrap();
                 assert!(
                     u32::from_be_bytes(now.try_into().unwrap()) >= last,
-                    "it went back"
+                    "non-monotonic read"
                 );
                 let seen = [b"d", last.to_be_bytes().as_slice()].concat();
                 let here = table.get(&seen).unwrap().is_some();
@@ -200,12 +200,12 @@ fn readers_see_whole_batches_during_write_backs() {
             let Some((_, last)) = entries.first() else {
                 continue;
             };
-            assert_eq!(entries.last().unwrap().1, *last, "half a batch");
+            assert_eq!(entries.last().unwrap().1, *last, "partially applied batch");
             let number = u32::from_be_bytes(last.as_slice().try_into().unwrap());
             assert_eq!(
                 entries.len() as u32,
                 2 + number.min(10),
-                "half a batch: {entries:?}"
+                "partially applied batch: {entries:?}"
             );
         }
     });
@@ -325,7 +325,11 @@ fn a_dropped_table_has_written_everything_and_released_its_base_table() {
         begun.recv().unwrap();
         table.apply(put("a", number.to_be_bytes())).unwrap();
         drop(table);
-        assert_eq!(Arc::strong_count(&base), 1, "the writer still has it");
+        assert_eq!(
+            Arc::strong_count(&base),
+            1,
+            "the writer still holds the base table"
+        );
         assert_eq!(base.get(b"a").unwrap(), Some(number.to_be_bytes().to_vec()));
         writing.join().unwrap();
     }
