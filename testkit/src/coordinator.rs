@@ -42,7 +42,7 @@ impl Connector for InMemoryConnector {
 
 struct UndecidedCoordinator;
 
-fn not_asked<T>() -> Result<Response<T>, Status> {
+fn reject_unimplemented<T>() -> Result<Response<T>, Status> {
     Err(Status::unimplemented("not called by participants"))
 }
 
@@ -75,32 +75,32 @@ impl Coordinator for UndecidedCoordinator {
     }
 
     async fn submit(&self, _: Request<v1::SubmitRequest>) -> Result<Response<v1::SubmitReply>, Status> {
-        not_asked()
+        reject_unimplemented()
     }
 
     async fn begin(&self, _: Request<v1::BeginRequest>) -> Result<Response<v1::BeginReply>, Status> {
-        not_asked()
+        reject_unimplemented()
     }
 
     async fn commit(
         &self,
         _: Request<v1::CommitTransactionRequest>,
     ) -> Result<Response<v1::CommitTransactionReply>, Status> {
-        not_asked()
+        reject_unimplemented()
     }
 
     async fn abort(
         &self,
         _: Request<v1::AbortTransactionRequest>,
     ) -> Result<Response<v1::AbortTransactionReply>, Status> {
-        not_asked()
+        reject_unimplemented()
     }
 
     async fn get_outcome(
         &self,
         _: Request<v1::GetOutcomeRequest>,
     ) -> Result<Response<v1::GetOutcomeReply>, Status> {
-        not_asked()
+        reject_unimplemented()
     }
 
     /// Without streams, the participant uses unary calls.

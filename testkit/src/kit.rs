@@ -27,7 +27,7 @@ pub fn test<S: Service>(fresh: impl Fn() -> S) -> Matrix {
             rule: rule.name(),
             cells: Schedule::ALL
                 .into_iter()
-                .map(|schedule| cell(&fresh, rule, schedule, &expected, &undisturbed))
+                .map(|schedule| evaluate_cell(&fresh, rule, schedule, &expected, &undisturbed))
                 .collect(),
         }
     };
@@ -45,7 +45,7 @@ fn expected<S: Service>(fresh: &impl Fn() -> S) -> Result<ExpectedEffects, Strin
     run.commit(1)?;
     let after = run.effects()?;
     if before == after {
-        return Err(format!("it leaves {before:?} as it was"));
+        return Err(format!("its commit leaves {before:?} unchanged"));
     }
     Ok(ExpectedEffects { before, after })
 }
@@ -61,7 +61,7 @@ impl BaselineRun {
     fn new<S: Service>(fresh: &impl Fn() -> S, rule: Rule, expected: &ExpectedEffects) -> Self {
         let trial = || {
             let mut run = Run::new(fresh(), Schedule::Calm, 0);
-            let cell = one(&mut run, rule, expected);
+            let cell = test_rule(&mut run, rule, expected);
             let writes = run.writes();
             Self { cell, writes }
         };
@@ -76,7 +76,7 @@ impl BaselineRun {
     }
 }
 
-fn cell<S: Service>(
+fn evaluate_cell<S: Service>(
     fresh: &impl Fn() -> S,
     rule: Rule,
     schedule: Schedule,
@@ -106,12 +106,12 @@ fn cell<S: Service>(
             cut_at_each(undisturbed.writes.1, &cuts)
         }
         Schedule::Twice | Schedule::Late | Schedule::AfterAnswers | Schedule::At(_) => {
-            one(&mut Run::new(fresh(), schedule, 0), rule, expected)
+            test_rule(&mut Run::new(fresh(), schedule, 0), rule, expected)
         }
     }
 }
 
-fn one<S: Service>(run: &mut Run<S>, rule: Rule, expected: &ExpectedEffects) -> Cell {
+fn test_rule<S: Service>(run: &mut Run<S>, rule: Rule, expected: &ExpectedEffects) -> Cell {
     if !rule.applies(run) {
         return Cell::NotApplicable;
     }
@@ -135,7 +135,7 @@ fn at_every_write<S: Service>(
     for (write, cut) in (0..writes).flat_map(|write| cuts.iter().map(move |cut| (write, cut))) {
         let mut run = Run::new(fresh(), schedule, write);
         cut(&mut run, write);
-        match one(&mut run, rule, expected) {
+        match test_rule(&mut run, rule, expected) {
             Cell::Failed(why) => return Cell::Failed(format!("at one of the writes: {why}")),
             Cell::Passed => reached = true,
             Cell::NotReached | Cell::NotApplicable => {}

@@ -231,7 +231,7 @@ fn abort_of_unknown<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects) ->
 fn no_leaves_nothing<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects) -> Result<(), String> {
     let operation = run.operations.operation.clone();
     let refused = run.operations.refused.clone().unwrap_or_default();
-    run.no(1, &refused, "what is always refused")?;
+    run.no(1, &refused, "an operation that is always refused")?;
     effects_are(run, &expected.before, "a No")?;
     run.yes(2, &operation, "after a No")?;
     run.abort(2)
@@ -242,7 +242,7 @@ fn read_leaves_nothing<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects)
     let read = run.operations.read.clone().unwrap_or_default();
     let vote = run.prepare(1, &read)?;
     if vote != unanimo_core::Vote::ReadOnly {
-        return Err(format!("what only reads voted {vote}"));
+        return Err(format!("a read-only operation voted {vote}"));
     }
     effects_are(run, &expected.before, "reading")?;
     run.yes(2, &operation, "after reading")?;

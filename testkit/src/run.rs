@@ -148,7 +148,7 @@ impl<S: Service> Run<S> {
         self.world.storage.crash(self.seed);
     }
 
-    fn life(&mut self) -> Result<&mut RunningService<S::Manager>, String> {
+    fn ensure_running(&mut self) -> Result<&mut RunningService<S::Manager>, String> {
         let mut attempts = 0;
         while self.life.is_none() {
             self.world.lives += 1;
@@ -164,7 +164,9 @@ impl<S: Service> Run<S> {
                 CallResult::Refused(_) => self.crash(),
             }
         }
-        self.life.as_mut().ok_or_else(|| "it does not run".to_owned())
+        self.life
+            .as_mut()
+            .ok_or_else(|| "the service is not running".to_owned())
     }
 
     /// A crash may have lost the record of an acknowledged abort. Then the participant restores the branch and inquires. This
@@ -182,8 +184,8 @@ impl<S: Service> Run<S> {
     fn send(&mut self, message: Message) -> Result<Answer, String> {
         let mut refusal = String::new();
         for _ in 0..ATTEMPTS {
-            match self.life()?.send(&message) {
-                CallResult::Answered(answer) => return self.answered(message, answer),
+            match self.ensure_running()?.send(&message) {
+                CallResult::Answered(answer) => return self.handle_answer(message, answer),
                 CallResult::Crashed => self.crash(),
                 CallResult::Refused(why) => {
                     refusal = why;
@@ -191,7 +193,8 @@ impl<S: Service> Run<S> {
                     if power_is_off {
                         self.crash();
                     } else {
-                        self.life()?.run(tokio::time::sleep(Duration::from_millis(2)));
+                        self.ensure_running()?
+                            .run(tokio::time::sleep(Duration::from_millis(2)));
                     }
                 }
             }
@@ -199,13 +202,15 @@ impl<S: Service> Run<S> {
         Err(format!("{message:?} is never answered: {refusal}"))
     }
 
-    fn answered(&mut self, message: Message, answer: Answer) -> Result<Answer, String> {
+    fn handle_answer(&mut self, message: Message, answer: Answer) -> Result<Answer, String> {
         if self.schedule == Schedule::Twice {
             self.interventions += 1;
-            match self.life()?.send(&message) {
-                CallResult::Answered(again) if same(&again, &answer) => {}
+            match self.ensure_running()?.send(&message) {
+                CallResult::Answered(again) if is_same_answer(&again, &answer) => {}
                 CallResult::Answered(again) => {
-                    return Err(format!("{message:?} is answered {answer:?} and then {again:?}"));
+                    return Err(format!(
+                        "{message:?} is not idempotent: first reply {answer:?}, second reply {again:?}"
+                    ));
                 }
                 CallResult::Refused(why) => {
                     return Err(format!("{message:?} is answered, and then refused: {why}"));
@@ -250,9 +255,9 @@ impl<S: Service> Run<S> {
             Message::Prepare(number, operation.clone()),
             Message::Abort(number),
         );
-        self.life()?;
+        self.ensure_running()?;
         self.world.trap.hold(Some(Arc::clone(&gate)));
-        let ended = self.life()?.send_overtaking(&prepare, &abort, &gate);
+        let ended = self.ensure_running()?.send_overtaking(&prepare, &abort, &gate);
         self.world.trap.hold(None);
         match ended {
             CallResult::Answered(OvertakenPrepare { vote, was_at_work }) => {
@@ -262,7 +267,7 @@ impl<S: Service> Run<S> {
                 if was_at_work && !aborted {
                     return Err(format!("a branch that was aborted during a call votes {vote}"));
                 }
-                self.answered(abort, Answer::Acknowledged).map(drop)
+                self.handle_answer(abort, Answer::Acknowledged).map(drop)
             }
             CallResult::Crashed => {
                 self.crash();
@@ -307,7 +312,7 @@ impl<S: Service> Run<S> {
         });
         let (others, trap) = (others.collect(), Arc::clone(&self.world.trap));
         match self
-            .life()?
+            .ensure_running()?
             .commit_beside(&Message::Commit(number), others, &trap)
         {
             CallResult::Answered(true) => Ok(()),
@@ -334,8 +339,11 @@ impl<S: Service> Run<S> {
         if self.world.storage.is_off() {
             self.crash();
         }
-        self.life()?;
-        let life = self.life.as_ref().ok_or_else(|| "it does not run".to_owned())?;
+        self.ensure_running()?;
+        let life = self
+            .life
+            .as_ref()
+            .ok_or_else(|| "the service is not running".to_owned())?;
         Ok(life.run(self.world.service.effects(&life.manager)))
     }
 
@@ -346,7 +354,7 @@ impl<S: Service> Run<S> {
 
     /// Calls the resource manager directly, for an unknown transaction.
     pub(crate) fn abort_unknown(&mut self, number: u8) -> Result<(), String> {
-        let life = self.life()?;
+        let life = self.ensure_running()?;
         let aborted = life.run(life.manager.abort(transaction(number), None));
         aborted.map_err(|error| format!("an abort of an unknown transaction fails: {error}"))
     }
@@ -358,14 +366,14 @@ impl<S: Service> Run<S> {
             self.interventions += self.sent.len() as u32;
             for (message, _) in self.sent.clone().into_iter().rev() {
                 // Any reply is allowed: a Prepare of a finished transaction may be answered with either vote.
-                let _ = self.life()?.send(&message);
+                let _ = self.ensure_running()?.send(&message);
             }
             let after = self.effects()?;
             if after != before {
                 return Err(format!("late messages change {before:?} into {after:?}"));
             }
         }
-        match self.life()?.violations() {
+        match self.ensure_running()?.violations() {
             0 => Ok(()),
             count => Err(format!("{count} messages were refused as contradictions")),
         }
@@ -373,7 +381,7 @@ impl<S: Service> Run<S> {
 }
 
 /// Whether two replies are equal, ignoring reasons.
-fn same(one: &Answer, other: &Answer) -> bool {
+fn is_same_answer(one: &Answer, other: &Answer) -> bool {
     match (one, other) {
         (Answer::Voted(Vote::No { .. }), Answer::Voted(Vote::No { .. })) => true,
         (one, other) => one == other,

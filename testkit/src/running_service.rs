@@ -87,13 +87,13 @@ impl<M: ResourceManager> RunningService<M> {
     /// Starts the service and its participant; returns when the registration is confirmed.
     pub(crate) fn start<S: Service<Manager = M>>(world: &World<S>) -> Result<CallResult<Self>, String> {
         let built = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = built.map_err(|error| format!("no runtime: {error}"))?;
+        let runtime = built.map_err(|error| format!("cannot create a runtime: {error}"))?;
         let (crash, mut crashed) = watch::channel(false);
-        world.storage.tell(crash.clone());
+        world.storage.set_crash_sender(crash.clone());
         let committed = Arc::<AtomicBool>::default();
         let starting = async {
             let opened = world.service.open(&world.storage).await;
-            let manager = Arc::new(opened.map_err(|error| format!("the service does not open: {error}"))?);
+            let manager = Arc::new(opened.map_err(|error| format!("cannot open the service: {error}"))?);
             let watched = WatchedManager {
                 manager: Arc::clone(&manager),
                 trap: Arc::clone(&world.trap),
@@ -101,7 +101,7 @@ impl<M: ResourceManager> RunningService<M> {
                 crashed: crash,
             };
             let started = Participant::start_with(options()?, parts(world), watched).await;
-            let participant = started.map_err(|error| format!("the participant does not start: {error}"))?;
+            let participant = started.map_err(|error| format!("cannot start the participant: {error}"))?;
             let registered = async {
                 while !participant.statistics().registered {
                     tokio::time::sleep(Duration::from_millis(1)).await;
@@ -125,9 +125,7 @@ impl<M: ResourceManager> RunningService<M> {
             Some(Ok(Ok(started))) => started,
             Some(Ok(Err(why))) => return Ok(CallResult::Refused(why)),
             Some(Err(_)) => {
-                return Ok(CallResult::Refused(
-                    "the service does not start in time".to_owned(),
-                ));
+                return Ok(CallResult::Refused("the service's start timed out".to_owned()));
             }
         };
         Ok(CallResult::Answered(Self {

@@ -67,7 +67,7 @@ impl Storage {
     }
 
     /// Registers the sender that reports power cuts.
-    pub(crate) fn tell(&self, crashed: watch::Sender<bool>) {
+    pub(crate) fn set_crash_sender(&self, crashed: watch::Sender<bool>) {
         self.power(|power| power.crashed = Some(crashed));
     }
 
