@@ -61,7 +61,7 @@ impl ChildProcess {
     pub(crate) fn start(&mut self, options: &StartOptions) -> io::Result<()> {
         self.exit_status()?;
         if self.id().is_some() {
-            return Err(io::Error::other("it is running already"));
+            return Err(io::Error::other("the process is already running"));
         }
         let log = File::options().create(true).append(true).open(&self.log)?;
         let executable = self.program.executable.as_os_str();
@@ -149,13 +149,13 @@ impl ChildProcess {
 impl Drop for ChildProcess {
     fn drop(&mut self) {
         if let Err(error) = self.kill() {
-            tracing::error!(log = %self.log.display(), %error, "child process not killed");
+            tracing::error!(log = %self.log.display(), %error, "cannot kill a child process");
         }
     }
 }
 
 fn not_running() -> io::Error {
-    io::Error::other("it is not running")
+    io::Error::other("the process is not running")
 }
 
 fn read_tail(path: &Path) -> io::Result<String> {
@@ -195,7 +195,7 @@ mod tests {
     /// Waits for the exit without reaping the process, as `exit_status` would.
     fn wait_for_zombie(child: &ChildProcess) {
         let stat = format!("/proc/{}/stat", child.id().unwrap());
-        wait_until("it does not exit", || {
+        wait_until("the child did not exit", || {
             std::fs::read_to_string(&stat).unwrap().contains(") Z ")
         });
     }
@@ -206,7 +206,10 @@ mod tests {
         let mut child = shell(folder.path(), "exec sleep 600");
         let process = format!("/proc/{}", child.id().unwrap());
         assert_eq!(child.exit_status().unwrap(), None);
-        assert!(child.start(&StartOptions::default()).is_err(), "it is running");
+        assert!(
+            child.start(&StartOptions::default()).is_err(),
+            "a running child was started again"
+        );
         assert!(Path::new(&process).exists());
         drop(child);
         assert!(!Path::new(&process).exists());
@@ -222,7 +225,9 @@ mod tests {
             environment: Vec::new(),
         };
         for (lines, next) in [(1, Some(options)), (2, None)] {
-            wait_until("it does not start", || child.log_tail().lines().count() == lines);
+            wait_until("the child did not start", || {
+                child.log_tail().lines().count() == lines
+            });
             child.kill().unwrap();
             if let Some(options) = next {
                 child.start(&options).unwrap();
@@ -235,7 +240,9 @@ mod tests {
     fn a_log_tail_has_the_last_lines() {
         let folder = tempfile::tempdir().unwrap();
         let mut child = shell(folder.path(), "for i in $(seq 30); do echo $i; done; exit 3");
-        wait_until("it does not exit", || child.exit_status().unwrap().is_some());
+        wait_until("the child did not exit", || {
+            child.exit_status().unwrap().is_some()
+        });
         assert_eq!(child.exit_status().unwrap().unwrap().code(), Some(3));
         let tail = child.log_tail();
         let lines: Vec<&str> = tail.lines().collect();
@@ -248,7 +255,7 @@ mod tests {
         let mut running = shell(folder.path(), "exec sleep 60");
         assert_eq!(running.kill_running().unwrap(), None);
         assert_eq!(running.exit_status().unwrap(), None);
-        assert!(running.kill_running().is_err(), "it was killed before");
+        assert!(running.kill_running().is_err(), "the child was already killed");
 
         let mut killed = shell(folder.path(), "kill -9 $$");
         wait_for_zombie(&killed);

@@ -36,7 +36,7 @@ impl PortBlock {
     pub fn claim() -> Result<Self, NoFreePorts> {
         // Runs that start simultaneously try different blocks first.
         let offset = std::process::id() % u32::from(BLOCKS);
-        let mut failed = io::Error::other("nothing was tried");
+        let mut failed = io::Error::other("no block was probed");
         for block in (0..BLOCKS).cycle().skip(offset as usize).take(BLOCKS.into()) {
             match Self::claim_at(FIRST + block * BLOCK) {
                 Ok(ports) => return Ok(ports),

@@ -18,7 +18,7 @@ pub(crate) fn kill_tree(process: &mut Child, timeout: Duration) -> io::Result<()
     // A stopped process cannot start another child. On another processor it may still run briefly after the signal.
     kill(Pid::from_raw(process.id().cast_signed()), Signal::SIGSTOP)?;
     while state_of(process.id()).is_some_and(|(state, _)| !["T", "Z", "X"].contains(&state.as_str())) {
-        wait_until(deadline, "it does not stop")?;
+        wait_until(deadline, "the process did not stop after SIGSTOP")?;
     }
     let children = children_of(process.id())?;
     for child in &children {

@@ -234,13 +234,13 @@ impl<P: Product> Server<P> {
 impl<P: Product> Drop for Server<P> {
     fn drop(&mut self) {
         if let Err(error) = self.shut_down(P::END) {
-            tracing::error!(program = P::PROGRAM, %error, "server not ended");
+            tracing::error!(program = P::PROGRAM, %error, "cannot shut down the server");
         }
         if self.keeps_folder {
             return;
         }
         if let Err(error) = fs::remove_dir_all(&self.folder) {
-            tracing::warn!(folder = %self.folder.display(), %error, "data of a server not removed");
+            tracing::warn!(folder = %self.folder.display(), %error, "cannot remove the server's data");
         }
     }
 }
