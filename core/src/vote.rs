@@ -124,7 +124,7 @@ impl Tally {
             (0, _) => Verdict::Pending,
             _ => match self.votes.iter().find_map(refusal) {
                 Some(refused) => refused,
-                None => unreachable!("a No was counted: {self:?}"),
+                None => unreachable!("tally has no reason for its No vote: {self:?}"),
             },
         }
     }

@@ -263,7 +263,10 @@ fn the_rules_hold_in_every_state() {
             .filter(|(place, _)| met[*place] == 0)
             .map(|(_, what)| what)
             .collect();
-        assert!(!WIDE || missing.is_empty(), "no scope ever met {missing:?}");
+        assert!(
+            !WIDE || missing.is_empty(),
+            "not covered by any scope: {missing:?}"
+        );
         assert!(
             !WIDE || states >= 1_000_000,
             "{states} states are too few to call it exhaustive"
@@ -276,6 +279,6 @@ fn the_rules_hold_in_every_state() {
 fn plant_selected() {
     use unanimo_core::mutants::{Mutant, plant};
     if let Ok(name) = std::env::var("UNANIMO_MUTANT") {
-        plant(Mutant::named(&name).expect("there is such a mutant"));
+        plant(Mutant::named(&name).expect("the mutant name is valid"));
     }
 }

@@ -54,7 +54,10 @@ fn the_rules_hold_in_random_schedules() {
     }
     println!("{coverage:#?}");
     let missing = coverage.borrow().missing();
-    assert!(missing.is_empty(), "seed {seed}: no run ever met {missing:?}");
+    assert!(
+        missing.is_empty(),
+        "seed {seed}: not covered by any run: {missing:?}"
+    );
 }
 
 /// The minimal failing run as a script and as events.

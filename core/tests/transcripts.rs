@@ -40,7 +40,7 @@ fn check(name: &str) {
     for (place, (found, expected)) in found.lines().zip(expected.lines()).enumerate() {
         assert_eq!(found, expected, "{name}: event {} differs (left: now)", place + 1);
     }
-    assert_eq!(found, expected, "{name}: one is longer");
+    assert_eq!(found, expected, "{name}: the transcripts differ in length");
 }
 
 fn carry_out(script: &str) -> String {

@@ -16,7 +16,7 @@ pub struct SerialNumber(String);
 /// A malformed serial number.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
-    "{text:?} is no serial number: use the hexadecimal digits that `openssl x509 -noout -serial -in tls.crt` prints"
+    "{text:?} is not a serial number: use the hexadecimal digits that `openssl x509 -noout -serial -in tls.crt` prints"
 )]
 pub struct SerialError {
     text: String,

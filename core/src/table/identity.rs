@@ -48,7 +48,9 @@ impl FromStr for ClusterIdentity {
 
 /// A malformed identity. Operators only enter the identity of a lost cluster, which `unanimo status` does not show.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("{text:?} is no cluster identity: use the 32 hexadecimal digits from the errors of its participants")]
+#[error(
+    "{text:?} is not a cluster identity: use the 32 hexadecimal digits from the errors of its participants"
+)]
 pub struct IdentityError {
     text: String,
 }

@@ -39,15 +39,15 @@ enum Problem {
     NoHost,
     #[error("it names no port")]
     NoPort,
-    #[error("{0:?} is no port")]
+    #[error("{0:?} is not a valid port")]
     BadPort(String),
-    #[error("{0:?} is no host")]
+    #[error("{0:?} is not a valid host")]
     BadHost(String),
-    #[error("an IPv6 address has to stand in brackets, as in [::1]:7101")]
+    #[error("an IPv6 address must be in brackets, as in [::1]:7101")]
     NoBrackets,
     #[error("certificates switch on TLS, not https")]
     Https,
-    #[error("{0}:// is not understood")]
+    #[error("{0}:// is not a supported scheme")]
     Scheme(String),
 }
 
@@ -224,20 +224,20 @@ mod tests {
             ("http://stock", "no port"),
             ("[::1]", "no port"),
             ("7101", "no port"),
-            ("stock:0", "\"0\" is no port"),
-            ("stock:65536", "\"65536\" is no port"),
-            ("stock:http", "\"http\" is no port"),
-            ("stock:7200/orders", "\"7200/orders\" is no port"),
-            ("[::1]7101", "\"7101\" is no port"),
+            ("stock:0", "\"0\" is not a valid port"),
+            ("stock:65536", "\"65536\" is not a valid port"),
+            ("stock:http", "\"http\" is not a valid port"),
+            ("stock:7200/orders", "\"7200/orders\" is not a valid port"),
+            ("[::1]7101", "\"7101\" is not a valid port"),
             ("::1", "in brackets"),
             ("fd00::5:7101", "in brackets"),
             ("stock:7200:7201", "in brackets"),
-            ("[stock]:7200", "is no host"),
-            ("[::1:7200", "is no host"),
-            ("st ock:7200", "\"st ock\" is no host"),
-            ("shop@stock:7200", "is no host"),
+            ("[stock]:7200", "is not a valid host"),
+            ("[::1:7200", "is not a valid host"),
+            ("st ock:7200", "\"st ock\" is not a valid host"),
+            ("shop@stock:7200", "is not a valid host"),
             ("https://stock:7200", "not https"),
-            ("dns:///stock:7200", "dns:// is not understood"),
+            ("dns:///stock:7200", "dns:// is not a supported scheme"),
         ];
         for (text, reason) in cases {
             let error = text.parse::<Address>().unwrap_err();

@@ -85,7 +85,7 @@ impl TransactionId {
         }
         match std::str::from_utf8(&text) {
             Ok(text) => read(text),
-            Err(error) => unreachable!("digits and dashes are text: {error}"),
+            Err(error) => unreachable!("formatted UUID is not UTF-8: {error}"),
         }
     }
 }

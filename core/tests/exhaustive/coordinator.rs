@@ -160,8 +160,14 @@ impl State {
     fn note_outcome_sent(&mut self, model: &Protocol, transaction: u8, request: u8, commit: bool) {
         match self.commits(model, transaction, request) {
             Some(decided) if decided == commit => {}
-            Some(_) => self.breaks(Rule::DecideBeforeSpeak, "the table holds the opposite"),
-            None => self.breaks(Rule::DecideBeforeSpeak, "the table holds nothing"),
+            Some(_) => self.breaks(
+                Rule::DecideBeforeSpeak,
+                "outcome contradicts the recorded decision",
+            ),
+            None => self.breaks(
+                Rule::DecideBeforeSpeak,
+                "outcome sent before the decision was recorded",
+            ),
         }
     }
 
@@ -229,7 +235,7 @@ impl State {
             | Message::Commit { .. }
             | Message::Abort { .. }
             | Message::Answered { .. } => {
-                unreachable!("these go to members")
+                unreachable!("message for a member delivered to a coordinator")
             }
         };
         if running.is_some() {

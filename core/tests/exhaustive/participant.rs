@@ -210,7 +210,9 @@ impl State {
             Message::Inquire { .. }
             | Message::Voted { .. }
             | Message::Expired
-            | Message::Acknowledged { .. } => unreachable!("these go to nodes"),
+            | Message::Acknowledged { .. } => {
+                unreachable!("message for a coordinator delivered to a participant")
+            }
         };
         if self.is_rejected(model, (node, member, transaction), &input) {
             return;
@@ -339,7 +341,7 @@ impl State {
         }
         done.times += 1;
         if done.times > 1 {
-            self.breaks(Rule::Once, "the effect happened twice");
+            self.breaks(Rule::Once, "effect applied twice");
         }
         match self.facts.decided.get(&transaction).copied() {
             Some(outcome) if outcome.commits(request) => {
@@ -433,7 +435,10 @@ impl State {
         let before = self.member(member).clone();
         let records = (1..).map(Position).zip(before.disk.iter().cloned());
         let Ok(recovery) = Recovery::of(records) else {
-            return self.breaks(Rule::NoAlarm, "its own records contradict each other");
+            return self.breaks(
+                Rule::NoAlarm,
+                "the participant's journal records contradict each other",
+            );
         };
         let mut after = Member {
             generation: before.generation,
@@ -770,7 +775,7 @@ impl State {
         let aborted = self.commits(model, transaction, request) == Some(false);
         let promised = self.has_said(member, request, MemberVote::Yes);
         if promised && vote != MemberVote::Yes && !aborted && !self.member(member).has_old_copy {
-            self.breaks(Rule::Once, "the member voted Yes before, and no Abort is decided");
+            self.breaks(Rule::Once, "member retracted its Yes without an Abort decision");
         }
         if self.has_said(member, request, MemberVote::ReadOnly) && vote == MemberVote::Yes {
             model.tally.met(StepKind::ReadOnlyThenPromised);
@@ -800,7 +805,7 @@ impl State {
         let durable = from.has_committed(model.names.id(transaction));
         let promised = committed.is_some_and(|request| self.has_said(member, request, MemberVote::Yes));
         if promised && !durable && !from.has_old_copy {
-            self.breaks(Rule::Once, "a commit is acknowledged that is not durable");
+            self.breaks(Rule::Once, "commit acknowledged before sync");
         }
         let from = self.member(member);
         let (generation, durable) = (from.generation, Position(from.disk.len() as u64));

@@ -21,10 +21,10 @@ impl Invariant for Atomicity {
             } => match history.decided.get(id) {
                 Some(record) if record.decision.is_commit() && record.members.contains(at) => Ok(()),
                 Some(record) => Err(format!(
-                    "the effect happens and the table holds {}",
+                    "effect applied although the decision is {}",
                     record.decision
                 )),
-                None => Err("the effect happens and nothing is decided".to_owned()),
+                None => Err("effect applied before a decision was recorded".to_owned()),
             },
             Event::BranchMoved {
                 at,

@@ -18,8 +18,8 @@ impl Invariant for DecideBeforeSpeak {
         };
         match history.commits(transaction, request_hash) {
             Some(decided) if decided == commit => Ok(()),
-            Some(_) => Err("the table holds the opposite".to_owned()),
-            None => Err("the table holds nothing yet".to_owned()),
+            Some(_) => Err("outcome contradicts the recorded decision".to_owned()),
+            None => Err("outcome sent before the decision was recorded".to_owned()),
         }
     }
 }

@@ -31,7 +31,7 @@ impl Invariant for OneDecision {
         if (&record.decision, record.request_hash) == (&first.decision, first.request_hash) {
             Ok(())
         } else {
-            Err(format!("the first decision was {}", first.decision))
+            Err(format!("decision changed: the first was {}", first.decision))
         }
     }
 
@@ -45,7 +45,7 @@ impl Invariant for OneDecision {
             if (&record.decision, record.request_hash, &record.members)
                 != (&before.decision, before.request_hash, &before.members)
             {
-                return Err(format!("{name} was {before:?} and is {record:?}"));
+                return Err(format!("record of {name} changed from {before:?} to {record:?}"));
             }
             if !record.unacknowledged.is_subset(&before.unacknowledged) {
                 return Err(format!("an acknowledgement of {name} was taken back"));

@@ -25,7 +25,7 @@ impl Invariant for Promise {
                 if history.has_record(at, envelope.transaction, promised) {
                     Ok(())
                 } else {
-                    Err("no Prepared record is durable".to_owned())
+                    Err("Yes sent without a durable Prepared record".to_owned())
                 }
             }
             Event::BranchMoved {

@@ -48,7 +48,7 @@ impl Invariant for Repetition {
                 finished: WorkResult::Committed,
             } => match self.committed.insert((at.clone(), *id)) {
                 true => Ok(()),
-                false => Err("the effect happened twice".to_owned()),
+                false => Err("effect applied twice".to_owned()),
             },
             Event::Sent(envelope) => match (&envelope.from, &envelope.message) {
                 (
@@ -75,7 +75,7 @@ impl Repetition {
         let aborted = history.commits(asked.1, asked.2) == Some(false);
         let promised = history.said_yes.contains(&asked);
         if promised && !matches!(vote, Vote::Yes) && !aborted {
-            return Err("the member voted Yes before, and no Abort is decided".to_owned());
+            return Err("member retracted its Yes without an Abort decision".to_owned());
         }
         let before = self.votes.insert(asked, vote.clone());
         let same = match (&before, vote) {
@@ -103,7 +103,7 @@ fn acknowledged(history: &History, at: &ParticipantId, envelope: &Envelope) -> R
     let promised = history.said_yes.contains(&(at.clone(), id, record.request_hash));
     let durable = history.has_record(at, id, |record| matches!(record, Record::Committed { .. }));
     if record.decision.is_commit() && promised && !durable {
-        return Err("the commit is not durable".to_owned());
+        return Err("commit acknowledged before sync".to_owned());
     }
     Ok(())
 }

@@ -20,7 +20,7 @@ impl Run<'_> {
             self.repeat_unfinished_requests()?;
         }
         Err(format!(
-            "the faults have stopped and still {}",
+            "no progress after the faults stopped: {}",
             self.unfinished().unwrap_or_default()
         ))
     }
@@ -133,7 +133,9 @@ impl Run<'_> {
         }
         match self.unfinished() {
             None => Ok(()),
-            Some(what) => Err(format!("every initiator is answered and still {what}")),
+            Some(what) => Err(format!(
+                "unfinished work after every initiator was answered: {what}"
+            )),
         }
     }
 }

@@ -357,7 +357,7 @@ impl World {
             | Message::Commit { .. }
             | Message::Abort { .. }
             | Message::Answered { .. } => {
-                unreachable!("these go to participants")
+                unreachable!("message for a participant delivered to a coordinator")
             }
         }
     }

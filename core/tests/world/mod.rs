@@ -345,7 +345,7 @@ impl World {
 fn plant_selected() {
     use unanimo_core::mutants::{Mutant, plant};
     if let Ok(name) = std::env::var("UNANIMO_MUTANT") {
-        plant(Mutant::named(&name).expect("there is such a mutant"));
+        plant(Mutant::named(&name).expect("the mutant name is valid"));
     }
 }
 

@@ -153,7 +153,7 @@ impl World {
                 (input, None)
             }
             Message::Voted { .. } | Message::Acknowledged { .. } | Message::Inquire { .. } => {
-                unreachable!("these go to coordinators")
+                unreachable!("message for a coordinator delivered to a participant")
             }
         };
         if self.admits(&at, &envelope.from, envelope.transaction, &input) {

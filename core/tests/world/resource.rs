@@ -185,7 +185,7 @@ impl Resource {
             "no" => Resolution::No {
                 reason: "refused".to_owned(),
             },
-            other => panic!("no resource manager knows the operation {other:?}"),
+            other => panic!("unknown operation {other:?}"),
         }
     }
 
