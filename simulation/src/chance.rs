@@ -56,7 +56,7 @@ impl Chance {
     }
 
     /// A random element.
-    pub(crate) fn of_these<'a, T>(&mut self, these: &'a [T]) -> &'a T {
+    pub(crate) fn pick<'a, T>(&mut self, these: &'a [T]) -> &'a T {
         &these[self.below(these.len() as u64) as usize]
     }
 }

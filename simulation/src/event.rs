@@ -278,7 +278,7 @@ impl ResourceCall {
             BranchEffect::RequestVote { .. } => Self::Vote,
             BranchEffect::Commit { .. } => Self::Commit,
             BranchEffect::Abort { .. } => Self::Abort,
-            other => unreachable!("{other:?} is no work for a resource manager"),
+            other => unreachable!("{other:?} is not a resource manager call"),
         }
     }
 }

@@ -39,7 +39,7 @@ impl Key {
         };
         match (key, client.transpose()) {
             (Ok(key), Ok(client)) => (key, client),
-            malformed => unreachable!("a letter and a number are a key, a word is a name: {malformed:?}"),
+            malformed => unreachable!("generated key or client id is invalid: {malformed:?}"),
         }
     }
 }

@@ -183,11 +183,11 @@ impl World {
                 if let Stage::Joining(_) = self.initiators[place].stage {
                     return self.abort_joining(place);
                 }
-                self.failed(place, None);
+                self.handle_failed_attempt(place, None);
             }
             Timer::CallNext { call } if self.initiators[place].call == call => self.attempt(place),
             Timer::CallTimedOut { .. } | Timer::CallNext { .. } => {}
-            _ => unreachable!("no initiator waits for {timer:?}"),
+            _ => unreachable!("unexpected timer at an initiator: {timer:?}"),
         }
     }
 
@@ -200,9 +200,9 @@ impl World {
                 call,
                 reply: Reply::Joined(answer),
                 ..
-            } if self.initiators[place].call == call => self.joined(place, answer),
+            } if self.initiators[place].call == call => self.handle_join_reply(place, answer),
             Message::Answered { .. } | Message::Replied { .. } => {}
-            other => unreachable!("no initiator is sent {other:?}"),
+            other => unreachable!("unexpected message to an initiator: {other:?}"),
         }
     }
 
@@ -212,7 +212,7 @@ impl World {
         }
         match answer {
             CoordinatorReply::Registered(_) | CoordinatorReply::Inquired(_) => {
-                unreachable!("no initiator receives {answer:?}")
+                unreachable!("unexpected reply to an initiator: {answer:?}")
             }
             CoordinatorReply::Decided(transaction, decision) => {
                 let conclusion = if decision.is_commit() {
@@ -222,13 +222,13 @@ impl World {
                 };
                 self.conclude(place, transaction, conclusion);
             }
-            CoordinatorReply::Begun(at) => self.begun(place, at),
+            CoordinatorReply::Begun(at) => self.handle_begin_reply(place, at),
             CoordinatorReply::Undecided => self.conclude_own(place, Conclusion::Undecided),
-            CoordinatorReply::Refused(why) => self.failed(place, Some(why)),
+            CoordinatorReply::Refused(why) => self.handle_failed_attempt(place, Some(why)),
         }
     }
 
-    fn begun(&mut self, place: usize, at: unanimo_core::Timestamp) {
+    fn handle_begin_reply(&mut self, place: usize, at: unanimo_core::Timestamp) {
         let work = self.work(place);
         if self.initiators[place].stage != Stage::Beginning {
             return;
@@ -244,7 +244,7 @@ impl World {
         self.attempt(place);
     }
 
-    fn joined(&mut self, place: usize, answer: Option<(Generation, JoinAnswer)>) {
+    fn handle_join_reply(&mut self, place: usize, answer: Option<(Generation, JoinAnswer)>) {
         let work = self.work(place);
         let RequestKind::Interactive { moves, aborts } = &work.want else {
             return;
@@ -277,7 +277,7 @@ impl World {
     }
 
     /// Handles a failed attempt. `why` is None if there was no reply.
-    fn failed(&mut self, place: usize, why: Option<RefusalReason>) {
+    fn handle_failed_attempt(&mut self, place: usize, why: Option<RefusalReason>) {
         let initiator = &mut self.initiators[place];
         if initiator.is_idle() {
             return;
@@ -337,7 +337,7 @@ impl World {
             self.watch.sometimes(Sometimes::InteractiveCommitted);
         }
         let since = self.initiators[place].since;
-        self.watch.happened(&Event::Concluded {
+        self.watch.record_event(&Event::Concluded {
             initiator: Node::Initiator(place as u16),
             since,
             transaction,
@@ -410,7 +410,7 @@ fn conclusion_from(earlier: EarlierCall, may_have_started: bool, why: Option<Ref
     };
     match (CallEnd::of(earlier, may_have_started, refusal), why) {
         (CallEnd::Refused, Some(why)) => Conclusion::Refused(why),
-        (CallEnd::Refused, None) => unreachable!("nothing was refused"),
+        (CallEnd::Refused, None) => unreachable!("call ended as refused without a refusal reason"),
         (CallEnd::NotStarted, _) => Conclusion::NotStarted,
         (CallEnd::Expired, _) => Conclusion::Expired,
         (CallEnd::Unknown, Some(RefusalReason::Premature)) if !may_have_started => Conclusion::Premature,

@@ -116,7 +116,7 @@ impl From<Refusal> for RefusalReason {
             Refusal::TimeUnknown => Self::NoLeader,
             Refusal::UnknownParticipant { .. } => Self::UnknownParticipant,
             Refusal::NotAllowed(_) | Refusal::Lost { .. } => {
-                unreachable!("requests are small, and no cluster replaces another: {refusal:?}")
+                unreachable!("refusal that the simulation does not model: {refusal:?}")
             }
         }
     }

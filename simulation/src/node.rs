@@ -37,7 +37,7 @@ impl FromStr for Node {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let bad = || format!("{text:?} is no node: use c1, p1 or i1");
+        let bad = || format!("invalid node {text:?}: use c1, p1 or i1");
         let (kind, number) = text.split_at_checked(1).ok_or_else(bad)?;
         let number: u16 = number.parse().map_err(|_| bad())?;
         let place = number.checked_sub(1).ok_or_else(bad)?;
@@ -55,7 +55,7 @@ impl FromStr for Node {
 pub(crate) fn participant_id(place: usize) -> ParticipantId {
     match ParticipantId::new(&format!("p{}", place + 1)) {
         Ok(id) => id,
-        Err(error) => unreachable!("a letter and a number are a name: {error}"),
+        Err(error) => unreachable!("generated participant name is invalid: {error}"),
     }
 }
 

@@ -79,12 +79,12 @@ impl Watch {
         }
     }
 
-    pub(crate) fn happened(&mut self, event: &Event<'_>) {
+    pub(crate) fn record_event(&mut self, event: &Event<'_>) {
         if self.broken.is_some() {
             return;
         }
         self.write(event);
-        if let Some(shown) = self.history.shows(event) {
+        if let Some(shown) = self.history.coverage_of(event) {
             self.counters.count(shown);
         }
         if matches!(event, Event::Crashed { left: Some(left), .. } if left.lost > 0) {
@@ -108,7 +108,7 @@ impl Watch {
 
     pub(crate) fn alarm(&mut self, node: Node, transaction: TransactionId, what: &impl fmt::Display) {
         let what = what.to_string();
-        self.happened(&Event::Alarm {
+        self.record_event(&Event::Alarm {
             node,
             transaction,
             what,

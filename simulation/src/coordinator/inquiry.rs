@@ -11,7 +11,7 @@ use crate::world::World;
 
 impl World {
     /// Answers inquiries, each branch separately.
-    pub(super) fn inquired(
+    pub(super) fn answer_inquiries(
         &mut self,
         place: usize,
         questions: &[BranchInquiry],
@@ -49,7 +49,7 @@ impl World {
             return;
         }
         let (transaction, request_hash) = (question.transaction, question.request_hash);
-        self.watch.happened(&Event::Adopted {
+        self.watch.record_event(&Event::Adopted {
             node: Node::Coordinator(place as u8),
             transaction,
             request_hash,

@@ -39,7 +39,7 @@ impl World {
         }
         driver.time.lead(term, monotonic);
         let node = Node::Coordinator(place as u8);
-        self.watch.happened(&Event::Ready { node, term });
+        self.watch.record_event(&Event::Ready { node, term });
         self.wait(node, 1, Timer::Tick { term });
         self.sweep(place, term);
     }
@@ -53,7 +53,7 @@ impl World {
         }
         let runs = std::mem::take(&mut driver.runs);
         let node = Node::Coordinator(place as u8);
-        self.watch.happened(&Event::Unready { node, why });
+        self.watch.record_event(&Event::Unready { node, why });
         for (caller, _) in runs.into_values().flat_map(|run| run.waiting) {
             self.refuse(place, &caller, RefusalReason::Unknown);
         }

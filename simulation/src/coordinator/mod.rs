@@ -36,7 +36,7 @@ impl World {
             self.watch.sometimes(Sometimes::EntriesAppliedAgain);
         }
         let (node, left, lost) = (Node::Coordinator(place as u8), None, replica.crash(keep));
-        self.watch.happened(&Event::Crashed { node, left, lost });
+        self.watch.record_event(&Event::Crashed { node, left, lost });
     }
 
     /// The monotonic clock of a node.
@@ -57,14 +57,14 @@ impl World {
             Timer::Tick { term } => self.tick(place, term),
             Timer::Deadline { run } => self.deadline_passed(place, run),
             Timer::Retry { run } => self.make_calls(place, run),
-            _ => unreachable!("no coordinator waits for {timer:?}"),
+            _ => unreachable!("unexpected timer at a coordinator: {timer:?}"),
         }
     }
 
     pub(crate) fn coordinator_receives(&mut self, place: usize, sender: Sender, message: Message) {
         match message {
             Message::Call { call, ask } => {
-                self.asked(place, Caller { sender, call, ask }, Freshness::Applied);
+                self.handle_request(place, Caller { sender, call, ask }, Freshness::Applied);
             }
             Message::Replied {
                 transaction,
@@ -73,12 +73,12 @@ impl World {
                 ..
             } => {
                 if let Node::Participant(member) = sender.node {
-                    self.replied(place, member, (transaction, request_hash), reply);
+                    self.handle_member_reply(place, member, (transaction, request_hash), reply);
                 }
             }
             Message::Log(message) => self.receive_log_message(place, sender, message),
             Message::Answered { .. } | Message::Input { .. } => {
-                unreachable!("no coordinator is sent {message:?}")
+                unreachable!("unexpected message to a coordinator: {message:?}")
             }
         }
     }
@@ -89,11 +89,11 @@ impl World {
             (Continuation::Ready { term }, LogResult::Confirmed) => self.ready(place, term),
             (Continuation::Ready { .. }, _) => self.coordinators[place].driver.becomes_ready = false,
             (Continuation::Asked(caller), LogResult::Confirmed) => {
-                self.asked(place, caller, Freshness::Confirmed);
+                self.handle_request(place, caller, Freshness::Confirmed);
             }
             (Continuation::Asked(caller), _) => self.refuse(place, &caller, RefusalReason::NoLeader),
             (Continuation::Recorded(caller) | Continuation::Starts(caller), passed) => {
-                self.recorded(place, caller, passed);
+                self.finish_proposal(place, caller, passed);
             }
             (Continuation::Run(run), passed) => self.run_recorded(place, run, passed),
         }

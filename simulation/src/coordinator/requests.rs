@@ -33,8 +33,8 @@ impl RequestStep {
 }
 
 impl World {
-    pub(super) fn asked(&mut self, place: usize, caller: Caller, freshness: Freshness) {
-        let next = self.consider(place, &caller, freshness);
+    pub(super) fn handle_request(&mut self, place: usize, caller: Caller, freshness: Freshness) {
+        let next = self.plan_request(place, &caller, freshness);
         self.proceed(place, caller, next);
     }
 
@@ -54,7 +54,7 @@ impl World {
         }
     }
 
-    fn consider(
+    fn plan_request(
         &mut self,
         place: usize,
         caller: &Caller,
@@ -71,7 +71,7 @@ impl World {
                     OutcomeStep::Undecided => RequestStep::Answer(CoordinatorReply::Undecided),
                 }
             }
-            Ask::Inquire(questions) => self.inquired(place, questions, freshness),
+            Ask::Inquire(questions) => self.answer_inquiries(place, questions, freshness),
             _ if !is_ready => return Err(RefusalReason::NoLeader),
             Ask::Submit {
                 transaction,
@@ -86,7 +86,7 @@ impl World {
                 let named = (&key, client.as_ref());
                 match bind_key(&self.rules(place), named, *transaction, request, freshness)? {
                     KeyStep::Bound(binding) => {
-                        self.bound(place, &binding, (*transaction, request), freshness)?
+                        self.run_bound_transaction(place, &binding, (*transaction, request), freshness)?
                     }
                     KeyStep::ReadBarrier => RequestStep::ReadBarrier,
                     KeyStep::Bind { starts: true, .. } if !self.has_capacity(place) => {
@@ -122,7 +122,7 @@ impl World {
     }
 
     /// Answers a request with the result of its proposal.
-    pub(super) fn recorded(&mut self, place: usize, caller: Caller, passed: LogResult) {
+    pub(super) fn finish_proposal(&mut self, place: usize, caller: Caller, passed: LogResult) {
         let LogResult::Applied(applied) = passed else {
             return self.refuse(place, &caller, RefusalReason::Unknown);
         };
@@ -132,7 +132,7 @@ impl World {
                     transaction, request, ..
                 },
                 CommandResult::Bound(binding),
-            ) => self.bound(place, &binding, (*transaction, request), Freshness::Applied),
+            ) => self.run_bound_transaction(place, &binding, (*transaction, request), Freshness::Applied),
             (Ask::Abort { transaction, .. }, CommandResult::Decided(record)) => {
                 let decision = record.decision.clone();
                 self.resume(place, *transaction, record);
@@ -154,7 +154,7 @@ impl World {
     }
 
     /// Runs the transaction that the key is bound to.
-    fn bound(
+    fn run_bound_transaction(
         &mut self,
         place: usize,
         binding: &Binding,
@@ -218,6 +218,6 @@ impl World {
     pub(super) fn report_load(&mut self, place: usize) {
         let (count, limit) = (self.coordinators[place].in_flight(), self.knobs.in_flight);
         let node = Node::Coordinator(place as u8);
-        self.watch.happened(&Event::Load { node, count, limit });
+        self.watch.record_event(&Event::Load { node, count, limit });
     }
 }

@@ -40,7 +40,7 @@ impl World {
         let Ok(known) = replica.table.horizon();
         if let Some(horizon) = driver.time.advance(&clocks, known, window, monotonic) {
             let (time, is_first) = (horizon.time, known.time == Timestamp::default());
-            self.watch.happened(&Event::TimeRead { time, is_first });
+            self.watch.record_event(&Event::TimeRead { time, is_first });
             self.propose(place, Some(Command::Advance(horizon)), None);
         }
         self.drop_expired(place);

@@ -35,7 +35,7 @@ impl World {
         (transaction, effects): (Transaction, Vec<TransactionEffect>),
     ) {
         let (node, id) = (Node::Coordinator(place as u8), transaction.id());
-        self.watch.happened(&Event::TransactionMoved {
+        self.watch.record_event(&Event::TransactionMoved {
             node,
             transaction: id,
             request_hash: transaction.request_hash(),
@@ -121,7 +121,7 @@ impl World {
         let effects = found.transaction.step(input, now);
         let to = found.transaction.phase();
         if std::mem::discriminant(&from) != std::mem::discriminant(to) {
-            self.watch.happened(&Event::TransactionMoved {
+            self.watch.record_event(&Event::TransactionMoved {
                 node: Node::Coordinator(place as u8),
                 transaction: run.0,
                 request_hash: found.transaction.request_hash(),
@@ -267,7 +267,7 @@ impl World {
     pub(super) fn deadline_passed(&mut self, place: usize, run: RunId) {
         let found = self.coordinators[place].driver.run(run);
         if found.is_some_and(|run| run.is_preparing()) {
-            self.watch.happened(&Event::DeadlineFired {
+            self.watch.record_event(&Event::DeadlineFired {
                 node: Node::Coordinator(place as u8),
                 transaction: run.0,
                 voting: self.knobs.voting_ms * MS,
@@ -278,7 +278,7 @@ impl World {
     }
 
     /// A member has replied to a call.
-    pub(super) fn replied(
+    pub(super) fn handle_member_reply(
         &mut self,
         place: usize,
         member: u8,
@@ -298,7 +298,7 @@ impl World {
                 if is_preparing
                     && other_generation(&node.replica.table, &participant, witness) == Ok(None) =>
             {
-                self.watch.happened(&Event::VoteReached {
+                self.watch.record_event(&Event::VoteReached {
                     node: Node::Coordinator(place as u8),
                     at: member,
                     transaction: id,

@@ -32,7 +32,7 @@ impl fmt::Display for Line<'_> {
         let p = |at: &u8| Node::Participant(*at);
         match self.event {
             Event::FaultInjected(fault_kind) => write!(f, "*** {fault_kind}"),
-            Event::FaultEnded(node) => write!(f, "*** mended: {node}"),
+            Event::FaultEnded(node) => write!(f, "*** fault ended: {node}"),
             Event::FaultsStopped => f.write_str("*** the faults stop"),
             Event::AtRest => f.write_str("*** everything is at rest"),
             Event::Crashed { node, left, lost } => match left {
@@ -100,7 +100,7 @@ impl fmt::Display for Line<'_> {
                         write!(
                             f,
                             ": table holds {} {}",
-                            r_of(names, entry, record),
+                            request_name(names, entry, record),
                             record.decision
                         )
                     }
@@ -218,7 +218,7 @@ impl fmt::Display for Line<'_> {
                 expected,
             } => write!(f, "{} has {balance}, expected {expected}", p(at)),
             Event::Differs { node } => write!(f, "{node}: its table differs"),
-            Event::Stuck { what } => write!(f, "the faults have stopped and still {what}"),
+            Event::Stuck { what } => write!(f, "no progress after the faults stopped: {what}"),
             Event::Concluded {
                 initiator,
                 transaction,
@@ -229,7 +229,7 @@ impl fmt::Display for Line<'_> {
     }
 }
 
-fn r_of(names: &Names, entry: &Entry, record: &DecisionRecord) -> String {
+fn request_name(names: &Names, entry: &Entry, record: &DecisionRecord) -> String {
     match &entry.command {
         Some(Command::Decide(proposal)) => names.request(proposal.transaction, record.request_hash),
         _ => String::new(),

@@ -39,13 +39,13 @@ impl Invariant for RetentionWindow {
             }
             Event::Forgotten { transaction, record } => {
                 if !history.is_closed(*transaction) {
-                    return Err("the transaction is not closed".to_owned());
+                    return Err("decision forgotten before the transaction was closed".to_owned());
                 }
                 let kept = history.time.since(record.recorded);
                 if kept < history.window {
                     let window = history.window;
                     return Err(format!(
-                        "the decision was recorded {kept:?} ago, and the window is {window:?}"
+                        "decision forgotten {kept:?} after it was recorded, within the retention window of {window:?}"
                     ));
                 }
                 if !record.decision.is_commit() {
@@ -57,7 +57,9 @@ impl Invariant for RetentionWindow {
                         .said_yes
                         .contains(&(at, *transaction, record.request_hash));
                     if promised && !history.ever_committed.contains(&(at, *transaction)) {
-                        return Err(format!("{member} promised, and the commit is not on its disk"));
+                        return Err(format!(
+                            "decision forgotten before the commit is durable at {member}"
+                        ));
                     }
                 }
                 Ok(())
@@ -118,7 +120,7 @@ impl RetentionWindow {
             let passed_ms = (now - read) / 1000;
             if passed_ms + window_ms / DRIFT + SLACK_MS < window_ms {
                 return Err(format!(
-                    "{time} is closed {passed_ms} ms after it was read, and the window is {window_ms} ms"
+                    "watermark passed {time} only {passed_ms} ms after that time was read, within the retention window of {window_ms} ms"
                 ));
             }
         }
@@ -138,6 +140,8 @@ fn keeps_the_window(window: Duration, horizon: &Horizon) -> Verdict {
     if kept_ms >= window_ms + window_ms / CATCH_UP_DIVISOR {
         Ok(())
     } else {
-        Err(format!("{kept_ms} ms are kept, and the window is {window_ms} ms"))
+        Err(format!(
+            "watermark lags by {kept_ms} ms, less than the retention window of {window_ms} ms plus its margin"
+        ))
     }
 }

@@ -15,7 +15,7 @@ impl Invariant for DecideBeforeSpeak {
 
     fn observe(&mut self, history: &History, event: &Event<'_>, _: Time) -> Verdict {
         match event {
-            Event::Sent { message, .. } => sent(history, message),
+            Event::Sent { message, .. } => check_message(history, message),
             // The reply goes to the generation that inquired. A generation that runs from an old copy is exempt: it may inquire about a
             // branch whose acknowledged outcome the copy lacks, and the cluster refuses it later anyway.
             Event::Delivered {
@@ -26,13 +26,13 @@ impl Invariant for DecideBeforeSpeak {
                         ..
                     },
                 ..
-            } if !history.runs_from_a_copy(*to) => answered(history, answers),
+            } if !history.runs_from_a_copy(*to) => check_inquiry_answers(history, answers),
             _ => Ok(()),
         }
     }
 }
 
-fn sent(history: &History, message: &Message) -> Verdict {
+fn check_message(history: &History, message: &Message) -> Verdict {
     match message {
         Message::Input {
             transaction,
@@ -47,9 +47,9 @@ fn sent(history: &History, message: &Message) -> Verdict {
             answer: CoordinatorReply::Decided(transaction, decision),
             ..
         } => match history.decided.get(transaction) {
-            None => Err("the table holds nothing yet".to_owned()),
+            None => Err("outcome sent before the decision was recorded".to_owned()),
             Some(decided) if decided.record.decision.is_commit() != decision.is_commit() => {
-                Err("the table holds the opposite".to_owned())
+                Err("outcome contradicts the recorded decision".to_owned())
             }
             Some(_) => Ok(()),
         },
@@ -57,7 +57,10 @@ fn sent(history: &History, message: &Message) -> Verdict {
     }
 }
 
-fn answered(history: &History, answers: &[(TransactionId, RequestHash, InquiryAnswer)]) -> Verdict {
+fn check_inquiry_answers(
+    history: &History,
+    answers: &[(TransactionId, RequestHash, InquiryAnswer)],
+) -> Verdict {
     for (transaction, request_hash, answer) in answers {
         let InquiryAnswer::Decided(decision) = answer else {
             continue;
@@ -76,7 +79,7 @@ fn answered(history: &History, answers: &[(TransactionId, RequestHash, InquiryAn
 fn check_outcome(history: &History, transaction: TransactionId, hash: RequestHash, commit: bool) -> Verdict {
     match history.commits(transaction, hash) {
         Some(decided) if decided == commit => Ok(()),
-        Some(_) => Err("the table holds the opposite".to_owned()),
-        None => Err("the table holds nothing yet".to_owned()),
+        Some(_) => Err("outcome contradicts the recorded decision".to_owned()),
+        None => Err("outcome sent before the decision was recorded".to_owned()),
     }
 }

@@ -65,7 +65,7 @@ impl Invariant for Definite {
                 message: Message::Call { ask, .. },
                 ..
             } => {
-                self.asked(*from, ask, now);
+                self.record_call(*from, ask, now);
                 Ok(())
             }
             Event::Sent {
@@ -127,7 +127,7 @@ impl Invariant for Definite {
                     (*transaction, *request_hash),
                     conclusion,
                 )?;
-                self.concluded(history, *initiator, *since, conclusion)
+                self.check_conclusion(history, *initiator, *since, conclusion)
             }
             _ => Ok(()),
         }
@@ -135,7 +135,7 @@ impl Invariant for Definite {
 }
 
 impl Definite {
-    fn asked(&mut self, initiator: Node, ask: &Ask, now: Time) {
+    fn record_call(&mut self, initiator: Node, ask: &Ask, now: Time) {
         let (transaction, request_hash, key) = match ask {
             Ask::Submit {
                 transaction,
@@ -212,7 +212,7 @@ impl Definite {
     }
 
     /// Records and checks the result of an initiator.
-    fn concluded(
+    fn check_conclusion(
         &mut self,
         history: &History,
         initiator: Node,
@@ -263,9 +263,11 @@ impl Definite {
         });
         match (conclusion, commits) {
             (Conclusion::Committed, Some(true)) | (Conclusion::Aborted, Some(false)) => Ok(()),
-            (Conclusion::Committed | Conclusion::Aborted, None) => Err("nothing is decided".to_owned()),
+            (Conclusion::Committed | Conclusion::Aborted, None) => {
+                Err("outcome reported without a recorded decision".to_owned())
+            }
             (Conclusion::Committed | Conclusion::Aborted, Some(_)) => {
-                Err("the opposite is decided".to_owned())
+                Err("reported outcome contradicts the recorded decision".to_owned())
             }
             (Conclusion::Refused(RefusalReason::Mismatch), Some(true)) => {
                 // Until the id of the request is closed, the cluster may refuse the request because its key is bound to another one.
@@ -273,15 +275,15 @@ impl Definite {
                 if submission.is_some_and(|submission| submission.key.is_some() && !submission.was_closed) {
                     return Ok(());
                 }
-                Err("its own request is committed".to_owned())
+                Err("committed request refused as a mismatch".to_owned())
             }
             (Conclusion::Undecided, Some(_)) if decided.is_some_and(|decided| decided.at < since) => {
-                Err("it was decided before the query started".to_owned())
+                Err("stale read: reported as undecided, but decided before the query started".to_owned())
             }
             (Conclusion::Expired | Conclusion::Refused(RefusalReason::Expired), _)
                 if !self.is_closed(history, initiator, transaction) =>
             {
-                Err("the transaction is not closed".to_owned())
+                Err("reported as expired, but the transaction is not closed".to_owned())
             }
             (
                 Conclusion::Refused(_)

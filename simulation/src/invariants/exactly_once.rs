@@ -23,12 +23,12 @@ impl Invariant for ExactlyOnce {
         if let Some((at, transaction, request_hash, reply)) = event.sent_reply() {
             let asked = (at, transaction, request_hash);
             return match reply {
-                Reply::Voted(vote, _) => self.voted(history, asked, vote),
+                Reply::Voted(vote, _) => self.check_vote(history, asked, vote),
                 Reply::Acknowledged(Some(_))
                     if history.said_yes.contains(&asked)
                         && !history.committed.contains_key(&(at, transaction)) =>
                 {
-                    Err("the commit is not on disk".to_owned())
+                    Err("commit acknowledged before sync".to_owned())
                 }
                 _ => Ok(()),
             };
@@ -39,7 +39,7 @@ impl Invariant for ExactlyOnce {
                 repeated: true,
                 changed: true,
                 ..
-            } => Err("the effect happened twice".to_owned()),
+            } => Err("effect applied twice".to_owned()),
             // The restored disk may lack Prepared records that the replaced disk had.
             Event::DiskReplaced {
                 node: Node::Participant(replaced),
@@ -54,11 +54,16 @@ impl Invariant for ExactlyOnce {
 }
 
 impl ExactlyOnce {
-    fn voted(&mut self, history: &History, asked: (u8, TransactionId, RequestHash), vote: &Vote) -> Verdict {
+    fn check_vote(
+        &mut self,
+        history: &History,
+        asked: (u8, TransactionId, RequestHash),
+        vote: &Vote,
+    ) -> Verdict {
         let decided_abort = history.commits(asked.1, asked.2) == Some(false) || history.is_closed(asked.1);
         match (self.votes.insert(asked, vote.clone()), vote) {
             (Some(Vote::Yes), Vote::No { .. } | Vote::ReadOnly) if !decided_abort => {
-                Err("the member voted Yes before, and no Abort is decided".to_owned())
+                Err("member retracted its Yes without an Abort decision".to_owned())
             }
             _ => Ok(()),
         }

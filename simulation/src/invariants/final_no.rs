@@ -49,7 +49,7 @@ impl Invariant for FinalNo {
                     self.received.remove(&run);
                 }
                 if commits && self.received.contains(&run) {
-                    return Err("a member has voted No, and a Commit is proposed".to_owned());
+                    return Err("Commit proposed after a No vote".to_owned());
                 }
                 Ok(())
             }

@@ -184,7 +184,7 @@ impl History {
     }
 
     /// The coverage counter that this event increments, given the earlier events.
-    pub(crate) fn shows(&self, event: &Event<'_>) -> Option<Sometimes> {
+    pub(crate) fn coverage_of(&self, event: &Event<'_>) -> Option<Sometimes> {
         if let Some((at, transaction, request_hash, reply)) = event.sent_reply() {
             return match reply {
                 Reply::Voted(Vote::Yes, _) if self.said_yes.contains(&(at, transaction, request_hash)) => {

@@ -28,7 +28,7 @@ impl Invariant for Log {
                     return Err("two leaders in one term".to_owned());
                 }
                 if !complete {
-                    return Err("a leader that does not have everything that is committed".to_owned());
+                    return Err("elected leader lacks committed entries".to_owned());
                 }
                 Ok(())
             }
@@ -38,22 +38,22 @@ impl Invariant for Log {
                 first,
                 safe,
                 ..
-            } => self.applied(*index, entry, *first, *safe),
+            } => self.check_applied_entry(*index, entry, *first, *safe),
             Event::Truncated { committed: true, .. } => Err("a committed entry is dropped".to_owned()),
-            Event::Differs { .. } => Err("replicas that have applied the same differ".to_owned()),
+            Event::Differs { .. } => Err("replicas diverge after applying the same entries".to_owned()),
             _ => Ok(()),
         }
     }
 }
 
 impl Log {
-    fn applied(&mut self, index: u64, entry: &Entry, first: bool, safe: bool) -> Verdict {
+    fn check_applied_entry(&mut self, index: u64, entry: &Entry, first: bool, safe: bool) -> Verdict {
         let place = std::ptr::from_ref(entry).addr();
         if !first {
             let known = self.committed.get(index as usize - 1);
             return match known {
                 Some(known) if *known == place => Ok(()),
-                _ => Err("another entry was applied there before".to_owned()),
+                _ => Err("different entries applied at the same log index".to_owned()),
             };
         }
         assert_eq!(

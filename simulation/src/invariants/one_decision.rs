@@ -31,7 +31,7 @@ impl Invariant for OneDecision {
         if (&record.decision, record.request_hash) == (&first.decision, first.request_hash) {
             Ok(())
         } else {
-            Err(format!("the first decision was {}", first.decision))
+            Err(format!("decision changed: the first was {}", first.decision))
         }
     }
 }

@@ -19,7 +19,7 @@ impl Invariant for Promise {
         if let Some((at, transaction, hash, Reply::Voted(Vote::Yes, _))) = event.sent_reply()
             && !history.has_promised(at, transaction, hash)
         {
-            return Err("no promise that names all members is on disk".to_owned());
+            return Err("Yes sent without a durable Prepared record that names all members".to_owned());
         }
         match event {
             Event::Serving {

@@ -51,9 +51,10 @@ impl Invariant for RegisteredMembers {
                         answer: CoordinatorReply::Refused(RefusalReason::UnknownParticipant),
                     },
                 ..
-            } if !self.early.contains(call) => {
-                Err("every member had registered before the call was made".to_owned())
-            }
+            } if !self.early.contains(call) => Err(
+                "call refused for an unknown participant, although every member had registered before it"
+                    .to_owned(),
+            ),
             _ => Ok(()),
         }
     }

@@ -141,9 +141,10 @@ impl Silence {
         match refused {
             // `NoLeader` means that the participant is still recovering.
             None | Some(RefusalReason::NoLeader) => Ok(()),
-            Some(why) if promised && undecided => {
-                Err(format!("p{} refuses what it has promised: {why}", at + 1))
-            }
+            Some(why) if promised && undecided => Err(format!(
+                "p{} refused a call for a branch that it has promised: {why}",
+                at + 1
+            )),
             Some(_) => Ok(()),
         }
     }

@@ -65,7 +65,7 @@ impl Invariant for Takeover {
                 to,
             } => match to {
                 TransactionPhase::Preparing { .. } => {
-                    self.collects((*node, *transaction), *request_hash, from.is_none(), now);
+                    self.record_voting_start((*node, *transaction), *request_hash, from.is_none(), now);
                 }
                 _ => {
                     if let Some(run) = self.runs.get_mut(&(*node, *transaction)) {
@@ -180,7 +180,13 @@ impl Invariant for Takeover {
 }
 
 impl Takeover {
-    fn collects(&mut self, place: (Node, TransactionId), request_hash: RequestHash, is_new: bool, now: Time) {
+    fn record_voting_start(
+        &mut self,
+        place: (Node, TransactionId),
+        request_hash: RequestHash,
+        is_new: bool,
+        now: Time,
+    ) {
         let since = match self.runs.get(&place) {
             Some(run) if !is_new => run.since,
             _ => now,

@@ -46,7 +46,9 @@ impl Invariant for SlowTime {
         if gained_ms <= passed_ms + passed_ms / CATCH_UP_DIVISOR + passed_ms / DRIFT + SLACK_MS {
             Ok(())
         } else {
-            Err(format!("{gained_ms} ms were recorded in {passed_ms} ms"))
+            Err(format!(
+                "cluster time ran too fast: it advanced by {gained_ms} ms in {passed_ms} ms"
+            ))
         }
     }
 }

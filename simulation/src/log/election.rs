@@ -94,7 +94,7 @@ impl World {
         let term = replica.term;
         let Role::Leader(leading) = role else { return };
         let node = Self::node(place);
-        self.watch.happened(&Event::Resigned { node, term });
+        self.watch.record_event(&Event::Resigned { node, term });
         self.clear_readiness(place, why);
         for then in leading.waiting.into_values() {
             self.run_continuation(place, then, LogResult::Unknown);
@@ -105,7 +105,7 @@ impl World {
         }
     }
 
-    pub(super) fn vote_asked(&mut self, place: usize, sender: Sender, term: u64, last: (u64, u64)) {
+    pub(super) fn handle_vote_request(&mut self, place: usize, sender: Sender, term: u64, last: (u64, u64)) {
         self.adopt_term(place, term);
         let Node::Coordinator(candidate) = sender.node else {
             return;
@@ -129,7 +129,7 @@ impl World {
         self.reply(Self::node(place), sender, vote);
     }
 
-    pub(super) fn vote_given(&mut self, place: usize, from: Node, term: u64, granted: bool) {
+    pub(super) fn handle_vote_reply(&mut self, place: usize, from: Node, term: u64, granted: bool) {
         self.adopt_term(place, term);
         let Node::Coordinator(voter) = from else { return };
         let count = self.coordinators.len();
@@ -174,7 +174,7 @@ impl World {
             }
         };
         let node = Self::node(place);
-        self.watch.happened(&Event::Elected {
+        self.watch.record_event(&Event::Elected {
             node,
             term,
             last_index,

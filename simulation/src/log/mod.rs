@@ -28,8 +28,8 @@ impl World {
     pub(crate) fn receive_log_message(&mut self, place: usize, sender: Sender, message: LogMessage) {
         let from = sender.node;
         match message {
-            LogMessage::VoteAsked { term, last } => self.vote_asked(place, sender, term, last),
-            LogMessage::VoteGiven { term, granted } => self.vote_given(place, from, term, granted),
+            LogMessage::VoteAsked { term, last } => self.handle_vote_request(place, sender, term, last),
+            LogMessage::VoteGiven { term, granted } => self.handle_vote_reply(place, from, term, granted),
             LogMessage::Append(append) => self.receive_append(place, from, append),
             LogMessage::Appended { term, round, matched } => {
                 self.receive_appended(place, from, term, round, matched);

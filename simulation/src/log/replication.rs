@@ -264,7 +264,7 @@ impl World {
         if let Some((entries, committed)) = dropped {
             let node = Node::Coordinator(place as u8);
             self.watch.sometimes(Sometimes::ProposalLostWithItsLeader);
-            self.watch.happened(&Event::Truncated {
+            self.watch.record_event(&Event::Truncated {
                 node,
                 entries,
                 committed,
@@ -321,7 +321,7 @@ impl World {
             replica.install(snapshot);
             let node = Node::Coordinator(place as u8);
             self.watch.sometimes(Sometimes::SnapshotInstalled);
-            self.watch.happened(&Event::Installed { node, index });
+            self.watch.record_event(&Event::Installed { node, index });
         } else {
             replica.verified = replica.verified.max(index.min(replica.commit));
         }
@@ -442,7 +442,7 @@ impl World {
         };
         let before: Vec<_> = touched.into_iter().filter_map(record).collect();
         let applied = entry.command.as_ref().map(|command| replica.table.apply(command));
-        self.watch.happened(&Event::Applied {
+        self.watch.record_event(&Event::Applied {
             node,
             index,
             entry: &entry,
@@ -466,7 +466,7 @@ impl World {
                     .contains_key(transaction)
                 {
                     self.count_forgotten(record);
-                    self.watch.happened(&Event::Forgotten {
+                    self.watch.record_event(&Event::Forgotten {
                         transaction: *transaction,
                         record,
                     });

@@ -23,7 +23,7 @@ impl World {
             watermark,
         } = message
         else {
-            unreachable!("no participant is sent {message:?}")
+            unreachable!("unexpected message to a participant: {message:?}")
         };
         let now = self.wall_clock(Node::Participant(place as u8));
         let participant = &mut self.participants[place];
@@ -89,7 +89,7 @@ impl World {
         let effects = entry.branch.advance(input, now);
         let only_read = !had_only_read && entry.branch.is_read_only();
         let (to, expires) = (entry.branch.phase().clone(), entry.branch.join_deadline());
-        self.moved(place, transaction, &from, &to);
+        self.record_phase_change(place, transaction, &from, &to);
         if let Some(deadline) = expires.filter(|_| joins) {
             let left = deadline.since(now).as_micros() as u64;
             self.wait(me, left, Timer::JoinExpires { transaction });
@@ -109,12 +109,18 @@ impl World {
         }
     }
 
-    fn moved(&mut self, place: usize, transaction: TransactionId, from: &BranchPhase, to: &BranchPhase) {
+    fn record_phase_change(
+        &mut self,
+        place: usize,
+        transaction: TransactionId,
+        from: &BranchPhase,
+        to: &BranchPhase,
+    ) {
         if std::mem::discriminant(from) == std::mem::discriminant(to) {
             return;
         }
         let at = place as u8;
-        self.watch.happened(&Event::BranchMoved {
+        self.watch.record_event(&Event::BranchMoved {
             at,
             transaction,
             from,
@@ -130,7 +136,7 @@ impl World {
             (BranchPhase::Unknown, _) => {
                 let (count, limit) = (node.in_flight(), self.knobs.branches_in_flight);
                 let node = Node::Participant(at);
-                self.watch.happened(&Event::Load { node, count, limit });
+                self.watch.record_event(&Event::Load { node, count, limit });
             }
             _ => {}
         }

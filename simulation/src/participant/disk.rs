@@ -29,7 +29,7 @@ impl World {
             node.forced_upto = position;
         }
         if let Some(record) = node.disks.used.journal.record_at(position) {
-            self.watch.happened(&Event::Written {
+            self.watch.record_event(&Event::Written {
                 at: place as u8,
                 position,
                 record,
@@ -55,7 +55,7 @@ impl World {
         self.wait(me, duration, Timer::Synced { upto });
     }
 
-    pub(super) fn synced(&mut self, place: usize, upto: u64) {
+    pub(super) fn finish_sync(&mut self, place: usize, upto: u64) {
         let (at, me) = (place as u8, Node::Participant(place as u8));
         if self.sync_fails(me) {
             return;
@@ -65,11 +65,11 @@ impl World {
         let (before, journal) = (node.durable.state, &mut node.disks.used.journal);
         let from = journal.durable() + 1;
         journal.synced(upto);
-        self.watch.happened(&Event::Synced { at, upto });
+        self.watch.record_event(&Event::Synced { at, upto });
         let records = (from..=upto).filter_map(|position| Some((position, journal.record_at(position)?)));
         for (position, record) in records {
             node.durable.apply(Position(position), record);
-            self.watch.happened(&Event::OnDisk { at, position, record });
+            self.watch.record_event(&Event::OnDisk { at, position, record });
         }
         if self.crash_point(me) {
             return;

@@ -37,7 +37,7 @@ impl World {
         self.wait(Node::Participant(place as u8), INQUIRY_INTERVAL, Timer::Inquire);
     }
 
-    pub(super) fn question(&mut self, place: usize, transaction: TransactionId) {
+    pub(super) fn queue_inquiry(&mut self, place: usize, transaction: TransactionId) {
         let node = &mut self.participants[place];
         let entry = node.branches.get(&transaction);
         let promise = entry.and_then(|entry| entry.branch.in_doubt());
@@ -48,7 +48,7 @@ impl World {
         }));
     }
 
-    pub(super) fn answered(
+    pub(super) fn handle_inquiry_answers(
         &mut self,
         place: usize,
         answers: Vec<(TransactionId, RequestHash, InquiryAnswer)>,

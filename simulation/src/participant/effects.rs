@@ -23,7 +23,7 @@ impl World {
                 | BranchEffect::Abort { .. } => self.start_resource_call(place, id, effect),
                 BranchEffect::Record(record) => self.record(place, id, record),
                 BranchEffect::Note(record) => _ = self.write(place, record, false),
-                BranchEffect::Inquire => self.question(place, id),
+                BranchEffect::Inquire => self.queue_inquiry(place, id),
                 BranchEffect::Refuse(ref violation) => {
                     self.watch.alarm(node, id, violation);
                     self.answer(place, id, &effect);
@@ -106,7 +106,7 @@ impl World {
     /// Starts a call of the resource manager, which takes simulated time.
     fn start_resource_call(&mut self, place: usize, transaction: TransactionId, work: BranchEffect) {
         let (at, what) = (place as u8, ResourceCall::of(&work));
-        self.watch.happened(&Event::WorkBegan {
+        self.watch.record_event(&Event::WorkBegan {
             at,
             transaction,
             what,
@@ -143,7 +143,7 @@ impl World {
             }
         };
         let balance = bank.books.balance;
-        self.watch.happened(&Event::WorkDone {
+        self.watch.record_event(&Event::WorkDone {
             at: place as u8,
             transaction,
             what,

@@ -29,7 +29,7 @@ impl World {
 
     pub(super) fn forget_closed(&mut self, place: usize, closed: DurableWatermark) {
         let (at, below) = (place as u8, closed.below);
-        self.watch.happened(&Event::Closed { at, below });
+        self.watch.record_event(&Event::Closed { at, below });
         let node = &mut self.participants[place];
         node.branches
             .retain(|id, entry| *id >= below || !entry.branch.is_finished());

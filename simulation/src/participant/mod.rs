@@ -15,13 +15,13 @@ use crate::world::{Timer, World};
 impl World {
     pub(crate) fn participant_timer(&mut self, place: usize, timer: Timer) {
         match timer {
-            Timer::Synced { upto } => self.synced(place, upto),
+            Timer::Synced { upto } => self.finish_sync(place, upto),
             Timer::WorkDone { transaction, work } => self.work_done(place, transaction, *work),
             Timer::Register => self.register(place),
             Timer::Inquire => self.inquire(place),
             Timer::JoinExpires { transaction } => self.join_expires(place, transaction),
             Timer::Forget => self.forget(place),
-            _ => unreachable!("no participant waits for {timer:?}"),
+            _ => unreachable!("unexpected timer at a participant: {timer:?}"),
         }
     }
 
@@ -29,9 +29,9 @@ impl World {
         match message {
             Message::Answered { call, answer } => match answer {
                 CoordinatorReply::Inquired(answers) if self.participants[place].inquiry == call => {
-                    self.answered(place, answers);
+                    self.handle_inquiry_answers(place, answers);
                 }
-                CoordinatorReply::Registered(is_newest) => self.registered(place, is_newest),
+                CoordinatorReply::Registered(is_newest) => self.handle_registration_reply(place, is_newest),
                 // Registrations and inquiries are retried anyway.
                 _ => {}
             },

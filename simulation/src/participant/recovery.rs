@@ -38,7 +38,7 @@ impl World {
         let left = Some(disk.journal.crash(keep));
         disk.bank.crash();
         let (node, lost) = (Node::Participant(place as u8), 0);
-        self.watch.happened(&Event::Crashed { node, left, lost });
+        self.watch.record_event(&Event::Crashed { node, left, lost });
         self.show_disk(place, durable + 1);
     }
 
@@ -47,7 +47,7 @@ impl World {
         let at = place as u8;
         let records = self.participants[place].disks.used.journal.records();
         for (Position(position), record) in records.filter(|(position, _)| position.0 >= from) {
-            self.watch.happened(&Event::OnDisk { at, position, record });
+            self.watch.record_event(&Event::OnDisk { at, position, record });
         }
     }
 
@@ -65,7 +65,7 @@ impl World {
         let (at, disk) = (place as u8, &self.participants[place].disks.used);
         let end = if old { disk.journal.end() } else { 0 };
         let node = Node::Participant(at);
-        self.watch.happened(&Event::DiskReplaced { node, end, old });
+        self.watch.record_event(&Event::DiskReplaced { node, end, old });
         self.show_disk(place, 0);
     }
 
@@ -104,7 +104,7 @@ impl World {
             // Restores the holds of prepared branches before any traffic (R3).
             if let Some(redo) = recovered.redo_to_restore() {
                 bank.restore(transaction, redo);
-                self.watch.happened(&Event::Restored { at, transaction });
+                self.watch.record_event(&Event::Restored { at, transaction });
             }
             let promised_at = recovered.branch.in_doubt().map(|promise| {
                 node.in_doubt.recovered(transaction, promise.prepared_at, now);
@@ -140,7 +140,7 @@ impl World {
                 entry.branch.in_doubt().is_some() && !holds.contains_key(id)
             };
             let without_hold = node.branches.iter().find(lacks_hold).map(|(id, _)| *id);
-            self.watch.happened(&Event::Serving {
+            self.watch.record_event(&Event::Serving {
                 at,
                 generation,
                 without_hold,
@@ -151,7 +151,7 @@ impl World {
         if !node.is_registered && state.reach.position().is_none() {
             node.is_registered = true;
             node.disks.forget_newest();
-            self.watch.happened(&Event::Registered { at, generation });
+            self.watch.record_event(&Event::Registered { at, generation });
         }
         if let Some(closed) = state.closed.filter(|closed| before.closed != Some(*closed)) {
             self.forget_closed(place, closed);
@@ -172,7 +172,7 @@ impl World {
         }
     }
 
-    pub(super) fn registered(&mut self, place: usize, is_newest: bool) {
+    pub(super) fn handle_registration_reply(&mut self, place: usize, is_newest: bool) {
         let (me, node) = (Node::Participant(place as u8), &mut self.participants[place]);
         // After a refusal the participant registers again, with the current end of its journal.
         node.is_unlisted &= !is_newest;
@@ -188,7 +188,7 @@ impl World {
         // The participant runs from an old copy of its data, and stops. An operator restores the newest disk.
         let why = "its data is an old copy";
         self.watch.sometimes(Sometimes::OldCopyRefused);
-        self.watch.happened(&Event::Stopped { node: me, why });
+        self.watch.record_event(&Event::Stopped { node: me, why });
         self.crash(me, 100, 1000);
         if self.participants[place].disks.restore_newest() {
             self.disk_replaced(place, false);

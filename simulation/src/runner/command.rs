@@ -141,14 +141,14 @@ impl SimulateArguments {
 }
 
 impl MutantsArguments {
-    /// Hunts the mutants, one at a time, each in a process of its own: this program, called with [`SimulateArguments`]. The
-    /// exit code is 0 only if every mutant was found.
+    /// Tests the mutants, one at a time, each in a process of its own: this program, called with [`SimulateArguments`]. The
+    /// exit code is 0 only if every mutant was killed.
     ///
     /// # Errors
     ///
     /// For a build without planted bugs, or a process that cannot be started or ends without a report.
     pub fn run(&self) -> Result<ExitCode, Box<dyn std::error::Error>> {
-        let all_found = mutants::hunt(&self.only, self.seeds, self.json)?;
+        let all_found = mutants::test_mutants(&self.only, self.seeds, self.json)?;
         Ok(exit_code(all_found))
     }
 }

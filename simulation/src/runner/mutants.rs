@@ -17,7 +17,7 @@ pub(crate) fn plant(_: &str) -> Result<(), Box<dyn Error>> {
 }
 
 #[cfg(not(feature = "mutants"))]
-pub(crate) fn hunt(_: &[String], _: u64, _: bool) -> Result<bool, Box<dyn Error>> {
+pub(crate) fn test_mutants(_: &[String], _: u64, _: bool) -> Result<bool, Box<dyn Error>> {
     Err("this program was built without planted bugs; build it with --features mutants".into())
 }
 
@@ -26,14 +26,14 @@ pub(crate) fn hunt(_: &[String], _: u64, _: bool) -> Result<bool, Box<dyn Error>
 pub(crate) fn plant(name: &str) -> Result<(), Box<dyn Error>> {
     use unanimo_core::mutants::{Mutant, plant};
 
-    let mutant = Mutant::named(name).ok_or_else(|| format!("there is no mutant {name}"))?;
+    let mutant = Mutant::named(name).ok_or_else(|| format!("unknown mutant {name}"))?;
     plant(mutant);
     Ok(())
 }
 
-/// Hunts each of the named bugs, by default all, in a process of its own with at most `max_runs` runs. True if all were found.
+/// Tests each named mutant, by default all, in a process of its own with at most `max_runs` runs. True if all were killed.
 #[cfg(feature = "mutants")]
-pub(crate) fn hunt(only: &[String], max_runs: u64, is_json: bool) -> Result<bool, Box<dyn Error>> {
+pub(crate) fn test_mutants(only: &[String], max_runs: u64, is_json: bool) -> Result<bool, Box<dyn Error>> {
     use serde_json::json;
     use unanimo_core::mutants::Mutant;
 
@@ -43,7 +43,7 @@ pub(crate) fn hunt(only: &[String], max_runs: u64, is_json: bool) -> Result<bool
     let mut found = Vec::new();
     for name in chosen {
         let breaks = Mutant::named(name).map_or("", Mutant::breaks);
-        let (seeds, invariant) = hunt_one(name, max_runs)?;
+        let (seeds, invariant) = test_mutant(name, max_runs)?;
         if !is_json {
             println!(
                 "{name}: {} after {seeds} runs ({breaks})",
@@ -83,7 +83,7 @@ fn panic_in(said: &str) -> Option<(u64, String)> {
 
 /// The number of runs, and the violated rule; None if there was none.
 #[cfg(feature = "mutants")]
-fn hunt_one(name: &str, seeds: u64) -> Result<(u64, Option<String>), Box<dyn Error>> {
+fn test_mutant(name: &str, seeds: u64) -> Result<(u64, Option<String>), Box<dyn Error>> {
     let program = std::env::current_exe()?;
     let output = std::process::Command::new(program)
         .args([

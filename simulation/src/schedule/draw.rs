@@ -30,13 +30,13 @@ fn draw_knobs(seed: u64) -> Knobs {
             0
         }
     };
-    let heartbeat_ms = *chance.of_these(&[50, 100, 100, 250]);
-    let delay_min_us = *chance.of_these(&[100, 500, 2_000]);
-    let delay_max_us = delay_min_us * *chance.of_these(&[1, 2, 10, 40]);
-    let sync_min_us = *chance.of_these(&[100, 500, 2_000]);
-    let work_min_us = *chance.of_these(&[50, 500]);
+    let heartbeat_ms = *chance.pick(&[50, 100, 100, 250]);
+    let delay_min_us = *chance.pick(&[100, 500, 2_000]);
+    let delay_max_us = delay_min_us * *chance.pick(&[1, 2, 10, 40]);
+    let sync_min_us = *chance.pick(&[100, 500, 2_000]);
+    let work_min_us = *chance.pick(&[50, 500]);
     Knobs {
-        coordinators: *chance.of_these(&[3, 3, 5]),
+        coordinators: *chance.pick(&[3, 3, 5]),
         participants: chance.between(2, 5),
         faults_until_ms: chance.between(8_000, 30_000),
         heartbeat_ms,
@@ -44,33 +44,33 @@ fn draw_knobs(seed: u64) -> Knobs {
         delay_min_us,
         delay_max_us,
         sync_min_us,
-        sync_max_us: sync_min_us * *chance.of_these(&[1, 4, 20]),
+        sync_max_us: sync_min_us * *chance.pick(&[1, 4, 20]),
         work_min_us,
-        work_max_us: work_min_us * *chance.of_these(&[1, 10, 200]),
-        apply_lag_us: *chance.of_these(&[0, 0, 1_000, 50_000, 900_000]),
-        voting_ms: *chance.of_these(&[200, 1_000, 5_000]),
-        attempt_ms: *chance.of_these(&[200, 500, 2_000]),
-        pause_max_ms: *chance.of_these(&[100, 500]),
-        call_ms: *chance.of_these(&[300, 1_000, 3_000]),
-        inquiry_after_ms: *chance.of_these(&[100, 500, 2_000]),
-        inquiry_pause_ms: *chance.of_these(&[200, 1_000]),
-        window_ms: *chance.of_these(&[1_500, 3_000, 10_000, 86_400_000]),
-        tick_ms: *chance.of_these(&[200, 500, 2_000]),
-        tolerance_ms: *chance.of_these(&[1_000, 10_000, 60_000]),
-        forget_pause_ms: *chance.of_these(&[10, 200, 2_000]),
-        snapshot_every: *chance.of_these(&[10, 40, 200, 1_000]),
-        in_flight: *chance.of_these(&[2, 1_000, 1_000]),
-        completing: *chance.of_these(&[1, 1_000, 1_000]),
-        branches_in_flight: *chance.of_these(&[2, 1_000, 1_000]),
-        balance: *chance.of_these(&[10, 20, 1_000]),
+        work_max_us: work_min_us * *chance.pick(&[1, 10, 200]),
+        apply_lag_us: *chance.pick(&[0, 0, 1_000, 50_000, 900_000]),
+        voting_ms: *chance.pick(&[200, 1_000, 5_000]),
+        attempt_ms: *chance.pick(&[200, 500, 2_000]),
+        pause_max_ms: *chance.pick(&[100, 500]),
+        call_ms: *chance.pick(&[300, 1_000, 3_000]),
+        inquiry_after_ms: *chance.pick(&[100, 500, 2_000]),
+        inquiry_pause_ms: *chance.pick(&[200, 1_000]),
+        window_ms: *chance.pick(&[1_500, 3_000, 10_000, 86_400_000]),
+        tick_ms: *chance.pick(&[200, 500, 2_000]),
+        tolerance_ms: *chance.pick(&[1_000, 10_000, 60_000]),
+        forget_pause_ms: *chance.pick(&[10, 200, 2_000]),
+        snapshot_every: *chance.pick(&[10, 40, 200, 1_000]),
+        in_flight: *chance.pick(&[2, 1_000, 1_000]),
+        completing: *chance.pick(&[1, 1_000, 1_000]),
+        branches_in_flight: *chance.pick(&[2, 1_000, 1_000]),
+        balance: *chance.pick(&[10, 20, 1_000]),
         loss: some(&mut chance, 500, 80),
         repeat: some(&mut chance, 500, 80),
         hold: some(&mut chance, 400, 50),
-        hold_max_ms: *chance.of_these(&[1_000, 5_000, 15_000]),
+        hold_max_ms: *chance.pick(&[1_000, 5_000, 15_000]),
         drift_ppm: some(&mut chance, 300, 5_000),
         skew: some(&mut chance, 300, 200),
         clocks_put_right: chance.below(2),
-        propose_timeout_ms: *chance.of_these(&[300, 1_000, 5_000, 5_000]),
+        propose_timeout_ms: *chance.pick(&[300, 1_000, 5_000, 5_000]),
         shared_journal: u64::from(chance.permille(250)),
         lost_results: some(&mut chance, 500, 300),
     }
@@ -80,7 +80,7 @@ fn draw_works(seed: u64, knobs: &Knobs) -> Vec<Work> {
     let mut shape = Chance::of(seed, "works", 0);
     let transactions = shape.between(25, 130);
     let keys = shape.permille(500);
-    let interactive = *shape.of_these(&[0, 150, 500]);
+    let interactive = *shape.pick(&[0, 150, 500]);
     // High load finds races; low load finds errors of single transactions.
     let rush = shape.permille(300);
     let mut works = Vec::new();
@@ -115,7 +115,7 @@ fn draw_transaction(
     works: &mut Vec<Work>,
 ) {
     let node = |chance: &mut Chance| chance.below(knobs.coordinators) as u8;
-    let timeout_ms = *chance.of_these(&[500, 3_000, 10_000]);
+    let timeout_ms = *chance.pick(&[500, 3_000, 10_000]);
     let moves = draw_moves(knobs.participants, chance);
     let members: Vec<u8> = moves.iter().map(|(who, _)| *who).collect();
     let mut add = |chance: &mut Chance, at_ms: u64, transaction: u32, want: RequestKind| {
@@ -135,7 +135,7 @@ fn draw_transaction(
     let key = (keys && chance.permille(300)).then_some(u64::from(number));
     // During the migration to TLS only some processes of a client have certificates.
     let mut calling = Chance::of(seed, "caller", u64::from(number));
-    let certified = *calling.of_these(&[0, 500, 1_000]);
+    let certified = *calling.pick(&[0, 500, 1_000]);
     let mut submit = |moves: Vec<(u8, Move)>| {
         let caller = match calling.permille(certified) {
             true => KeyUser::Client,
@@ -156,13 +156,13 @@ fn draw_transaction(
     }
     // Repeats the request from another process, which knows only the key, so the request has a new id.
     if key.is_some() && chance.permille(500) {
-        let later = at_ms + *chance.of_these(&[1, 30, 3_000]);
+        let later = at_ms + *chance.pick(&[1, 30, 3_000]);
         add(chance, later, number + 10_000, submit(moves.clone()));
     }
     // Another client uses the same key, for the same or another request.
     if let Some(key) = key {
         let mut chance = Chance::of(seed, "other client", key);
-        let apart = *chance.of_these(&[0, 2, 500, 2_000, 5_000]);
+        let apart = *chance.pick(&[0, 2, 500, 2_000, 5_000]);
         let at_ms = match chance.permille(500) {
             true => at_ms + apart,
             false => at_ms.saturating_sub(apart),
@@ -187,7 +187,7 @@ fn draw_transaction(
     }
     // Submits another request under the same id or key.
     if chance.permille(40) {
-        let later = at_ms + *chance.of_these(&[0, 2, 500]);
+        let later = at_ms + *chance.pick(&[0, 2, 500]);
         let others = draw_moves(knobs.participants, chance);
         add(chance, later, number, submit(others));
     }
@@ -200,16 +200,16 @@ fn draw_transaction(
         let others = draw_moves(knobs.participants, chance);
         let want = |moves, key| RequestKind::Submit { moves, key };
         add(chance, at_ms, number + 20_000, want(others, taken));
-        let later = at_ms + *chance.of_these(&[30, 1_000, 4_000, 9_000]);
+        let later = at_ms + *chance.pick(&[30, 1_000, 4_000, 9_000]);
         add(chance, later, number, want(moves.clone(), taken));
     }
     if chance.permille(60) {
-        let later = at_ms + *chance.of_these(&[0, 5, 100, 2_000]);
+        let later = at_ms + *chance.pick(&[0, 5, 100, 2_000]);
         let members = if chance.permille(500) { members } else { Vec::new() };
         add(chance, later, number, RequestKind::Abort { members });
     }
     if chance.permille(250) {
-        let later = at_ms + *chance.of_these(&[5, 100, 1_000, 10_000]);
+        let later = at_ms + *chance.pick(&[5, 100, 1_000, 10_000]);
         add(chance, later, number, RequestKind::Ask);
     }
 }
@@ -249,7 +249,7 @@ fn draw_faults(seed: u64, knobs: &Knobs, works: &[Work]) -> Vec<Fault> {
     for number in 0..count {
         let mut chance = Chance::of(seed, "fault", number);
         let at_ms = chance.between(200, knobs.faults_until_ms - 1_000);
-        let kind = *chance.of_these(&kinds);
+        let kind = *chance.pick(&kinds);
         if kind == 14 {
             draw_memory_loss(at_ms, knobs, &mut chance, &mut faults);
             continue;
@@ -272,7 +272,7 @@ fn draw_faults(seed: u64, knobs: &Knobs, works: &[Work]) -> Vec<Fault> {
         }) = faults.last()
         {
             let node = *node;
-            let before = *chance.of_these(&[5, 100, 1_000, 4_000]);
+            let before = *chance.pick(&[5, 100, 1_000, 4_000]);
             faults.push(Fault {
                 at_ms: at_ms.saturating_sub(before),
                 fault_kind: FaultKind::Copy { node },
@@ -299,7 +299,7 @@ fn draw_cut(
             .map(|(place, work)| (place, work.node % knobs.coordinators as u8))
             .collect();
         if !busy.is_empty() {
-            let (place, called) = *chance.of_these(&busy);
+            let (place, called) = *chance.pick(&busy);
             (from, to) = (Node::Initiator(place as u16), Node::Coordinator(called));
         }
     }
@@ -321,7 +321,7 @@ fn draw_memory_loss(at_ms: u64, knobs: &Knobs, chance: &mut Chance, faults: &mut
         at_ms,
         FaultKind::Slow {
             node: Node::Participant(slow as u8),
-            times: *chance.of_these(&[5, 50, 200]),
+            times: *chance.pick(&[5, 50, 200]),
             for_ms,
         },
     );
@@ -360,10 +360,10 @@ fn draw_fault_kind(kind: u64, knobs: &Knobs, chance: &mut Chance) -> FaultKind {
         true => Node::Coordinator(chance.below(knobs.coordinators) as u8),
         false => Node::Participant(chance.below(knobs.participants) as u8),
     };
-    let down_ms = *chance.of_these(&[1, 50, 500, 3_000]);
-    let for_ms = *chance.of_these(&[100, 1_000, 5_000]);
-    let keep = *chance.of_these(&[0, 0, 300, 700, 1000]);
-    let after = *chance.of_these(&[0, 1, 2, 3, 5, 8, 13, 30]);
+    let down_ms = *chance.pick(&[1, 50, 500, 3_000]);
+    let for_ms = *chance.pick(&[100, 1_000, 5_000]);
+    let keep = *chance.pick(&[0, 0, 300, 700, 1000]);
+    let after = *chance.pick(&[0, 1, 2, 3, 5, 8, 13, 30]);
     let crash = |node| FaultKind::Crash {
         node,
         after,
@@ -393,15 +393,15 @@ fn draw_fault_kind(kind: u64, knobs: &Knobs, chance: &mut Chance) -> FaultKind {
         },
         9 => FaultKind::Slow {
             node: either,
-            times: *chance.of_these(&[5, 50]),
+            times: *chance.pick(&[5, 50]),
             for_ms,
         },
         10 => {
             // Only participants jump by a day: if a majority of coordinators accepted an id of the next day, a new leader could not take
             // over its transaction until that day.
             let by = match either {
-                Node::Participant(_) => *chance.of_these(&[500, 5_000, 20_000, 86_400_000]),
-                Node::Coordinator(_) | Node::Initiator(_) => *chance.of_these(&[500, 5_000, 20_000]),
+                Node::Participant(_) => *chance.pick(&[500, 5_000, 20_000, 86_400_000]),
+                Node::Coordinator(_) | Node::Initiator(_) => *chance.pick(&[500, 5_000, 20_000]),
             };
             let by_ms = if chance.permille(500) { by } else { -by };
             FaultKind::Jump { node: either, by_ms }

@@ -96,10 +96,10 @@ impl World {
             return false;
         };
         self.watch.fault(FaultCounter::FailedSync);
-        self.watch.happened(&Event::SyncFailed { node });
+        self.watch.record_event(&Event::SyncFailed { node });
         self.watch.sometimes(Sometimes::DiskFailedAndNodeStopped);
         let why = "its disk has failed";
-        self.watch.happened(&Event::Stopped { node, why });
+        self.watch.record_event(&Event::Stopped { node, why });
         self.crash(node, down_ms, 0);
         true
     }
@@ -127,7 +127,7 @@ impl World {
         host.incarnation += 1;
         host.is_up = true;
         let incarnation = host.incarnation;
-        self.watch.happened(&Event::Started { node, incarnation });
+        self.watch.record_event(&Event::Started { node, incarnation });
         match node {
             Node::Coordinator(place) => self.watch_for_leader(usize::from(place)),
             Node::Participant(place) => self.start_participant(usize::from(place)),

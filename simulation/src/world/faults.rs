@@ -54,7 +54,7 @@ impl World {
         if self.happens_now(&fault_kind) {
             self.watch.fault(fault_kind.kind());
         }
-        self.watch.happened(&Event::FaultInjected(&fault_kind));
+        self.watch.record_event(&Event::FaultInjected(&fault_kind));
         match fault_kind {
             FaultKind::Crash {
                 node,
@@ -156,12 +156,12 @@ impl World {
                 node
             }
         };
-        self.watch.happened(&Event::FaultEnded(node));
+        self.watch.record_event(&Event::FaultEnded(node));
     }
 
     /// Ends all faults, and restarts nodes that are down.
     pub(super) fn stop_faults(&mut self) {
-        self.watch.happened(&Event::FaultsStopped);
+        self.watch.record_event(&Event::FaultsStopped);
         self.is_faulty = false;
         self.cuts.clear();
         self.isolated.clear();

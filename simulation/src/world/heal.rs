@@ -37,9 +37,9 @@ impl World {
         self.queue.put(self.now + POLL_INTERVAL, ScheduledEvent::Look);
     }
 
-    pub(super) fn look(&mut self) {
+    pub(super) fn poll_healing(&mut self) {
         let Some(what) = self.unfinished().or_else(|| self.start_next_final_step()) else {
-            self.watch.happened(&Event::AtRest);
+            self.watch.record_event(&Event::AtRest);
             self.settle();
             self.is_over = true;
             return;
@@ -54,7 +54,7 @@ impl World {
             true => format!("nothing new commits: {what}"),
             false => what,
         };
-        self.watch.happened(&Event::Stuck { what });
+        self.watch.record_event(&Event::Stuck { what });
     }
 
     /// Called when everything is finished. Starts the next final step, and returns a description of what it waits for.
@@ -227,7 +227,7 @@ impl World {
                 }
             }
             let balance = self.participants[place].disks.used.bank.books.balance;
-            self.watch.happened(&Event::Settled {
+            self.watch.record_event(&Event::Settled {
                 at,
                 balance,
                 expected,
@@ -237,7 +237,7 @@ impl World {
         let differs = |node: &Coordinator| node.replica.table != *table;
         if let Some(place) = self.coordinators.iter().position(differs) {
             let node = Node::Coordinator(place as u8);
-            self.watch.happened(&Event::Differs { node });
+            self.watch.record_event(&Event::Differs { node });
         }
     }
 }

@@ -64,7 +64,7 @@ impl World {
         let knobs = schedule.knobs.clone();
         let cluster = match ClusterId::new("simulated") {
             Ok(cluster) => cluster,
-            Err(error) => unreachable!("a plain word is a name: {error}"),
+            Err(error) => unreachable!("built-in name is invalid: {error}"),
         };
         let drift = |purpose, place: u64| {
             let mut chance = Chance::of(schedule.seed, purpose, place);
@@ -128,7 +128,7 @@ impl World {
             let mut chance = Chance::of(schedule.seed, "id", u64::from(work.transaction));
             let mut at_ms = EPOCH_MS + work.at_ms;
             if chance.permille(self.knobs.skew) {
-                let by = *chance.of_these(&[300, 2_000, 30_000]);
+                let by = *chance.pick(&[300, 2_000, 30_000]);
                 at_ms = if chance.permille(500) {
                     at_ms + by
                 } else {
@@ -171,11 +171,11 @@ impl World {
             self.now = at;
             self.watch.now = at;
             self.events += 1;
-            self.happen(happening);
+            self.dispatch(happening);
         }
     }
 
-    fn happen(&mut self, happening: ScheduledEvent) {
+    fn dispatch(&mut self, happening: ScheduledEvent) {
         match happening {
             ScheduledEvent::Deliver(envelope) => self.deliver(*envelope),
             ScheduledEvent::Timer {
@@ -194,7 +194,7 @@ impl World {
             ScheduledEvent::Start { node, incarnation } => self.start_again(node, incarnation),
             ScheduledEvent::FaultEnded { repair } => self.end_fault(repair),
             ScheduledEvent::FaultsStop => self.stop_faults(),
-            ScheduledEvent::Look => self.look(),
+            ScheduledEvent::Look => self.poll_healing(),
         }
     }
 

@@ -23,7 +23,7 @@ impl World {
         if !is_up {
             return;
         }
-        self.watch.happened(&Event::Sent {
+        self.watch.record_event(&Event::Sent {
             from,
             to,
             message: &message,
@@ -79,7 +79,7 @@ impl World {
                 nth,
             } = key;
             let key = format!("{from} → {to} {} t{transaction} #{nth}", kind_name(kind));
-            self.watch.happened(&Event::Fated { key, fate });
+            self.watch.record_event(&Event::Fated { key, fate });
         }
     }
 
@@ -151,7 +151,7 @@ impl World {
         };
         if let Some(why) = why {
             let message = &message;
-            return self.watch.happened(&Event::Dropped {
+            return self.watch.record_event(&Event::Dropped {
                 from,
                 to,
                 message,
@@ -166,7 +166,7 @@ impl World {
             self.watch
                 .sometimes(Sometimes::LateMessageReachedALaterIncarnation);
         }
-        self.watch.happened(&Event::Delivered {
+        self.watch.record_event(&Event::Delivered {
             from,
             to,
             message: &message,
