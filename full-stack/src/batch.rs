@@ -98,7 +98,7 @@ pub(crate) fn run(asked: &Seeds) -> Result<ExitCode, Box<dyn std::error::Error>>
         }
         let (ended, going_on): (Vec<_>, Vec<_>) = running
             .into_iter()
-            .map(RunningSeed::look)
+            .map(RunningSeed::poll)
             .collect::<io::Result<Vec<_>>>()?
             .into_iter()
             .partition(RunningSeed::has_ended);
@@ -154,7 +154,7 @@ pub(crate) fn one(seed: u64, mutant: Option<&str>) -> io::Result<SeedResult> {
     let mut process = Process::start(seed, mutant, None)?;
     let since = Instant::now();
     loop {
-        process.look(since)?;
+        process.poll(since)?;
         if let Some(tried) = process.result.take() {
             return Ok(tried);
         }
@@ -174,9 +174,9 @@ impl RunningSeed {
         })
     }
 
-    fn look(mut self) -> io::Result<Self> {
+    fn poll(mut self) -> io::Result<Self> {
         for process in &mut self.processes {
-            process.look(self.since)?;
+            process.poll(self.since)?;
         }
         Ok(self)
     }
@@ -207,7 +207,7 @@ impl Process {
         })
     }
 
-    fn look(&mut self, since: Instant) -> io::Result<()> {
+    fn poll(&mut self, since: Instant) -> io::Result<()> {
         if self.result.is_some() {
             return Ok(());
         }
@@ -315,7 +315,7 @@ impl fmt::Display for Summary {
             writeln!(f, "{count:>9} {name}")?;
         }
         for name in &self.never_seen {
-            writeln!(f, "never seen: {name}")?;
+            writeln!(f, "never covered: {name}")?;
         }
         for found in &self.violations {
             writeln!(f, "seed {}: {}: {}", found.seed, found.kind, found.what)?;

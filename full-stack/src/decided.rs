@@ -85,7 +85,7 @@ impl DecisionObserver {
             journal.is_some_and(|journal| journal.has_durable(transaction))
         };
         for name in writers.iter().filter(|name| !has_promised(name)) {
-            let what = format!("{transaction} is committed, and the disk of {name} has no prepare");
+            let what = format!("{transaction} is committed without a durable Prepared record at {name}");
             self.notes.violate("committed_before_promised", what);
         }
     }
@@ -103,7 +103,8 @@ impl DecisionObserver {
             decision.clone()
         });
         if known != decision {
-            let what = format!("{transaction} is {decision:?} at {node} and was {known:?} before");
+            let what =
+                format!("conflicting decisions for {transaction}: {decision:?} at {node}, {known:?} earlier");
             self.notes.violate("two_decisions", what);
         }
         Ok(())

@@ -26,7 +26,7 @@ impl Draw {
 
     /// A random number from `least` to `most`, inclusive.
     pub(crate) fn between(&mut self, least: u64, most: u64) -> u64 {
-        assert!(least <= most, "nothing lies between {least} and {most}");
+        assert!(least <= most, "empty range: {least} exceeds {most}");
         least + self.number() % (most - least + 1)
     }
 

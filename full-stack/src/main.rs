@@ -5,9 +5,9 @@ mod cluster;
 mod decided;
 mod draw;
 mod environment;
-#[cfg(feature = "mutants")]
-mod hunt;
 mod journals;
+#[cfg(feature = "mutants")]
+mod mutants;
 mod notes;
 mod outcome;
 mod plan;
@@ -46,7 +46,7 @@ enum Command {
     Seeds(Seeds),
     /// Plant bugs, one at a time, and count the seeds needed to find each.
     #[cfg(feature = "mutants")]
-    Mutants(hunt::Hunt),
+    Mutants(mutants::MutantsArguments),
 }
 
 #[derive(Debug, Args)]
@@ -98,7 +98,7 @@ fn main() -> ExitCode {
         Command::Seed { seed, trace, folder } => one(seed, trace, folder.as_deref()),
         Command::Seeds(seeds) => batch::run(&seeds),
         #[cfg(feature = "mutants")]
-        Command::Mutants(asked) => hunt::hunt(&asked),
+        Command::Mutants(asked) => mutants::test_mutants(&asked),
     };
     result.unwrap_or_else(|error| {
         let _ = writeln!(io::stderr(), "unanimo-full-stack: {error}");

@@ -202,7 +202,7 @@ impl Plan {
 
     /// Minimum retention at the nodes. Cluster time is never ahead of a majority's clocks, so its error is at most the sum of
     /// all jumps.
-    pub(crate) fn remembers(&self) -> Duration {
+    pub(crate) fn min_retention(&self) -> Duration {
         let ahead = |planned: &ScheduledFault| match planned.fault {
             Fault::ClockJump { by_ms, .. } => u64::try_from(by_ms).unwrap_or_default(),
             _ => 0,
@@ -298,7 +298,7 @@ impl Plan {
                 let by_ms = if draw.chance(50) { far } else { -far };
                 Fault::ClockJump { host, by_ms }
             }
-            other => unreachable!("{other} is no kind of fault"),
+            other => unreachable!("unknown fault kind {other}"),
         }
     }
 }

@@ -248,7 +248,7 @@ impl Run {
     /// Simulates one millisecond. False if the run cannot continue.
     fn step(&mut self) -> bool {
         self.notes.set_now(self.sim.elapsed());
-        process_clock::show(self.sim.elapsed());
+        process_clock::set_elapsed(self.sim.elapsed());
         self.end_faults();
         self.supervise_machines();
         if let Err(error) = self.sim.step() {

@@ -60,7 +60,7 @@ impl RunChecker<'_> {
         let mut unsettled = OpenItems::default();
         for machine in self.participants() {
             let Some((participant, bank)) = machine.participant() else {
-                unsettled.add(format!("{} does not run", machine.name));
+                unsettled.add(format!("{} is not running", machine.name));
                 continue;
             };
             let statistics = participant.statistics();
@@ -214,7 +214,7 @@ impl RunChecker<'_> {
         if total != put_in {
             self.notes.violate(
                 "money_not_conserved",
-                format!("the total is {total} instead of {put_in}"),
+                format!("total balance is {total} instead of {put_in}"),
             );
         }
     }
@@ -224,7 +224,7 @@ impl RunChecker<'_> {
         let mut participants = BTreeMap::new();
         for machine in self.participants() {
             if let Some(vault) = &machine.vault {
-                participants.insert(machine.name.to_string(), found(machine, vault)?);
+                participants.insert(machine.name.to_string(), collect_evidence(machine, vault)?);
             }
         }
         let mut outcomes = BTreeMap::new();
@@ -241,7 +241,7 @@ impl RunChecker<'_> {
             participants,
             outcomes,
             at_unix_ms: (EPOCH + self.notes.now()).as_millis() as u64,
-            retention_ms: self.plan.remembers().as_millis() as u64,
+            retention_ms: self.plan.min_retention().as_millis() as u64,
             panics: panics.map(|found| found.what).collect(),
         };
         std::fs::create_dir_all(folder)?;
@@ -336,7 +336,7 @@ impl RunChecker<'_> {
                 let decided = self.decided.get(transaction);
                 if decided.as_ref() != Some(&record.decision) {
                     let what = format!(
-                        "{transaction} is {:?} at {name} and was {decided:?}",
+                        "conflicting decisions for {transaction}: {:?} at {name}, {decided:?} earlier",
                         record.decision
                     );
                     self.notes.violate("decision_changed", what);
@@ -363,7 +363,10 @@ impl RunChecker<'_> {
 }
 
 /// The evidence of a participant: its disks and tables, and its counters if it runs.
-fn found(machine: &Machine, vault: &Vault) -> Result<ParticipantState, Box<dyn std::error::Error>> {
+fn collect_evidence(
+    machine: &Machine,
+    vault: &Vault,
+) -> Result<ParticipantState, Box<dyn std::error::Error>> {
     let promises = Promises::read(&machine.journal.with_deleted_files())?;
     let (in_doubt, holding) = match machine.participant() {
         Some((participant, bank)) => (
@@ -439,7 +442,7 @@ mod tests {
             self
         }
 
-        fn happen(&mut self, host: &str, balance: i64) -> &mut Self {
+        fn apply_effect(&mut self, host: &str, balance: i64) -> &mut Self {
             let mut batch = Batch::new();
             batch.put("account/0", balance.to_string());
             batch.put(format!("applied/{}", self.transaction), "");
@@ -454,7 +457,7 @@ mod tests {
         }
 
         /// The kinds of the violations found.
-        fn found(&self) -> Vec<String> {
+        fn violation_kinds(&self) -> Vec<String> {
             let judge = RunChecker {
                 plan: &self.plan,
                 notes: &self.notes,
@@ -475,15 +478,20 @@ mod tests {
     #[test]
     fn effects_that_match_the_reported_outcome_and_the_decision_are_right() {
         let mut case = Case::new();
-        case.decide(Decision::Commit).happen("p1", 95).happen("p2", 105);
-        assert_eq!(case.tell(Answer::Committed).found(), Vec::<String>::new());
+        case.decide(Decision::Commit)
+            .apply_effect("p1", 95)
+            .apply_effect("p2", 105);
+        assert_eq!(
+            case.tell(Answer::Committed).violation_kinds(),
+            Vec::<String>::new()
+        );
         let mut case = Case::new();
         case.decide(abort()).tell(Answer::Aborted("no".to_owned()));
-        assert_eq!(case.found(), Vec::<String>::new());
+        assert_eq!(case.violation_kinds(), Vec::<String>::new());
         // The outcome is unknown, so both commit and abort are valid.
         let mut case = Case::new();
         assert_eq!(
-            case.tell(Answer::Unknown("late".to_owned())).found(),
+            case.tell(Answer::Unknown("late".to_owned())).violation_kinds(),
             Vec::<String>::new()
         );
     }
@@ -491,24 +499,27 @@ mod tests {
     #[test]
     fn a_partial_commit_is_found() {
         let mut case = Case::new();
-        case.decide(Decision::Commit).happen("p1", 95);
-        assert_eq!(case.found(), ["half_committed", "money_not_conserved"]);
+        case.decide(Decision::Commit).apply_effect("p1", 95);
+        assert_eq!(case.violation_kinds(), ["half_committed", "money_not_conserved"]);
     }
 
     #[test]
     fn a_lost_commit_is_found() {
         let mut case = Case::new();
         case.decide(Decision::Commit).tell(Answer::Committed);
-        assert_eq!(case.found(), ["lost_commit", "decision_and_effect_differ"]);
+        assert_eq!(
+            case.violation_kinds(),
+            ["lost_commit", "decision_and_effect_differ"]
+        );
     }
 
     #[test]
     fn an_effect_of_a_reported_abort_is_found() {
         let mut case = Case::new();
         case.decide(abort()).tell(Answer::Aborted("no".to_owned()));
-        case.happen("p1", 95).happen("p2", 105);
+        case.apply_effect("p1", 95).apply_effect("p2", 105);
         assert_eq!(
-            case.found(),
+            case.violation_kinds(),
             ["aborted_with_effect", "decision_and_effect_differ"]
         );
     }
@@ -516,18 +527,22 @@ mod tests {
     #[test]
     fn a_duplicate_effect_is_reported() {
         let mut case = Case::new();
-        case.decide(Decision::Commit).happen("p1", 90).happen("p2", 105);
-        assert_eq!(case.found(), ["wrong_balance", "money_not_conserved"]);
+        case.decide(Decision::Commit)
+            .apply_effect("p1", 90)
+            .apply_effect("p2", 105);
+        assert_eq!(case.violation_kinds(), ["wrong_balance", "money_not_conserved"]);
     }
 
     #[test]
     fn two_answers_are_found() {
         let mut case = Case::new();
-        case.decide(Decision::Commit).happen("p1", 95).happen("p2", 105);
+        case.decide(Decision::Commit)
+            .apply_effect("p1", 95)
+            .apply_effect("p2", 105);
         case.tell(Answer::Committed)
             .tell(Answer::Aborted("no".to_owned()));
         assert_eq!(
-            case.found(),
+            case.violation_kinds(),
             ["received_before_decided", "two_answers", "aborted_with_effect"]
         );
     }
@@ -535,8 +550,10 @@ mod tests {
     #[test]
     fn an_effect_of_a_refused_request_is_reported() {
         let mut case = Case::new();
-        case.decide(Decision::Commit).happen("p1", 95).happen("p2", 105);
+        case.decide(Decision::Commit)
+            .apply_effect("p1", 95)
+            .apply_effect("p2", 105);
         case.tell(Answer::Refused("BUSY".to_owned()));
-        assert_eq!(case.found(), ["refused_with_effect"]);
+        assert_eq!(case.violation_kinds(), ["refused_with_effect"]);
     }
 }

@@ -272,7 +272,7 @@ impl ResourceManager for Bank {
         if must_apply(is_applied) {
             self.apply(transaction, &changes)?;
             self.lock().fresh.insert(transaction, changes);
-            self.trace(transaction, "has happened");
+            self.trace(transaction, "is applied");
         }
         if self.syncs_commits {
             self.lock().holds.remove(&transaction);
@@ -305,7 +305,10 @@ impl ResourceManager for Bank {
         }
         self.work().await;
         if self.vault.is_applied(transaction).map_err(broken)? {
-            let what = format!("{} has to abort {transaction}, which it has committed", self.name);
+            let what = format!(
+                "{} was asked to abort {transaction}, which it has committed",
+                self.name
+            );
             self.notes.violate("aborted_after_commit", what);
         }
         self.lock().holds.remove(&transaction);

@@ -37,7 +37,7 @@ pub(crate) async fn coordinate(
     let (run, draw) = machine.start_run();
     notes.trace(&machine.name, format!("starts, run {run}"));
     let ended = match run_coordinator(&machine, &plan, decided, draw).await {
-        Ok(()) => "it stopped without a reason".to_owned(),
+        Ok(()) => "process stopped without an error".to_owned(),
         Err(error) => error.to_string(),
     };
     notes.trace(&machine.name, format!("stopped: {ended}"));
@@ -108,7 +108,7 @@ pub(crate) async fn participate(
     let (run, draw) = machine.start_run();
     notes.trace(&machine.name, format!("starts, run {run}"));
     let ended = match run_participant(&machine, &plan, draw, decided).await {
-        Ok(()) => "it stopped without a reason".to_owned(),
+        Ok(()) => "process stopped without an error".to_owned(),
         Err(error) => error.to_string(),
     };
     notes.trace(&machine.name, format!("stopped: {ended}"));

@@ -76,7 +76,7 @@ impl Initiator {
     async fn commit_new_transaction(&self, client: &Client, draw: &mut Draw) {
         let until = self.notes.now() + TIMEOUT_AFTER_HEALING;
         loop {
-            let (transaction, branches) = self.invent(draw);
+            let (transaction, branches) = self.generate_transaction(draw);
             let answer = self
                 .submit(client, transaction, &branches, TIMEOUT_AFTER_HEALING)
                 .await;
@@ -94,7 +94,7 @@ impl Initiator {
 
     /// Runs one transaction, in one of the usual patterns of applications.
     async fn transact(&self, client: &Client, draw: &mut Draw, open: &mut BTreeMap<TransactionId, Branches>) {
-        let (transaction, branches) = self.invent(draw);
+        let (transaction, branches) = self.generate_transaction(draw);
         let timeout = match draw.between(0, 9) {
             0 => Duration::from_millis(draw.between(5, 200)),
             1..=4 => Duration::from_millis(draw.between(300, 2_000)),
@@ -122,7 +122,7 @@ impl Initiator {
     }
 
     /// Changes of two or three accounts at different participants, sometimes with a read-only branch.
-    fn invent(&self, draw: &mut Draw) -> (TransactionId, Branches) {
+    fn generate_transaction(&self, draw: &mut Draw) -> (TransactionId, Branches) {
         let random = u128::from(draw.number()) << 64 | u128::from(draw.number());
         let transaction = TransactionId::new(HostClock::default().now(), random);
         let mut hosts = self.plan.participant_hosts();
@@ -180,10 +180,12 @@ impl Initiator {
 
     /// Submits another request under a committed id, which must have no effect (R12).
     async fn submit_conflicting(&self, client: &Client, transaction: TransactionId, draw: &mut Draw) {
-        let (_, other) = self.invent(draw);
+        let (_, other) = self.generate_transaction(draw);
         let answer = call(client, transaction, &other, Duration::from_secs(3)).await;
-        self.notes
-            .trace(&self.name, format!("{transaction} as something else: {answer:?}"));
+        self.notes.trace(
+            &self.name,
+            format!("{transaction} resubmitted with a different request: {answer:?}"),
+        );
         let same = self
             .ledger
             .all()
@@ -253,7 +255,7 @@ async fn call(client: &Client, transaction: TransactionId, branches: &Branches, 
         .collect();
     match client.submit(transaction, branches, timeout).await {
         Ok(decision) => answer_of(decision),
-        Err(SubmitError::Refused { reason, .. }) => Answer::Refused(word(reason)),
+        Err(SubmitError::Refused { reason, .. }) => Answer::Refused(reason_name(reason)),
         Err(error) => Answer::Unknown(error.to_string()),
     }
 }
@@ -265,7 +267,7 @@ fn answer_of(decision: Decision) -> Answer {
     }
 }
 
-fn word(reason: ErrorReason) -> String {
+fn reason_name(reason: ErrorReason) -> String {
     reason.as_str().to_owned()
 }
 
@@ -273,6 +275,6 @@ fn word(reason: ErrorReason) -> String {
 pub(crate) fn named(host: &str) -> ParticipantId {
     match ParticipantId::new(host) {
         Ok(name) => name,
-        Err(error) => unreachable!("hosts have names that fit: {error}"),
+        Err(error) => unreachable!("host name is not a valid participant name: {error}"),
     }
 }

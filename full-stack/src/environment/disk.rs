@@ -72,7 +72,7 @@ impl WatchedDisk {
         whole
     }
 
-    fn watched(&self, name: &str, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
+    fn watch_file(&self, name: &str, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
         let mut seen = self.lock();
         let number = match seen.names.get(name) {
             Some(number) => *number,
@@ -94,7 +94,7 @@ impl WatchedDisk {
     fn note<T>(&self, what: &str, result: io::Result<T>) -> io::Result<T> {
         match &result {
             Ok(_) => self.failure.check_untouched(what),
-            Err(error) if error.raw_os_error() == Some(SimulatedDisk::EIO) => self.failure.happened(),
+            Err(error) if error.raw_os_error() == Some(SimulatedDisk::EIO) => self.failure.record_error(),
             // Without power every call fails, and files may or may not exist.
             Err(_) => {}
         }
@@ -114,11 +114,11 @@ impl Disk for WatchedDisk {
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         let file = self.note("creates a file", self.disk.create(name))?;
         self.lock().names.remove(name);
-        Ok(self.watched(name, file))
+        Ok(self.watch_file(name, file))
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(self.watched(name, self.disk.open(name)?))
+        Ok(self.watch_file(name, self.disk.open(name)?))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -152,7 +152,7 @@ struct WatchedFile {
 }
 
 impl WatchedFile {
-    fn synced(&self, result: io::Result<()>) -> io::Result<()> {
+    fn record_sync(&self, result: io::Result<()>) -> io::Result<()> {
         self.disk.note("syncs a file", result)?;
         let mut seen = self.disk.lock();
         let durable = seen.unsynced.remove(&self.number).unwrap_or_default();
@@ -181,11 +181,11 @@ impl DiskFile for WatchedFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.synced(self.file.sync_data())
+        self.record_sync(self.file.sync_data())
     }
 
     fn sync_all(&self) -> io::Result<()> {
-        self.synced(self.file.sync_all())
+        self.record_sync(self.file.sync_all())
     }
 }
 

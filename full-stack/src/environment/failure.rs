@@ -61,7 +61,7 @@ impl Failure {
     }
 
     /// Records that the process has received the error.
-    pub(crate) fn happened(&self) {
+    pub(crate) fn record_error(&self) {
         let mut since = self.lock();
         if since.is_none() {
             *since = Some(self.notes.now());
@@ -97,7 +97,7 @@ pub(crate) struct FailingTable {
 impl FailingTable {
     fn note<T>(&self, result: Result<T, TableError>) -> Result<T, TableError> {
         if matches!(result, Err(TableError::Failed { .. })) {
-            self.failure.happened();
+            self.failure.record_error();
         }
         result
     }

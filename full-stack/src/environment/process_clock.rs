@@ -24,11 +24,11 @@ static BEGAN: AtomicU64 = AtomicU64::new(0);
 /// Switches the clocks to simulated time.
 pub(crate) fn simulate() {
     BEGAN.store(nanoseconds(real_monotonic()), Ordering::Relaxed);
-    show(Duration::ZERO);
+    set_elapsed(Duration::ZERO);
 }
 
 /// Sets the simulated time.
-pub(crate) fn show(elapsed: Duration) {
+pub(crate) fn set_elapsed(elapsed: Duration) {
     ELAPSED.store(nanoseconds(elapsed), Ordering::Relaxed);
 }
 
@@ -90,7 +90,7 @@ mod tests {
         simulate();
         let began = Instant::now();
         assert_eq!(SystemTime::now(), SystemTime::UNIX_EPOCH + EPOCH);
-        show(Duration::from_millis(31_500));
+        set_elapsed(Duration::from_millis(31_500));
         assert_eq!(began.elapsed(), Duration::from_millis(31_500));
         assert_eq!(
             SystemTime::now(),

@@ -22,7 +22,7 @@ const DEFAULT_MUTANTS: [Mutant; 8] = [
 ];
 
 #[derive(Debug, Args)]
-pub(crate) struct Hunt {
+pub(crate) struct MutantsArguments {
     /// Only these mutants, such as M1,F2.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
@@ -51,15 +51,15 @@ struct Row {
     killed_by: Option<String>,
 }
 
-pub(crate) fn hunt(asked: &Hunt) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let named = |name: &String| Mutant::named(name).ok_or_else(|| format!("there is no mutant {name:?}"));
+pub(crate) fn test_mutants(asked: &MutantsArguments) -> Result<ExitCode, Box<dyn std::error::Error>> {
+    let named = |name: &String| Mutant::named(name).ok_or_else(|| format!("unknown mutant {name:?}"));
     let mutants = match asked.only.as_slice() {
         [] => DEFAULT_MUTANTS.to_vec(),
         names => names.iter().map(named).collect::<Result<_, _>>()?,
     };
     let mut rows = Vec::new();
     for mutant in mutants {
-        let row = hunt_one(mutant, asked.seeds)?;
+        let row = test_mutant(mutant, asked.seeds)?;
         let _ = writeln!(
             io::stderr(),
             "{}: {} seeds, {:?}",
@@ -91,7 +91,7 @@ pub(crate) fn hunt(asked: &Hunt) -> Result<ExitCode, Box<dyn std::error::Error>>
     })
 }
 
-fn hunt_one(mutant: Mutant, seeds: u64) -> Result<Row, Box<dyn std::error::Error>> {
+fn test_mutant(mutant: Mutant, seeds: u64) -> Result<Row, Box<dyn std::error::Error>> {
     let mut row = Row {
         mutant: mutant.name(),
         breaks: mutant.breaks(),
@@ -103,7 +103,7 @@ fn hunt_one(mutant: Mutant, seeds: u64) -> Result<Row, Box<dyn std::error::Error
         if killed_by.is_some() {
             // A violation that also occurs without the mutant is a bug of the product or of the simulation.
             if let Some(wrong) = failure_of(one(seed, None)?) {
-                return Err(format!("seed {seed} breaks without {} too: {wrong}", row.mutant).into());
+                return Err(format!("seed {seed} also fails without mutant {}: {wrong}", row.mutant).into());
             }
             (row.seeds, row.killed_by) = (seed, killed_by);
             break;
