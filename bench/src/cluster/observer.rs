@@ -140,7 +140,7 @@ impl Observer {
         let mut counters = Counters {
             raft_entries: self.wait_until_idle().await?.last_log_index,
             written_bytes: written_bytes(world.folder()),
-            processes: BTreeMap::from([(LOAD.to_owned(), used(Usage::of(std::process::id())?, 0))]),
+            processes: BTreeMap::from([(LOAD.to_owned(), resource_usage(Usage::of(std::process::id())?, 0))]),
         };
         for (role, process) in world.processes() {
             let asked = self.probes[&role].clone().get_syncs(GetSyncsRequest {}).await;
@@ -148,12 +148,12 @@ impl Observer {
                 role: role.to_string(),
                 status,
             })?;
-            let used = used(Usage::of(process)?, syncs.into_inner().syncs);
+            let used = resource_usage(Usage::of(process)?, syncs.into_inner().syncs);
             counters.processes.insert(role.to_string(), used);
         }
         for (bank, process) in world.servers() {
             // A server's forced writes are counted only by `count_promise_writes`.
-            let used = used(Usage::of_server(process)?, 0);
+            let used = resource_usage(Usage::of_server(process)?, 0);
             counters.processes.insert(format!("{bank}-server"), used);
         }
         Ok(counters)
@@ -166,7 +166,7 @@ async fn status(mut node: AdminClient<Channel>) -> Option<GetStatusReply> {
     Some(reply.ok()?.ok()?.into_inner())
 }
 
-fn used(usage: Usage, syncs: u64) -> ResourceUsage {
+fn resource_usage(usage: Usage, syncs: u64) -> ResourceUsage {
     ResourceUsage {
         cpu_seconds: usage.cpu_seconds,
         syncs,

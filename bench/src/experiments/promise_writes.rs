@@ -111,7 +111,7 @@ async fn forced_writes(client: &Client) -> Result<i64, BoxError> {
     let began = Instant::now();
     while client.query_one(others, &[]).await?.try_get::<_, i64>(0)? > 0 {
         if began.elapsed() > TIMEOUT {
-            return Err("the server does not end closed connections".into());
+            return Err("timed out waiting for the backends of closed connections to exit".into());
         }
         sleep(Duration::from_millis(5)).await;
     }

@@ -69,7 +69,7 @@ fn read<T>(process: u32, name: &str, parse: fn(&str) -> Option<T>) -> Result<T, 
         problem,
     };
     let text = fs::read_to_string(&file).map_err(|error: io::Error| failed(error.to_string()))?;
-    parse(&text).ok_or_else(|| failed(format!("it says {text:?}")))
+    parse(&text).ok_or_else(|| failed(format!("unexpected content {text:?}")))
 }
 
 /// User and system time from `/proc/PID/stat`, of the process and of its children that have ended. The program's name precedes them in

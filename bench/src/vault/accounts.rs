@@ -145,8 +145,8 @@ impl Accounts {
     ) -> Result<(), VaultError> {
         self.release(transaction);
         if !self.has(transaction)? {
-            let account =
-                account(&mut self.accounts, &self.books, change.account)?.ok_or_else(|| gone(change))?;
+            let account = account(&mut self.accounts, &self.books, change.account)?
+                .ok_or_else(|| missing_account(change))?;
             account.promised += change.debited();
             self.promises.insert(transaction, change);
         }
@@ -171,8 +171,8 @@ impl Accounts {
         let is_held = self.promises.remove(&transaction).is_some();
         // A change with holds has not been applied.
         let is_new = is_held || !self.has(transaction)?;
-        let account =
-            account(&mut self.accounts, &self.books, change.account)?.ok_or_else(|| gone(change))?;
+        let account = account(&mut self.accounts, &self.books, change.account)?
+            .ok_or_else(|| missing_account(change))?;
         if is_held {
             account.promised -= change.debited();
         }
@@ -267,7 +267,7 @@ fn account<'a>(
     })
 }
 
-fn gone(change: Change) -> VaultError {
+fn missing_account(change: Change) -> VaultError {
     VaultError::Damaged {
         what: format!("{change:?} was prepared, and the account does not exist"),
     }

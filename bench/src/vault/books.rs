@@ -75,7 +75,7 @@ impl Books {
     }
 
     /// Applies a recorded change, unless it was applied before.
-    pub(super) fn make(&self, id: TransactionId, change: Change) -> Result<(), VaultError> {
+    pub(super) fn apply_change(&self, id: TransactionId, change: Change) -> Result<(), VaultError> {
         if self.has(id)? {
             return Ok(());
         }
@@ -143,7 +143,7 @@ fn read_balance(value: &[u8]) -> Result<u64, VaultError> {
         .try_into()
         .map(u64::from_be_bytes)
         .map_err(|_| VaultError::Damaged {
-            what: format!("a balance is {value:02x?}"),
+            what: format!("invalid stored balance {value:02x?}"),
         })
 }
 

@@ -14,7 +14,7 @@ pub(crate) struct Change {
 
 /// The bytes do not encode a change.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("a change has {BYTES} bytes, these are {found}")]
+#[error("malformed change: expected {BYTES} bytes, found {found}")]
 pub(super) struct MalformedChange {
     found: usize,
 }

@@ -62,7 +62,7 @@ impl ChangeJournal {
         options.reads_back = false;
         let (journal, writer) = Journal::open(disk, options, &mut |_, record| {
             for (id, change) in decode(record)? {
-                books.make(id, change)?;
+                books.apply_change(id, change)?;
             }
             Ok(())
         })?;
@@ -157,14 +157,18 @@ fn decode(record: &[u8]) -> Result<Vec<(TransactionId, Change)>, VaultError> {
     let (entries, rest) = record.as_chunks::<ENTRY_BYTES>();
     let damaged = |what: String| VaultError::Damaged { what };
     if !rest.is_empty() {
-        return Err(damaged(format!("a record has {} bytes", record.len())));
+        return Err(damaged(format!(
+            "invalid journal record length: {} bytes",
+            record.len()
+        )));
     }
     let decode = |entry: &[u8; ENTRY_BYTES]| {
         let (id, change) = entry.split_at(ID_BYTES);
         let id = id.iter().fold(0, |id, byte| id << 8 | u128::from(*byte));
-        let id = TransactionId::from_u128(id).map_err(|error| damaged(format!("a record: {error}")))?;
-        let change =
-            Change::decode(change).map_err(|error| damaged(format!("the record of {id}: {error}")))?;
+        let id = TransactionId::from_u128(id)
+            .map_err(|error| damaged(format!("invalid transaction id in a journal record: {error}")))?;
+        let change = Change::decode(change)
+            .map_err(|error| damaged(format!("cannot decode the journal record of {id}: {error}")))?;
         Ok((id, change))
     };
     entries.iter().map(decode).collect()
@@ -207,7 +211,7 @@ mod tests {
 
     fn take_one(books: &Books, changes: &ChangeJournal, number: u128) -> Arc<AtomicBool> {
         let (id, change) = (transaction(number), CHANGE);
-        books.make(id, change).unwrap();
+        books.apply_change(id, change).unwrap();
         let durable = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&durable);
         let callback =
@@ -251,7 +255,7 @@ mod tests {
     fn waiting_callers_get_the_error_of_a_failed_disk() {
         let (disk, table) = (SimulatedDisk::new(), MemoryTable::new());
         let (books, changes, mut writer, _) = open(&disk, &table);
-        books.make(transaction(1), CHANGE).unwrap();
+        books.apply_change(transaction(1), CHANGE).unwrap();
         let (sender, mut received) = oneshot::channel();
         let callback = move |result: Result<(), JournalFailure>| {
             let _ = sender.send(result.is_err());
@@ -262,7 +266,7 @@ mod tests {
         assert_eq!(writer.step(), Step::Failed);
         assert!(
             running.as_mut().now_or_never().is_none(),
-            "it runs as long as the bank, also after a failure"
+            "the callback task must keep running after a failed sync"
         );
         assert_eq!(received.try_recv(), Ok(true));
     }

@@ -55,7 +55,7 @@ enum VaultError {
     #[error(transparent)]
     Journal(#[from] AppendError),
     /// The journal's writer has ended.
-    #[error("the writer of the changes has ended")]
+    #[error("the journal writer has stopped")]
     WriterLost,
     /// The table or the journal contains something that no bank writes, or a prepared change cannot be applied.
     #[error("the accounts are damaged: {what}")]

@@ -56,10 +56,10 @@ impl PostgresVault {
 
 /// The operation of a transaction.
 async fn run(sql: &mut Sql, operation: Bytes) -> Result<Vote, BoxError> {
-    make(sql, Change::decode(&operation)?).await
+    apply_change(sql, Change::decode(&operation)?).await
 }
 
-async fn make(sql: &Sql, change: Change) -> Result<Vote, BoxError> {
+async fn apply_change(sql: &Sql, change: Change) -> Result<Vote, BoxError> {
     let account = change.account.cast_signed();
     if sql.execute(UPDATE, &[&account, &change.amount]).await? == 0 {
         return Ok(Vote::no(REFUSED));
@@ -71,7 +71,7 @@ async fn make(sql: &Sql, change: Change) -> Result<Vote, BoxError> {
 
 /// The queries of a call within a transaction, where a refusal is an error.
 async fn make_joined(sql: &mut Sql, change: Change) -> Result<(), BoxError> {
-    match make(sql, change).await? {
+    match apply_change(sql, change).await? {
         Vote::Yes | Vote::ReadOnly => Ok(()),
         Vote::No { reason } => Err(reason.into()),
     }

@@ -44,6 +44,6 @@ impl ResourceManager for Vault {
 
 fn read_redo(redo: &[u8]) -> Result<Change, VaultError> {
     Change::decode(redo).map_err(|error| VaultError::Damaged {
-        what: format!("a redo: {error}"),
+        what: format!("cannot decode redo: {error}"),
     })
 }
