@@ -150,7 +150,7 @@ async fn start(options: &Options, progress: &Progress) -> Result<Cluster, Proble
     ]
     .concat();
     if !wanted.is_empty() {
-        progress.doing("starting the database servers");
+        progress.show_step("starting the database servers");
     }
     let starts = wanted
         .into_iter()
@@ -186,7 +186,7 @@ async fn conduct(cluster: &mut Cluster, options: Options, progress: &Progress) -
     } = Callers::new(cluster, options.tls_change)?;
     let databases = cluster.databases().clone();
 
-    progress.doing("waiting for a leader and the banks' registration");
+    progress.show_step("waiting for a leader and the banks' registration");
     let ready = async || match observer.is_ready().await {
         true => Ok(()),
         false => Err("the coordinators have no leader, or a bank is not registered".to_owned()),
@@ -199,7 +199,7 @@ async fn conduct(cluster: &mut Cluster, options: Options, progress: &Progress) -
     let watch = watch.map(|rules| AlertWatch::start(rules, &options.folder, &targets));
     let watch = watch.transpose().map_err(Problem::Alerts)?;
 
-    progress.doing("");
+    progress.show_step("");
     let extent = match &options.work {
         Work::Listed(transfers) => Extent::Transfers(transfers.len()),
         Work::Generated { lasting, .. } => Extent::Time(*lasting),
@@ -248,12 +248,17 @@ async fn conduct(cluster: &mut Cluster, options: Options, progress: &Progress) -
         alerts
     )?;
 
-    progress.doing("waiting for open transactions to finish");
-    let at_rest = async || observer.at_rest().await.inspect_err(|what| progress.doing(what));
+    progress.show_step("waiting for open transactions to finish");
+    let at_rest = async || {
+        observer
+            .at_rest()
+            .await
+            .inspect_err(|what| progress.show_step(what))
+    };
     cluster.wait_until_ready(REST_TIMEOUT, at_rest).await?;
     let end = SystemClock.now();
     let left_prepared = left_prepared(&databases, progress).await?;
-    progress.doing("audit");
+    progress.show_step("audit");
     let client = application.client().await;
     let mut evidence = collect(
         &observer,
@@ -329,7 +334,7 @@ async fn left_prepared(
     for (&bank, database) in databases {
         let mut prepared = database.prepared().await?;
         while prepared > 0 && Instant::now() < deadline {
-            progress.doing(format!("{bank} has {prepared} transactions prepared"));
+            progress.show_step(format!("{bank} has {prepared} transactions prepared"));
             sleep(POLL_EVERY).await;
             prepared = database.prepared().await?;
         }

@@ -247,7 +247,7 @@ impl Bank {
         }
         let (_, sum) = self.books.balances()?;
         let Ok(total) = u64::try_from(sum) else {
-            let what = format!("the sum of all accounts is {sum} cents");
+            let what = format!("total balance overflows 64 bits: {sum} cents");
             return Err(BankError::Damaged { what });
         };
         promises.audits.hold(audit);

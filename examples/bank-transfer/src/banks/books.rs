@@ -151,8 +151,11 @@ impl Books {
         let entries = self.of_transactions(AUDITS, after, limit)?;
         let entry = |(transaction, value): (TransactionId, Vec<u8>)| {
             let total = <[u8; 8]>::try_from(value.as_slice()).map(u64::from_be_bytes);
-            let total =
-                total.map_err(|_| damaged(format!("the total of audit {transaction} is {value:02x?}")))?;
+            let total = total.map_err(|_| {
+                damaged(format!(
+                    "invalid stored total of audit {transaction}: {value:02x?}"
+                ))
+            })?;
             Ok((transaction, total))
         };
         entries.into_iter().map(entry).collect()
@@ -233,11 +236,15 @@ fn balance_value(balance: Cents) -> [u8; 8] {
 fn read_balance(account: AccountId, value: &[u8]) -> Result<Cents, BankError> {
     let cents = <[u8; 8]>::try_from(value).map(u64::from_be_bytes);
     let balance = cents.ok().and_then(Cents::new);
-    balance.ok_or_else(|| damaged(format!("the balance of {account} is {value:02x?}")))
+    balance.ok_or_else(|| damaged(format!("invalid stored balance of {account}: {value:02x?}")))
 }
 
 fn read_entry(transaction: TransactionId, value: &[u8]) -> Result<Operation, BankError> {
-    Operation::decode(value).map_err(|error| damaged(format!("the ledger's entry of {transaction}: {error}")))
+    Operation::decode(value).map_err(|error| {
+        damaged(format!(
+            "cannot decode the ledger entry of {transaction}: {error}"
+        ))
+    })
 }
 
 fn damaged(what: impl Into<String>) -> BankError {

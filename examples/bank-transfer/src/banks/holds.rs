@@ -299,7 +299,7 @@ mod tests {
         assert_eq!(promise(&mut holds, 2, credit(30), balance), Ok(()));
         assert!(
             promise(&mut holds, 3, credit(21), balance).is_err(),
-            "the room is promised"
+            "a prepared credit must count toward the balance limit"
         );
     }
 

@@ -65,6 +65,6 @@ impl ResourceManager for Bank {
 
 fn read_redo(transaction: TransactionId, redo: &[u8]) -> Result<Redo, BankError> {
     Redo::decode(redo).map_err(|error| BankError::Mismatch {
-        what: format!("the redo of {transaction}: {error}"),
+        what: format!("cannot decode the redo of {transaction}: {error}"),
     })
 }

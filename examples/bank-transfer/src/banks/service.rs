@@ -51,8 +51,12 @@ impl bank_server::Bank for BankService {
         let totals = self.accounts()?.totals()?;
         Ok(Response::new(wire::GetTotalsReply {
             accounts: totals.accounts,
-            balance_cents: u64::try_from(totals.balance)
-                .map_err(|_| Status::out_of_range(format!("the sum is {} cents", totals.balance)))?,
+            balance_cents: u64::try_from(totals.balance).map_err(|_| {
+                Status::out_of_range(format!(
+                    "total balance overflows 64 bits: {} cents",
+                    totals.balance
+                ))
+            })?,
             ledger_entries: totals.ledger_entries,
         }))
     }

@@ -46,7 +46,7 @@ pub enum EvidenceError {
     #[error(transparent)]
     Process(#[from] ProcessError),
     /// A bank's files cannot be read.
-    #[error("the files of {bank}: {source}")]
+    #[error("cannot inspect the files of {bank}: {source}")]
     Files {
         /// The bank.
         bank: BankName,

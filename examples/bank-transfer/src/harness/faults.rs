@@ -135,7 +135,7 @@ impl<'a> Faults<'a> {
 
     /// Kills and restarts until the load has ended and all processes run. Fails if a process exits unexpectedly.
     pub async fn inject(mut self) -> Result<InjectedFaults, FaultError> {
-        let mut reached = self.progress.reached();
+        let mut reached = self.progress.subscribe();
         loop {
             let now = *reached.borrow_and_update();
             let percent = self.extent.percent(now.finished, self.started.elapsed());
@@ -161,7 +161,7 @@ impl<'a> Faults<'a> {
             // Both futures are cancel-safe: the loop checks everything again.
             tokio::select! {
                 changed = reached.changed(), if !now.over => {
-                    assert!(changed.is_ok(), "the progress holds the sender");
+                    assert!(changed.is_ok(), "progress channel closed during the load");
                 }
                 () = sleep_until(wake) => {}
             }
@@ -219,7 +219,7 @@ impl<'a> Faults<'a> {
             Victim::Database(bank) => {
                 if let Some(database) = self.cluster.databases().get(&bank).cloned() {
                     database.kill().await?;
-                    self.killed(
+                    self.record_kill(
                         KilledProcess::Database(database),
                         "a database server",
                         fault.downtime,
@@ -233,11 +233,11 @@ impl<'a> Faults<'a> {
 
     fn kill_now(&mut self, role: Role, what: &str, downtime: Duration) -> Result<(), FaultError> {
         self.cluster.kill(role)?;
-        self.killed(KilledProcess::Process(role), what, downtime);
+        self.record_kill(KilledProcess::Process(role), what, downtime);
         Ok(())
     }
 
-    fn killed(&mut self, killed: KilledProcess, what: &str, downtime: Duration) {
+    fn record_kill(&mut self, killed: KilledProcess, what: &str, downtime: Duration) {
         let finished = self.progress.now().finished;
         self.progress.say(&format!(
             "after {finished} transfers: kill -9 of {killed}, {what}, for {downtime:?}"

@@ -77,7 +77,7 @@ impl ChangeUnderLoad<'_> {
             TlsChange::FromPlainText => self.leave_plain_text().await?,
             TlsChange::Authority => self.replace_authority().await?,
         }
-        self.progress.enough();
+        self.progress.request_stop();
         Ok(self.injected)
     }
 
@@ -148,7 +148,7 @@ impl ChangeUnderLoad<'_> {
         let logs: Vec<(Role, PathBuf)> = roles.map(|role| (role, cluster.log(role))).collect();
         let reloaded = async || {
             for (role, log) in &logs {
-                let log = fs::read(log).map_err(|error| format!("the log of {role}: {error}"))?;
+                let log = fs::read(log).map_err(|error| format!("cannot read the log of {role}: {error}"))?;
                 if String::from_utf8_lossy(&log).matches(RELOADED).count() < times {
                     return Err(format!("{role} has not logged {RELOADED:?} {times} times"));
                 }
@@ -193,7 +193,7 @@ impl ChangeUnderLoad<'_> {
             match reached.finished >= enough || reached.over {
                 true => Ok(()),
                 false => Err(format!(
-                    "{} transfers have finished, not {enough}",
+                    "{} transfers finished, expected at least {enough}",
                     reached.finished
                 )),
             }

@@ -63,7 +63,7 @@ impl Drill<'_> {
         self.deployment.start_node(lost, release)?;
         let log = self.deployment.until_ended(lost).await?;
         if !log.contains("its disk was lost") {
-            let problem = format!("node {lost} has to name the loss of its disk, and said:\n{log}");
+            let problem = format!("node {lost} did not report the loss of its disk; its log:\n{log}");
             return Err(Problem::Runbook(problem));
         }
         let address = self.deployment.new_address();

@@ -56,8 +56,12 @@ impl Drill<'_> {
 
         let (first, places) = self.configure_successor().await?;
         let config = self.deployment.config(first);
-        self.work(&["restore", &file, "--config", &config], 0, &[&begun(first)])
-            .await?;
+        self.work(
+            &["restore", &file, "--config", &config],
+            0,
+            &[&cluster_created_message(first)],
+        )
+        .await?;
         self.deployment.start_node(first, release)?;
         self.traffic = Traffic::start(self.deployment.client()?, progress, SEED);
         self.complete(places, release, lost_at).await?;
@@ -85,7 +89,8 @@ impl Drill<'_> {
         let refused = ["Nothing was written", "repeat the command with --accept-loss"];
         self.work(&recover, 1, &refused).await?;
         let accepted = [recover.as_slice(), &["--accept-loss"]].concat();
-        self.work(&accepted, 0, &[&begun(first)]).await?;
+        self.work(&accepted, 0, &[&cluster_created_message(first)])
+            .await?;
         self.deployment.start_node(first, release)?;
         self.complete(places, release, lost_at).await
     }
@@ -140,6 +145,6 @@ impl Drill<'_> {
 }
 
 /// The output of the command that creates a cluster.
-fn begun(first: u64) -> String {
+fn cluster_created_message(first: u64) -> String {
     format!("Node {first} is the first of a new cluster")
 }

@@ -61,22 +61,22 @@ impl Traffic {
 
     /// Ends the load once its active transfers have finished.
     pub(super) async fn stop(&mut self) -> Load {
-        self.progress.enough();
+        self.progress.request_stop();
         match self.load.join_next().await {
             Some(Ok(load)) => load,
             Some(Err(error)) => resume_unwind(error.into_panic()),
-            None => unreachable!("a load is stopped once"),
+            None => unreachable!("load stopped twice"),
         }
     }
 
     /// Waits until some more transfers have finished.
     pub(super) async fn wait_for_transfers(&mut self) -> Result<(), Problem> {
-        let mut reached = self.progress.reached();
+        let mut reached = self.progress.subscribe();
         let enough = self.progress.now().finished + TRANSFERS;
         let finished = reached.wait_for(|reached| reached.over || reached.finished >= enough);
         let is_over = match timeout(TIMEOUT, finished).await {
             Ok(Ok(reached)) => reached.over,
-            Ok(Err(_)) => unreachable!("the progress holds the sender"),
+            Ok(Err(_)) => unreachable!("progress channel closed during the load"),
             Err(_) => {
                 let problem = format!("{TRANSFERS} transfers have not finished within {TIMEOUT:?}");
                 return Err(Problem::Runbook(problem));

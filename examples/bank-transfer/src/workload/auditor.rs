@@ -31,7 +31,7 @@ pub(crate) async fn audit_periodically(
     timeout: Duration,
     progress: &Progress,
 ) -> Vec<SubmittedAudit> {
-    let mut reached = progress.reached();
+    let mut reached = progress.subscribe();
     let mut audits = Vec::new();
     let mut ticks = interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

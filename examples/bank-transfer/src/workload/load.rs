@@ -123,7 +123,7 @@ pub async fn submit_all(
         }
     }
     let elapsed = started.elapsed();
-    progress.over();
+    progress.mark_ended();
     answers.sort_by_key(|(submitted, _)| submitted.transfer.row);
     let mut latencies = new_histogram();
     for (submitted, latency) in &answers {

@@ -59,7 +59,7 @@ impl Progress {
     }
 
     /// Marks the load as ended.
-    pub(crate) fn over(&self) {
+    pub(crate) fn mark_ended(&self) {
         self.reached.send_modify(|reached| reached.over = true);
     }
 
@@ -70,7 +70,7 @@ impl Progress {
     }
 
     /// Ends the load early. Transfers under way are finished.
-    pub(crate) fn enough(&self) {
+    pub(crate) fn request_stop(&self) {
         self.reached.send_modify(|reached| reached.enough = true);
     }
 
@@ -78,12 +78,12 @@ impl Progress {
         *self.reached.borrow()
     }
 
-    pub(crate) fn reached(&self) -> watch::Receiver<LoadProgress> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<LoadProgress> {
         self.reached.subscribe()
     }
 
     /// Shows the current step beside the bar.
-    pub(crate) fn doing(&self, what: impl Into<String>) {
+    pub(crate) fn show_step(&self, what: impl Into<String>) {
         self.bar.set_message(what.into());
         self.bar.enable_steady_tick(Duration::from_millis(100));
     }

@@ -59,7 +59,7 @@ fn an_audit_of_an_idle_bank_does_not_wait() {
     });
     assert!(
         committing.as_mut().now_or_never().is_none(),
-        "it is acknowledged when it is on disk"
+        "commit acknowledged before sync"
     );
     world.checkpoint();
     committing.now_or_never().unwrap().unwrap();
