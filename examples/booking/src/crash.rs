@@ -111,7 +111,7 @@ impl CrashPlan {
         if self.point == Some(point) && self.passes_left.fetch_sub(1, Ordering::SeqCst) == 1 {
             // SIGKILL: no destructor runs, and no buffer is flushed.
             let killed = kill(Pid::this(), Signal::SIGKILL);
-            unreachable!("a process can kill itself: {killed:?}");
+            unreachable!("process still running after killing itself: {killed:?}");
         }
     }
 }
