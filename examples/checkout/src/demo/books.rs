@@ -82,7 +82,7 @@ pub(super) async fn read(deployment: &mut Deployment) -> Result<Books, BoxError>
     let has_ended = async || match count_unfinished().await {
         Ok([0, 0, 0, 0]) => Ok(()),
         Ok([transactions, payments, mails, goods]) => Err(format!(
-            "{transactions} transactions, {payments} payments, {mails} mails and {goods} goods are on their way"
+            "{transactions} transactions, {payments} payments, {mails} mails and {goods} goods are still pending"
         )),
         Err(error) => Err(error.to_string()),
     };
