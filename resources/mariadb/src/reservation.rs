@@ -317,7 +317,7 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
             true => Bytes::new(),
         };
         if redo != own {
-            let error = "another resource manager, or a later version of this one, wrote its redo";
+            let error = "unknown redo format: written by another resource manager or a later version";
             return Err(ResourceError::promise_lost(error));
         }
         let branches = &self.database.branches;

@@ -132,7 +132,7 @@ impl Xa {
         if is_ticket(&operation) {
             return match self.handlers.take(&operation) {
                 Some(queries) => self.database.run(transaction, queries).await,
-                None => no("the call that brought these queries has ended"),
+                None => no("the application call ended before its queries ran"),
             };
         }
         match &self.operation {
@@ -166,7 +166,7 @@ impl ResourceManager for Xa {
 
     async fn commit(&self, transaction: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {
         let Some(Redo::Prepared(incarnation)) = Redo::parse(&redo) else {
-            let error = "another resource manager, or a later version of this one, wrote its redo";
+            let error = "unknown redo format: written by another resource manager or a later version";
             return Err(ResourceError::promise_lost(error));
         };
         self.database.commit(transaction, incarnation).await

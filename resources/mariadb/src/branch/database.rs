@@ -242,7 +242,7 @@ impl Database {
     /// The transactions with a reservation in the table.
     pub(crate) async fn reservations(&self) -> Result<Vec<TransactionId>, ResourceError> {
         if self.names.shares_journal {
-            return self.waiting(0).await;
+            return self.list_overdue_promises(0).await;
         }
         let rows: Vec<String> = self.read(&table::reservations(&self.names)).await?;
         Ok(rows.iter().filter_map(|row| row.parse().ok()).collect())

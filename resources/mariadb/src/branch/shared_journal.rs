@@ -106,7 +106,7 @@ impl SharedJournal for Database {
     }
 
     fn open_promises(&self) -> JournalFuture<'_, Vec<TransactionId>> {
-        Box::pin(self.waiting(ORPHAN_AGE_SECONDS))
+        Box::pin(self.list_overdue_promises(ORPHAN_AGE_SECONDS))
     }
 
     fn settle(&self, transaction: TransactionId, request: RequestHash) -> JournalFuture<'_, ()> {
@@ -123,7 +123,7 @@ impl SharedJournal for Database {
             let drawn: Vec<u64> = self.execute(&tables::sync(&self.names, &liveness)).await?;
             match drawn.first() {
                 Some(&position) if position > 0 => self.journal.take(&liveness, position, before),
-                _ => Err(self.lost(&liveness)),
+                _ => Err(self.record_lock_loss(&liveness)),
             }
         })
     }
@@ -143,8 +143,8 @@ impl SharedJournal for Database {
 impl Database {
     /// Records that this process has lost its liveness lock. Also closes idle connections, because after a failover the address may lead
     /// to another server. The next heartbeat opens a new connection.
-    fn lost(&self, liveness: &LivenessLock) -> ResourceError {
-        self.journal.lost(liveness);
+    fn record_lock_loss(&self, liveness: &LivenessLock) -> ResourceError {
+        self.journal.record_lock_loss(liveness);
         self.operations.clear();
         self.finishing.clear();
         self.holds.clear();
@@ -176,7 +176,7 @@ impl Database {
                 if is_alive {
                     return Err(ResourceError::elsewhere());
                 }
-                self.lost(&liveness);
+                self.record_lock_loss(&liveness);
             }
             if Instant::now() > deadline {
                 return Err(unregistered());
@@ -220,15 +220,15 @@ impl Database {
                 call.finish(None);
                 session.end();
                 let position = positions.first().map_or(0, |(position, _)| *position);
-                return Ok(Promise::Yes(self.journal.promised(&liveness, position)));
+                return Ok(Promise::Yes(self.journal.record_promise(&liveness, position)));
             }
             Err(failure) => failure.into_reason()?,
         };
         self.roll_back(session, &rollback).await?;
         call.finish(None);
-        let known = self.known(transaction, &liveness).await?;
+        let known = self.read_entry(transaction, &liveness).await?;
         if !known.is_current {
-            self.lost(&liveness);
+            self.record_lock_loss(&liveness);
         }
         match known.promise {
             Some(PromiseState::Waiting { .. } | PromiseState::Committed { .. }) => Ok(Promise::Elsewhere),
@@ -262,9 +262,9 @@ impl Database {
     async fn find_in_journal(&self, transaction: TransactionId) -> Result<Lookup, ResourceError> {
         self.end_call(transaction).await?;
         let liveness = self.journal.confirmed().ok_or_else(unregistered)?;
-        let known = self.known(transaction, &liveness).await?;
+        let known = self.read_entry(transaction, &liveness).await?;
         if !known.is_current {
-            return Err(self.lost(&liveness));
+            return Err(self.record_lock_loss(&liveness));
         }
         let is_closed = known.is_closed(transaction);
         Ok(match (known.promise, known.closed) {
@@ -286,7 +286,7 @@ impl Database {
         })
     }
 
-    async fn known(
+    async fn read_entry(
         &self,
         transaction: TransactionId,
         liveness: &LivenessLock,
@@ -354,8 +354,13 @@ impl Database {
     }
 
     /// Promises that have waited for their decision for this many seconds.
-    pub(crate) async fn waiting(&self, seconds: u32) -> Result<Vec<TransactionId>, ResourceError> {
-        let rows: Vec<String> = self.execute(&tables::waiting(&self.names, seconds)).await?;
+    pub(crate) async fn list_overdue_promises(
+        &self,
+        seconds: u32,
+    ) -> Result<Vec<TransactionId>, ResourceError> {
+        let rows: Vec<String> = self
+            .execute(&tables::select_overdue_promises(&self.names, seconds))
+            .await?;
         Ok(rows.iter().filter_map(|row| row.parse().ok()).collect())
     }
 

@@ -81,7 +81,7 @@ impl Journal {
     }
 
     /// Records that this process has lost its liveness lock: the server has restarted, or the address leads to another server.
-    pub(crate) fn lost(&self, liveness: &LivenessLock) {
+    pub(crate) fn record_lock_loss(&self, liveness: &LivenessLock) {
         let mut state = self.state();
         if state
             .liveness
@@ -112,7 +112,7 @@ impl Journal {
     }
 
     /// Records the position of a promise. It may be lower than the highest one, because promises are committed concurrently.
-    pub(crate) fn promised(&self, liveness: &LivenessLock, position: u64) -> Witness {
+    pub(crate) fn record_promise(&self, liveness: &LivenessLock, position: u64) -> Witness {
         let mut state = self.state();
         if state.generation == liveness.generation {
             state.position = state.position.max(position);
@@ -135,7 +135,7 @@ impl Journal {
                 "the journal in the database is at {position}, and was at {before} before: an older copy of its tables was restored"
             )));
         }
-        Ok(self.promised(liveness, position))
+        Ok(self.record_promise(liveness, position))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -236,7 +236,7 @@ pub(crate) fn process_of(names: &Names, connection: u32) -> String {
 }
 
 /// Reads the promises that have waited for their decision for at least about this many seconds.
-pub(crate) fn waiting(names: &Names, seconds: u32) -> String {
+pub(crate) fn select_overdue_promises(names: &Names, seconds: u32) -> String {
     format!(
         // Compares Unix timestamps, because local time repeats an hour when daylight saving time ends.
         "select transaction from unanimo_promises where {} and waiting_since is not null \

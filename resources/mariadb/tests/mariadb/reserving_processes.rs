@@ -95,7 +95,7 @@ async fn any_process_decides_and_none_repeats() {
     assert_eq!(first.find(1).await, Lookup::Held { by: None });
     let promise = first.journal.promise(transaction(1), REQUEST, RECORD.into());
     let Promise::Yes(witness) = promise.await.unwrap() else {
-        panic!("it is promised")
+        panic!("expected a promise")
     };
     // The vote must not be "sold out", because the other process has reserved the lamp for the same transaction.
     second.is_elsewhere(1).await;
@@ -232,7 +232,7 @@ async fn a_generation_lasts_as_long_as_a_process_is_alive() {
     let first = ReservingProcess::start(&world, "127.0.0.1:1").await;
     let begun = first.confirm("127.0.0.1:1").await;
     let Promise::Yes(promised) = first.promise(1).await else {
-        panic!("it is promised")
+        panic!("expected a promise")
     };
     let second = ReservingProcess::start(&world, "127.0.0.1:2").await;
     first.journal.leave().await.unwrap();
