@@ -123,8 +123,8 @@ impl<D: Driver> PostgresManager<D> {
             metrics: Metrics::new(&names.participant),
             server: Server::new(names, pool),
             branches: Branches::default(),
-            decisions: operations.another(options.finishing_connections),
-            holds: operations.another(options.connections),
+            decisions: operations.sibling(options.finishing_connections),
+            holds: operations.sibling(options.connections),
             has_holds: OnceCell::new(),
             expired_holds: ExpiredHolds::new(options.connections, options.operation_timeout),
             sweep_pause: options.sweep_pause,
@@ -224,7 +224,7 @@ impl<D: Driver> PostgresManager<D> {
             return match self.handlers.take(&operation) {
                 Some(queries) => self.database.run(transaction, queries).await,
                 None => Ok(Preparation::No {
-                    reason: "the call that brought these queries has ended".to_owned(),
+                    reason: "the application call ended before its queries ran".to_owned(),
                 }),
             };
         }

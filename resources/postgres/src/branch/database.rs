@@ -174,7 +174,7 @@ impl<D: Driver> Database<D> {
         redo: &[u8],
     ) -> Result<Durable, ResourceError> {
         let Some(incarnation) = Incarnation::of_redo(redo) else {
-            let error = "another resource manager, or a later version of this one, wrote its redo";
+            let error = "unknown redo format: written by another resource manager or a later version";
             return Err(ResourceError::promise_lost(error));
         };
         // If the prepared transaction is missing, an earlier call has committed it, or it was rolled back by hand.

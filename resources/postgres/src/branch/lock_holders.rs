@@ -27,7 +27,7 @@ impl<D: Driver> Database<D> {
         &self,
         transaction: TransactionId,
     ) -> Result<Vec<LockHolder>, ResourceError> {
-        let Some(application) = self.branches.working_on(transaction) else {
+        let Some(application) = self.branches.active_connection(transaction) else {
             return Ok(Vec::new());
         };
         let rows = self.server.rows(&holders_for(&application)).await?;

@@ -92,7 +92,8 @@ impl<D: Driver> SharedJournal for Database<D> {
             }
             let prepared = self.server.prepared().await?.into_iter();
             let old = prepared.filter(|one| one.incarnation == Incarnation::SHARED && one.age > ORPHAN_AGE);
-            self.recorded(old.map(|one| one.transaction).collect()).await
+            self.filter_recorded(old.map(|one| one.transaction).collect())
+                .await
         })
     }
 
@@ -166,7 +167,7 @@ impl<D: Driver> Database<D> {
     }
 
     /// Returns the promises that have a record.
-    pub(crate) async fn recorded(
+    pub(crate) async fn filter_recorded(
         &self,
         promises: Vec<TransactionId>,
     ) -> Result<Vec<TransactionId>, ResourceError> {
@@ -174,7 +175,7 @@ impl<D: Driver> Database<D> {
         if promises.is_empty() {
             return Ok(promises);
         }
-        let recorded = tables::recorded(&self.server.names, &promises);
+        let recorded = tables::select_recorded(&self.server.names, &promises);
         let rows = self.server.rows(&recorded).await?;
         let read = |row: &SimpleQueryRow| column(Some(row), 0).parse().ok();
         Ok(rows.iter().filter_map(read).collect())
@@ -378,6 +379,6 @@ pub(crate) async fn no<D: Driver>(
 ) -> Result<Promise, ResourceError> {
     match refuse(refused, session, call).await? {
         Preparation::No { reason } => Ok(Promise::No { reason }),
-        other => unreachable!("a refusal is a No, not {other:?}"),
+        other => unreachable!("expected a No vote for a refused branch, got {other:?}"),
     }
 }

@@ -27,7 +27,9 @@ impl<D: Driver> Database<D> {
         let columns = D::run(connection, TIMELINE).await;
         let columns = columns.map_err(ResourceError::unavailable)?;
         let [timeline, is_standby] = columns.as_slice() else {
-            return Err(ResourceError::unavailable("the server did not name its timeline"));
+            return Err(ResourceError::unavailable(
+                "unexpected reply to the timeline query",
+            ));
         };
         if is_standby == "t" {
             // Does not check the data, because a standby may still receive what is missing.

@@ -85,7 +85,7 @@ impl<D: Driver> Pool<D> {
     }
 
     /// A pool with its own connections to the same server.
-    pub(crate) fn another(&self, size: usize) -> Self {
+    pub(crate) fn sibling(&self, size: usize) -> Self {
         Self {
             driver: Arc::clone(&self.driver),
             target: self.target.clone(),

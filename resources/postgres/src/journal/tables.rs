@@ -194,7 +194,7 @@ pub(crate) fn address_of(names: &Names, process: &str) -> String {
 }
 
 /// Reads which of these promises have a record.
-pub(crate) fn recorded(names: &Names, transactions: &[TransactionId]) -> String {
+pub(crate) fn select_recorded(names: &Names, transactions: &[TransactionId]) -> String {
     let (participant, transactions) = (literal(&names.owner()), array(transactions));
     format!(
         "select transaction from unanimo_promises where participant = {participant} and transaction = any({transactions})"

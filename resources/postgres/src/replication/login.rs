@@ -116,7 +116,7 @@ impl Replication {
         }
         let password = config
             .get_password()
-            .ok_or("the server asks for a password, and there is none")?;
+            .ok_or("the server requires a password, but none is configured")?;
         match request {
             PASSWORD => {
                 self.send(|message| frontend::password_message(password, message))

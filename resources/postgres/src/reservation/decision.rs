@@ -153,7 +153,10 @@ impl<D: Driver> Database<D> {
 
     /// The reservations without a decision.
     pub(crate) async fn reservations(&self) -> Result<Vec<OpenReservation>, ResourceError> {
-        let rows = self.server.rows(&table::waiting(&self.server.names)).await?;
+        let rows = self
+            .server
+            .rows(&table::select_undecided(&self.server.names))
+            .await?;
         let read = |row: &SimpleQueryRow| {
             let age = column(Some(row), 1).parse().ok()?;
             Some(OpenReservation {

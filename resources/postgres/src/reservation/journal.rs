@@ -68,7 +68,9 @@ impl<D: Driver> SharedJournal for ReservationJournal<D> {
             }
             let waiting = database.reservations().await?.into_iter();
             let old = waiting.filter(|one| one.age > ORPHAN_AGE);
-            database.recorded(old.map(|one| one.transaction).collect()).await
+            database
+                .filter_recorded(old.map(|one| one.transaction).collect())
+                .await
         })
     }
 

@@ -265,7 +265,7 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
     async fn commit(&self, transaction: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {
         let own: &[u8] = if self.database.shares_journal { &[] } else { REDO };
         if redo != own {
-            let error = "another resource manager, or a later version of this one, wrote its redo";
+            let error = "unknown redo format: written by another resource manager or a later version";
             return Err(ResourceError::promise_lost(error));
         }
         if !self.end(transaction, End::Confirm).await? {

@@ -124,7 +124,7 @@ fn is(names: &Names, transaction: TransactionId) -> String {
 }
 
 /// Reads the reservations without a decision, with their age, and whether this run has made them.
-pub(super) fn waiting(names: &Names) -> String {
+pub(super) fn select_undecided(names: &Names) -> String {
     let (participant, start) = (literal(&names.owner()), names.incarnation);
     format!(
         "select transaction, greatest(extract(epoch from now() - reserved), 0), reserved_by = '{start}' from {TABLE} \
