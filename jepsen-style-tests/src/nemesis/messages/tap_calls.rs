@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use tonic::{Code, Request, Response, Status};
+use tonic::{ConnectError, Request, Response, Status};
 
 use crate::cluster::Member;
 use crate::nemesis::NemesisError;
@@ -14,7 +14,8 @@ use crate::nemesis::NemesisError;
 const TIMEOUT: Duration = Duration::from_secs(30);
 const BACKOFF: Duration = Duration::from_millis(50);
 
-/// Sends a message to the tap of `member`, and retries while the tap is unavailable. Fails immediately if the process is dead.
+/// Sends a message to the tap of `member`, and retries until it is connected. Fails immediately if the process is dead. A message
+/// that may have arrived is not repeated, because `Take` removes the calls that it returns.
 pub(super) async fn call_tap<M: Copy, R, F>(
     member: Member,
     message: M,
@@ -26,20 +27,21 @@ where
     let deadline = Instant::now() + TIMEOUT;
     loop {
         let mut request = Request::new(message);
-        request.set_timeout(TIMEOUT);
+        request.set_timeout(deadline.saturating_duration_since(Instant::now()));
         match send(request).await {
             Ok(reply) => return Ok(reply.into_inner()),
-            Err(status) if is_transient(&status) && Instant::now() < deadline => sleep(BACKOFF).await,
+            Err(status) if may_connect_later(&status) && Instant::now() < deadline => sleep(BACKOFF).await,
             Err(status) => return Err(NemesisError::Other(format!("{member}: {status}"))),
         }
     }
 }
 
-fn is_transient(status: &Status) -> bool {
-    let is_refused = std::iter::successors(status.source(), |&error| error.source())
+fn may_connect_later(status: &Status) -> bool {
+    let causes = || std::iter::successors(status.source(), |&error| error.source());
+    let is_refused = causes()
         .filter_map(|error| error.downcast_ref::<io::Error>())
         .any(|error| error.kind() == io::ErrorKind::ConnectionRefused);
-    status.code() == Code::Unavailable && !is_refused
+    causes().any(|error| error.is::<ConnectError>()) && !is_refused
 }
 
 #[cfg(test)]
@@ -52,7 +54,7 @@ mod tests {
     use crate::tap::tap_client::TapClient;
 
     #[tokio::test]
-    async fn a_connect_timeout_is_retried_and_a_refused_connection_is_not() {
+    async fn only_a_connect_timeout_is_retried() {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = socket.local_addr().unwrap().to_string();
@@ -63,7 +65,8 @@ mod tests {
         let _queued = TcpStream::connect(&address).await.unwrap();
         let timed_out = tap.clone().take(TakeRequest {}).await.unwrap_err();
 
-        for (first, expected) in [(timed_out, Some(7)), (refused, None)] {
+        let reply_lost = Status::unavailable("keep-alive timed out");
+        for (first, expected) in [(timed_out, Some(7)), (refused, None), (reply_lost, None)] {
             let mut replies = [Err(first), Ok(Response::new(7))].into_iter();
             let send = |_| std::future::ready(replies.next().unwrap());
             assert_eq!(call_tap(Member::Participant(1), (), send).await.ok(), expected);
