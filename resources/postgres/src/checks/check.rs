@@ -37,7 +37,7 @@ pub enum ServerError {
     },
     /// A table of the participant is partitioned, or has child tables.
     #[error(
-        "the table {table} is partitioned or has child tables, so a clean-up could delete rows that are still needed. Copy its rows \
+        "the table {table} is partitioned or has child tables, which a participant does not support. Copy its rows \
          into a plain table of this name"
     )]
     Partitioned {
@@ -165,7 +165,8 @@ pub(crate) async fn check_pooler(connection: &Connection, role: Option<&str>) ->
     }
 }
 
-/// Like [`create`], for a table of the participant. Their clean-ups delete rows by `ctid`, which is unique within one partition only.
+/// Like [`create`], for a table of the participant. Marks, promises and reservations are cleaned up by `ctid`, which is unique within one
+/// partition only. The other tables are too small to need partitions.
 pub(crate) async fn create_unpartitioned(
     connection: &Connection,
     table: &'static str,

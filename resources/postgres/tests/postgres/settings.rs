@@ -88,22 +88,19 @@ async fn missing_rights_come_with_the_sql_that_grants_them() {
 #[tokio::test]
 async fn a_table_of_the_library_with_partitions_or_children_is_refused() {
     let world = World::new("partitioned_marks").await;
-    let columns = "(participant text, transaction uuid, prepared_by text, request text)";
-    for layout in [
-        "partition by hash (transaction)",
-        "; create table old_marks () inherits (unanimo_marks)",
-    ] {
-        let create =
-            format!("drop table if exists unanimo_marks; create table unanimo_marks {columns} {layout}");
-        world.client.batch_execute(&create).await.unwrap();
-        let error = refused(world.options()).await;
-        let is_named = matches!(
-            error,
-            ConnectError::Server(ServerError::Partitioned {
-                table: "unanimo_marks"
-            })
-        );
-        assert!(is_named, "{layout}: {error}");
+    for table in ["unanimo_marks", "unanimo_processes", "unanimo_promises"] {
+        let child = format!("; create table child () inherits ({table})");
+        for layout in ["partition by hash (participant)", &child] {
+            let create = format!("create table {table} (participant text) {layout}");
+            world.client.batch_execute(&create).await.unwrap();
+            let mut options = world.options();
+            options.shares_journal = true;
+            let error = refused(options).await;
+            let is_named = matches!(error, ConnectError::Server(ServerError::Partitioned { table: named }) if named == table);
+            assert!(is_named, "{create}: {error}");
+            let remove = format!("drop table {table} cascade");
+            world.client.batch_execute(&remove).await.unwrap();
+        }
     }
 }
 
