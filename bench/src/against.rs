@@ -77,27 +77,27 @@ pub enum CompareError {
     /// The program cannot be executed.
     #[error("cannot run {}: {source}", program.display())]
     Run {
-        /// The program.
+        /// Path of the build's executable.
         program: PathBuf,
-        /// The cause.
+        /// Why the operating system could not run it.
         source: io::Error,
     },
     /// The program exited without figures.
     #[error("{} printed no figures ({status}): {stderr}", program.display())]
     Failed {
-        /// The program.
+        /// Path of the build's executable.
         program: PathBuf,
-        /// Its exit status.
+        /// The exit code, or the signal that ended it.
         status: std::process::ExitStatus,
-        /// Its standard error.
+        /// What it wrote to standard error, which may explain the failure.
         stderr: String,
     },
     /// The output is not that of `bench`.
     #[error("{} printed output that is not that of `bench`: {source}", program.display())]
     Unknown {
-        /// The program.
+        /// Path of the build's executable.
         program: PathBuf,
-        /// The cause.
+        /// Why the output does not parse as a report.
         source: serde_json::Error,
     },
 }

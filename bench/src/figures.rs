@@ -52,7 +52,7 @@ pub struct Figures {
 /// Latencies in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Latency {
-    /// The median.
+    /// 50th percentile.
     pub p50: f64,
     /// 99th percentile.
     pub p99: f64,

@@ -9,15 +9,15 @@ use crate::figures::median;
 /// Distribution of a ratio over all turns.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Ratio {
-    /// The median.
+    /// Half of the turns have at most this ratio.
     pub median: f64,
     /// The lower quartile.
     pub lower_quartile: f64,
     /// The upper quartile.
     pub upper_quartile: f64,
-    /// The minimum.
+    /// The lowest ratio of any turn.
     pub min: f64,
-    /// The maximum.
+    /// The highest ratio of any turn.
     pub max: f64,
 }
 

@@ -16,7 +16,7 @@ use crate::{AloneTurn, Figures, MembersTurn, Pace, Place, Point, PointResult, Si
 /// The plan of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The points.
+    /// The settings to measure.
     pub points: Vec<Point>,
     /// Number and length of the turns at each point.
     pub turns: Turns,
@@ -44,7 +44,7 @@ pub struct Results {
     pub members: Vec<MembersTurn>,
     /// The effect of leader kills.
     pub kills: Option<LeaderKills>,
-    /// The summary.
+    /// The headline figures of the run.
     pub summary: Summary,
 }
 

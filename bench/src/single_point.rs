@@ -21,10 +21,10 @@ pub struct SinglePoint {
     pub lasting: Duration,
 }
 
-/// The result.
+/// What the measurement of a [`SinglePoint`] found.
 #[derive(Clone, Debug, Serialize)]
 pub struct PointReport {
-    /// The figures.
+    /// Throughput, latency and resource use.
     pub figures: Figures,
     /// The leader at the end.
     pub leader: String,

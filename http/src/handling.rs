@@ -73,7 +73,7 @@ enum End {
     Commit,
     /// Roll back the changes, but store the response.
     Refuse,
-    /// Roll back the changes, and store nothing. An equal request calls the handler again.
+    /// Roll back the changes, and store nothing. A duplicate request calls the handler again.
     Forget,
 }
 
@@ -220,7 +220,7 @@ impl<D: Database> RequestHandler<D> {
             End::Refuse => {
                 roll_back(loan.lease).await;
                 // The rollback has released the key, so another process may have claimed it. Then this request returns that process's
-                // response, so that all equal requests get the same one.
+                // response, so that all duplicate requests get the same one.
                 match self.claim_again(identity).await? {
                     Claim::Granted(lease) => lease,
                     Claim::Answered(other) => return Ok((other.repeat(identity)?, Some(other))),
@@ -264,7 +264,7 @@ impl<D: Database> RequestHandler<D> {
         self.claim(identity, self.deadline()).await
     }
 
-    /// The deadline of a request that waits for an equal one.
+    /// The deadline of a request that waits for a duplicate one.
     fn deadline(&self) -> Instant {
         Instant::now() + self.options.wait.min(MAX_WAIT)
     }

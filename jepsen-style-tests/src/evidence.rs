@@ -124,7 +124,7 @@ pub struct LogsEvidence {
 /// The content of a coordinator node's Raft log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogEvidence {
-    /// Its entries.
+    /// How many entries were found in the log.
     pub entries: u64,
     /// Stored votes.
     pub votes: u64,
@@ -146,19 +146,19 @@ pub struct PromiseEvidence {
     pub request: String,
 }
 
-/// A cell.
+/// The content of one cell of a participant.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CellEvidence {
-    /// Its number.
+    /// The value that `Add` steps change.
     pub number: i64,
-    /// Its list.
+    /// The values that `Append` steps have added.
     pub list: Vec<u64>,
 }
 
 /// One applied transaction of a participant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EffectEvidence {
-    /// The transaction.
+    /// The id under which the effect was applied.
     pub transaction: Tx,
     /// The applied steps.
     pub steps: Vec<Step>,
@@ -169,9 +169,9 @@ pub struct EffectEvidence {
 /// A line of a process's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogLine {
-    /// The process.
+    /// The name of the process that wrote the line.
     pub member: String,
-    /// The line.
+    /// The text that was logged.
     pub line: String,
 }
 

@@ -39,7 +39,7 @@ pub(crate) const UNEXPLAINED: &str = "and no fault explains it";
 
 /// The plan of a run.
 pub struct Plan {
-    /// The seed.
+    /// Determines the random choices of the run's plan.
     pub seed: Seed,
     /// Duration of the load and the faults.
     pub lasting: Duration,
@@ -54,9 +54,9 @@ pub struct Plan {
     pub without_folders: bool,
     /// Whether all connections are in plain text, not with TLS.
     pub plain_text: bool,
-    /// The workload.
+    /// Generates the clients' operations.
     pub workload: Box<dyn Workload>,
-    /// The faults.
+    /// The kinds of fault that the nemesis may inject.
     pub faults: Vec<Box<dyn Fault>>,
     /// This program.
     pub executable: PathBuf,
@@ -72,13 +72,13 @@ pub enum RunError {
     /// The network or its threads are unavailable.
     #[error("cannot create the network: {source}")]
     Place {
-        /// The cause.
+        /// Why the operating system could not provide them.
         source: std::io::Error,
     },
     /// Interrupted by SIGINT or SIGTERM.
     #[error("interrupted by {signal}")]
     Interrupted {
-        /// The signal.
+        /// The name of the signal that arrived.
         signal: &'static str,
     },
     /// A process failed.
@@ -96,9 +96,9 @@ pub enum RunError {
     /// A file cannot be written.
     #[error("cannot write {}: {source}", path.display())]
     File {
-        /// The path.
+        /// The file that was to be written.
         path: PathBuf,
-        /// The cause.
+        /// The error that the operating system reported.
         source: std::io::Error,
     },
 }

@@ -52,9 +52,9 @@ pub enum SoakError {
     /// A run ended without a result.
     #[error("the run in {} failed: {source}", folder.display())]
     Run {
-        /// Its folder.
+        /// Where the failed run has its files.
         folder: PathBuf,
-        /// The cause.
+        /// What stopped the run.
         source: Box<RunError>,
     },
     /// A report cannot be written.
@@ -63,9 +63,9 @@ pub enum SoakError {
     /// The files of a successful run cannot be deleted.
     #[error("cannot clean up {}: {source}", path.display())]
     CleanUp {
-        /// The file.
+        /// What was to be deleted.
         path: PathBuf,
-        /// The cause.
+        /// Why deleting it failed.
         source: io::Error,
     },
 }

@@ -16,7 +16,7 @@ const TAIL_BYTES: u64 = 8 * 1024;
 /// The command of a process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Program {
-    /// The executable.
+    /// Path of the file to execute.
     pub executable: PathBuf,
     /// The program's arguments.
     pub arguments: Vec<String>,

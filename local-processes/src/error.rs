@@ -18,9 +18,9 @@ pub enum ProcessError {
     /// A configuration file cannot be written.
     #[error("cannot write {}: {source}", path.display())]
     Write {
-        /// The file.
+        /// The file that was to be written.
         path: PathBuf,
-        /// The cause.
+        /// The error that the operating system reported.
         source: io::Error,
     },
     /// The system cannot start, signal or stop a process.
@@ -30,7 +30,7 @@ pub enum ProcessError {
         action: &'static str,
         /// The role of the process.
         process: String,
-        /// The cause.
+        /// The error that the operating system reported.
         source: io::Error,
     },
     /// A process exited without being killed.
@@ -46,7 +46,7 @@ pub enum ProcessError {
     TimedOut {
         /// The missing condition.
         what: String,
-        /// The timeout.
+        /// How long the wait lasted before it was given up.
         within: Duration,
     },
 }
@@ -57,7 +57,7 @@ pub enum ServerError {
     /// The server's program is not installed.
     #[error("{program} is not installed in {places}. Debian's package is {package}")]
     NotInstalled {
-        /// The program.
+        /// The name of the executable that was searched for.
         program: &'static str,
         /// The folders that were searched.
         places: String,
@@ -75,13 +75,13 @@ pub enum ServerError {
     System {
         /// The attempted action.
         action: String,
-        /// The cause.
+        /// The error that the operating system reported.
         source: io::Error,
     },
     /// A program of the server failed.
     #[error("{program} failed:\n{output}")]
     Failed {
-        /// The program.
+        /// The name of the executable that failed.
         program: &'static str,
         /// The end of its output.
         output: String,

@@ -9,7 +9,7 @@ use crate::sql::{BoxError, Sql, Value};
 
 /// A service's database.
 pub trait Database: Send + Sync + 'static {
-    /// A connection.
+    /// What the driver opens to run statements in this database.
     type Connection: Connection;
 
     /// Opens a connection, with the current password.

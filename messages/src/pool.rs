@@ -32,7 +32,7 @@ type Idle<C> = Arc<Mutex<Vec<C>>>;
 
 /// A connection in use. Dropping it closes it, and the server rolls back.
 pub struct Lease<C> {
-    /// The connection.
+    /// Belongs to the holder of the lease alone.
     pub connection: C,
     /// Whether the connection was idle in the pool, so that the server may have closed it.
     pub was_idle: bool,

@@ -32,7 +32,7 @@ pub trait Subscriber: Send + 'static {
 /// A delivered message.
 #[derive(Debug)]
 pub struct Delivery<R> {
-    /// The message.
+    /// The parsed message, or what arrived if it is unreadable.
     pub message: Result<Message, Unreadable>,
     /// Acknowledges the delivery, with [`Subscriber::acknowledge`].
     pub receipt: R,
@@ -48,7 +48,7 @@ pub struct Unreadable {
     pub id: String,
     /// The topic from which it came.
     pub topic: String,
-    /// The content.
+    /// The message's body, as it arrived.
     pub payload: Bytes,
 }
 

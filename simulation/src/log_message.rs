@@ -9,7 +9,7 @@ pub(crate) struct Entry {
     pub(crate) term: u64,
     /// None for the no-op entry that starts a leader's term, and lets it commit earlier entries.
     pub(crate) command: Option<Command>,
-    /// The proposer.
+    /// The zero-based index of the coordinator that proposed the entry.
     pub(crate) by: u8,
 }
 

@@ -14,9 +14,9 @@ use crate::schedule::Time;
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokenInvariant {
-    /// Its name.
+    /// The name of the invariant that does not hold.
     pub invariant: &'static str,
-    /// The contradiction.
+    /// What was observed that breaks the invariant.
     pub what: String,
     /// The event, as in the transcript.
     pub event: String,

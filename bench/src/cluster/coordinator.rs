@@ -20,9 +20,9 @@ pub enum CoordinatorError {
     /// The address cannot be bound.
     #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// The address.
+        /// The listen address, as configured.
         address: String,
-        /// The cause.
+        /// Why the operating system refused to listen there.
         source: std::io::Error,
     },
     /// The node failed.

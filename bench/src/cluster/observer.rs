@@ -42,7 +42,7 @@ pub(crate) enum ObserverError {
     /// A process does not answer.
     #[error("{role} does not answer: {status}")]
     Silent {
-        /// The role.
+        /// Which process is silent.
         role: String,
         /// The status of the call.
         status: Status,
@@ -53,7 +53,7 @@ pub(crate) enum ObserverError {
     /// A condition timed out.
     #[error("timed out after {WAIT_TIMEOUT:?} waiting until {what}")]
     TimedOut {
-        /// The condition.
+        /// What was awaited, worded to follow "waiting until".
         what: &'static str,
     },
 }

@@ -126,9 +126,9 @@ pub(crate) enum WorldError {
     /// The data folder cannot be created.
     #[error("cannot create a folder in {}: {source}", parent.display())]
     Folder {
-        /// Its parent.
+        /// Where the data folder was to be created.
         parent: PathBuf,
-        /// The cause.
+        /// Why the operating system could not create it.
         source: io::Error,
     },
     /// A process failed.

@@ -37,7 +37,7 @@ pub struct Turns {
 /// The results of a point.
 #[derive(Clone, Debug)]
 pub struct PointResult {
-    /// The point.
+    /// The settings that were measured.
     pub point: Point,
     /// The figures of each way.
     pub ways: BTreeMap<Way, Figures>,

@@ -10,7 +10,7 @@ const TOP: f64 = 48.0;
 const BOTTOM: f64 = 38.0;
 
 pub(crate) struct Axis {
-    /// Its label.
+    /// The text shown along the axis.
     pub(crate) name: &'static str,
     scale: Scale,
     least: f64,
@@ -26,7 +26,7 @@ enum Scale {
 
 /// A line through some points.
 pub(crate) struct Series {
-    /// Its label.
+    /// The text that identifies the line in the chart.
     pub(crate) name: String,
     /// Coordinates in the order of the line.
     pub(crate) points: Vec<(f64, f64)>,

@@ -6,7 +6,7 @@ use crate::{Figures, LeaderKills, Pace, Point, PointResult, Results, Size, Way};
 const STYLE: &str = include_str!("page.css");
 
 impl Results {
-    /// The page.
+    /// Renders the results as an HTML page.
     pub fn to_html(&self) -> String {
         let steady: Vec<&PointResult> = self
             .measured

@@ -19,17 +19,17 @@ pub enum NoDisk {
         folder.display()
     )]
     InMemory {
-        /// The folder.
+        /// The folder that was to hold the data.
         folder: PathBuf,
-        /// Its file system.
+        /// The type of its file system, such as `tmpfs`.
         kind: String,
     },
     /// The folder or the list of mounts cannot be read.
     #[error("cannot use the folder {} (--data): {source}", folder.display())]
     Unusable {
-        /// The folder.
+        /// The folder that was to hold the data.
         folder: PathBuf,
-        /// The cause.
+        /// The error that the operating system reported.
         source: io::Error,
     },
 }

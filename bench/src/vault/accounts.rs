@@ -46,13 +46,13 @@ pub(super) enum Refusal {
     /// The account does not exist.
     #[error("unknown account: {account}")]
     UnknownAccount {
-        /// The account.
+        /// The account that was requested and not found.
         account: u32,
     },
     /// The balance without holds is too small.
     #[error("insufficient funds: account {account} has {available} available, {needed} is needed")]
     InsufficientFunds {
-        /// The account.
+        /// The account that was to be debited.
         account: u32,
         /// The balance without holds.
         available: u64,

@@ -6,7 +6,7 @@ use thiserror::Error;
 /// A change of one account. The same encoding serves as a branch's operation, its redo, and the entry in the books.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Change {
-    /// The account.
+    /// The number of the account to change.
     pub(crate) account: u32,
     /// The amount added; negative for a debit.
     pub(crate) amount: i64,

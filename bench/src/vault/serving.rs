@@ -49,17 +49,17 @@ pub enum ServingError {
     /// The address cannot be bound.
     #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// The address.
+        /// The listen address, as configured.
         address: String,
-        /// The cause.
+        /// Why the operating system refused to listen there.
         source: std::io::Error,
     },
     /// The data folder cannot be used, or a thread cannot be started.
     #[error("cannot use the data folder {}: {source}", path.display())]
     Data {
-        /// The folder.
+        /// The configured data folder.
         path: PathBuf,
-        /// The cause.
+        /// The error that the operating system reported.
         source: std::io::Error,
     },
     /// The certificate cannot be used.

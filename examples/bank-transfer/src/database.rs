@@ -56,23 +56,23 @@ pub enum DatabaseError {
     /// The server cannot be started or killed.
     #[error("{bank}'s database: {source}")]
     Server {
-        /// The bank.
+        /// The bank whose accounts the database holds.
         bank: BankName,
-        /// The cause.
+        /// Why starting or killing the server failed.
         source: BoxError,
     },
     /// A query failed.
     #[error("{bank}'s database: {source}")]
     Query {
-        /// The bank.
+        /// The bank whose accounts the database holds.
         bank: BankName,
-        /// The cause.
+        /// The error of the driver or the server.
         source: BoxError,
     },
     /// A row cannot be read.
     #[error("{bank}'s database: {what}")]
     Damaged {
-        /// The bank.
+        /// The bank whose accounts the database holds.
         bank: BankName,
         /// What is wrong.
         what: String,
@@ -120,7 +120,7 @@ impl Database {
         Ok(database)
     }
 
-    /// The bank.
+    /// The bank whose accounts the database holds.
     pub fn bank(&self) -> BankName {
         self.bank
     }

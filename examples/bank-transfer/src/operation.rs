@@ -14,14 +14,14 @@ pub enum Operation {
     Debit {
         /// The debited account.
         account: AccountId,
-        /// The amount.
+        /// How much the account loses.
         amount: Cents,
     },
     /// Credits an account here; the other bank has the debit.
     Credit {
         /// The credited account.
         account: AccountId,
-        /// The amount.
+        /// How much the account gains.
         amount: Cents,
     },
     /// Moves money between two accounts of this bank.
@@ -30,7 +30,7 @@ pub enum Operation {
         from: AccountId,
         /// The credited account.
         to: AccountId,
-        /// The amount.
+        /// How much moves from `from` to `to`.
         amount: Cents,
     },
 }

@@ -86,9 +86,9 @@ pub struct Report {
 /// Bounds of the randomised election timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct ElectionTimeout {
-    /// The shortest.
+    /// Lower bound, in milliseconds.
     pub min: u64,
-    /// The longest.
+    /// Upper bound, in milliseconds.
     pub max: u64,
 }
 

@@ -61,7 +61,7 @@ pub struct Options {
     pub alerts: Option<PathBuf>,
     /// The folder for the data of all processes. It exists and is empty.
     pub folder: PathBuf,
-    /// The executables.
+    /// The programs that the run starts as processes.
     pub programs: Programs,
 }
 
@@ -69,7 +69,7 @@ pub struct Options {
 #[derive(Debug, Error)]
 #[error("{problem}\n{logs}")]
 pub struct RunError {
-    /// The cause.
+    /// What stopped the run.
     #[source]
     pub problem: Problem,
     /// The last log lines of every process.

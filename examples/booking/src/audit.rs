@@ -18,7 +18,7 @@ pub type Ledgers = BTreeMap<ServiceKind, BTreeMap<TransactionId, Claim>>;
 pub enum Violation {
     /// Booked at some services only.
     HalfBooked {
-        /// The transaction.
+        /// The transaction that some ledgers lack.
         transaction: TransactionId,
         /// The services that have it.
         at: Vec<ServiceKind>,
@@ -31,7 +31,7 @@ pub enum Violation {
     Unknown(TransactionId),
     /// Something was sold twice, or a card was charged over its limit.
     Oversold {
-        /// The item.
+        /// What was sold twice, or the overcharged card.
         item: String,
     },
     /// The payment differs from the price.

@@ -55,9 +55,9 @@ pub enum InventoryError {
     /// The ledger has an entry that this service does not write.
     #[error("the ledger of {service_kind} is damaged: {what}")]
     Damaged {
-        /// The service.
+        /// The service that owns the ledger.
         service_kind: ServiceKind,
-        /// The contradiction.
+        /// What was found that should be impossible.
         what: String,
     },
 }

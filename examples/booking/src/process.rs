@@ -31,7 +31,7 @@ pub struct ServiceConfig {
     pub listen: String,
     /// Every coordinator node as `host:port`.
     pub coordinators: Vec<String>,
-    /// Its data folder.
+    /// The folder for the state that survives a restart.
     pub data: PathBuf,
     /// The crash to inject.
     pub crashes: CrashPlan,
@@ -43,17 +43,17 @@ pub enum ServiceError {
     /// The address cannot be bound.
     #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// The address.
+        /// The listen address, as configured.
         address: String,
-        /// The cause.
+        /// Why the operating system refused to listen there.
         source: std::io::Error,
     },
     /// The data folder cannot be created, or a thread cannot be started.
     #[error("cannot use the data folder {}: {source}", path.display())]
     Data {
-        /// The folder.
+        /// The configured data folder.
         path: PathBuf,
-        /// The cause.
+        /// The error that the operating system reported.
         source: std::io::Error,
     },
     /// The ledger cannot be opened.

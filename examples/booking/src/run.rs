@@ -48,7 +48,7 @@ pub enum RunError {
     /// A service does not return its ledger.
     #[error("cannot read the ledger of {service_kind}: {source}")]
     Silent {
-        /// The service.
+        /// The service that was asked for its ledger.
         service_kind: ServiceKind,
         /// The status of the call.
         source: Status,

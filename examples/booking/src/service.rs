@@ -14,7 +14,7 @@ use crate::wire::{self, Claim, hotel_server, ledger_server, payment_server, seat
 pub struct ServiceHandler {
     /// The resource manager.
     pub inventory: Inventory,
-    /// Its participant.
+    /// The service's side of the commit protocol.
     pub participant: Participant,
     /// The crash to inject.
     pub crashes: CrashPlan,

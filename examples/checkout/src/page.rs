@@ -23,11 +23,11 @@ enum Content {
 pub struct Progress {
     /// The customer's name.
     pub customer: String,
-    /// The item.
+    /// The name of what is ordered.
     pub item: String,
     /// The number of items.
     pub quantity: i32,
-    /// The price.
+    /// What the order costs, in cents.
     pub cents: i64,
     /// When the order was recorded.
     pub placed: String,

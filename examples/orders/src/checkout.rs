@@ -19,7 +19,7 @@ pub struct CustomerOrder {
     pub number: i64,
     /// The customer's name.
     pub customer: String,
-    /// The item.
+    /// The name of what is ordered.
     pub item: String,
     /// The number of items.
     pub quantity: u32,

@@ -39,7 +39,7 @@ async fn a_failed_request_changes_nothing_and_runs_anew() {
     }
 }
 
-/// After the error the server has released the handler's key, and another process has run the handler for an equal request.
+/// After the error the server has released the handler's key, and another process has run the handler for a duplicate request.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_handler_that_ignores_an_error_commits_nothing_beside_an_equal_request() {
     for shop in Shop::both("ignored_error").await {

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 
 use crate::shop::{Answer, Shop, long_timeouts, order, send};
 
-/// Sends `requests` equal requests for each order concurrently, and distributes them over all processes. Returns the response of each
+/// Sends `requests` duplicate requests for each order concurrently, and distributes them over all processes. Returns the response of each
 /// order, which has to be equal for all its requests.
 pub(crate) async fn send_concurrently(
     processes: &[Router],

@@ -1,4 +1,4 @@
-//! Equal requests, and requests that differ.
+//! Duplicate requests, and requests that differ.
 
 use std::time::Duration;
 

@@ -42,8 +42,8 @@ pub(crate) struct Answer {
     pub(crate) content: Bytes,
 }
 
-/// Long timeouts for slow disks, and no limit on requests in progress. The timeout of requests that wait for an equal one is shorter than
-/// that of a handler.
+/// Long timeouts for slow disks, and no limit on requests in progress. The timeout of requests that wait for a duplicate one is shorter
+/// than that of a handler.
 pub(crate) fn long_timeouts() -> IdempotencyOptions {
     IdempotencyOptions {
         in_flight: usize::MAX,

@@ -9,7 +9,7 @@ pub(super) enum ReplyClass {
     Same,
     /// A new prepare, because a crash lost the tombstone of an aborted branch. Safe: an inquiry will end it.
     PromisedAgain,
-    /// A refusal.
+    /// The participant refused the message.
     Refused,
     /// No reply, which proves nothing.
     Nothing,

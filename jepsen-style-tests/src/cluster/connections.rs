@@ -23,9 +23,9 @@ pub enum Caller {
     Node,
     /// The participant with this name.
     Participant(String),
-    /// A client.
+    /// An initiator of transactions.
     Client,
-    /// An operator.
+    /// An administrator of the cluster.
     Operator,
 }
 

@@ -19,9 +19,9 @@ pub enum ClusterError {
     /// A file or folder cannot be written, or no address is available.
     #[error("cannot use {what}: {source}")]
     Unusable {
-        /// The resource.
+        /// The file, folder or address that was needed.
         what: String,
-        /// The cause.
+        /// The error that the operating system reported.
         source: io::Error,
     },
     /// A process cannot be started, signalled or waited for.
@@ -30,9 +30,9 @@ pub enum ClusterError {
     /// The database server of a participant fails.
     #[error("operation on the database server of {member} failed: {source}")]
     Database {
-        /// The participant.
+        /// The participant that uses the server.
         member: Member,
-        /// The cause.
+        /// How the operation on the server failed.
         source: DatabaseError,
     },
     /// The certificates cannot be made or used.
@@ -44,17 +44,17 @@ pub enum ClusterError {
     /// A process exited unexpectedly.
     #[error("{member} exited on its own: {status}")]
     Ended {
-        /// The process.
+        /// The node or participant that exited.
         member: Member,
-        /// The status.
+        /// The exit code, or the signal that ended it.
         status: ExitStatus,
     },
     /// A condition timed out.
     #[error("{what} did not happen within {within:?}")]
     Late {
-        /// The condition.
+        /// What was awaited.
         what: String,
-        /// The timeout.
+        /// How long the wait lasted before it was given up.
         within: Duration,
     },
 }

@@ -92,7 +92,7 @@ impl Place {
         builder.build()
     }
 
-    /// The network.
+    /// The network that connects the processes of the run.
     pub fn network(&self) -> &Network {
         match self {
             Self::Loopback(network) | Self::Namespaces(network) => network,

@@ -256,7 +256,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The network.
+    /// The network that connects the processes of the run.
     pub fn network(&self) -> &Network {
         self.place.network()
     }

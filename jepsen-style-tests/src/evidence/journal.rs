@@ -18,9 +18,9 @@ pub(crate) enum JournalError {
     /// Its folder cannot be read.
     #[error("cannot read {}: {source}", path.display())]
     Folder {
-        /// The path.
+        /// What could not be read.
         path: PathBuf,
-        /// The cause.
+        /// The error that the operating system reported.
         source: io::Error,
     },
     /// It cannot be opened, or has a malformed record.

@@ -28,7 +28,7 @@ pub struct Event {
     /// no Commit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub answer: Option<Answer>,
-    /// The error.
+    /// Why the operation failed, or why its outcome is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
@@ -51,7 +51,7 @@ pub enum Kind {
     Info,
 }
 
-/// An operation.
+/// What a client asks of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "f")]
 pub enum Call {
@@ -64,21 +64,21 @@ pub enum Call {
         /// The idempotency key it was submitted with.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         key: Option<String>,
-        /// Its steps.
+        /// What the transaction does, cell by cell.
         steps: Vec<Step>,
     },
     /// Queries a transaction's outcome at one node.
     Query {
-        /// The transaction.
+        /// The transaction whose outcome is asked for.
         transaction: Tx,
         /// The node, by its id.
         node: u64,
     },
     /// Asks the cluster to abort a transaction. The answer is its decision.
     Abort {
-        /// The transaction.
+        /// The transaction to abort.
         transaction: Tx,
-        /// Its members.
+        /// The names of the transaction's participants.
         members: Vec<String>,
     },
 }
@@ -96,11 +96,11 @@ pub enum Style {
 /// An operation on one cell.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
-    /// The participant.
+    /// The name of the participant that holds the cell.
     pub participant: String,
-    /// The cell.
+    /// The cell's name within that participant.
     pub cell: String,
-    /// The action.
+    /// What is done to the cell.
     pub action: Action,
 }
 
@@ -110,7 +110,7 @@ pub struct Step {
 pub enum Action {
     /// Adds to the cell's number. The participant votes No if the result is below the floor.
     Add {
-        /// The amount.
+        /// What is added; negative to subtract.
         delta: i64,
         /// The lowest allowed result.
         floor: i64,
@@ -119,10 +119,10 @@ pub enum Action {
     Append(u64),
     /// Reads the cell. The completion has the values.
     Read {
-        /// The number.
+        /// The number that was read; absent in the invocation.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         number: Option<i64>,
-        /// The list.
+        /// The list that was read; absent in the invocation.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         list: Option<Vec<u64>>,
     },

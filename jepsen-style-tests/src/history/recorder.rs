@@ -47,19 +47,19 @@ pub enum HistoryError {
     /// The file cannot be read or written.
     #[error("cannot read or write the history {}: {source}", path.display())]
     File {
-        /// The path.
+        /// Where the history is stored.
         path: PathBuf,
-        /// The cause.
+        /// The error that the operating system reported.
         source: io::Error,
     },
     /// A line is malformed.
     #[error("malformed event in line {line} of {}: {source}", path.display())]
     Line {
-        /// The path.
+        /// Where the history is stored.
         path: PathBuf,
         /// Which line, from 1.
         line: usize,
-        /// The cause.
+        /// Why the line does not parse as an event.
         source: serde_json::Error,
     },
 }
@@ -169,7 +169,7 @@ impl Recorder {
 }
 
 impl PendingCall {
-    /// The operation.
+    /// What was invoked and awaits its completion.
     pub fn call(&self) -> &Call {
         &self.call
     }

@@ -66,7 +66,7 @@ pub trait Fault: Send {
         Vec::new()
     }
 
-    /// Its duration.
+    /// Chooses how long one injection of the fault lasts.
     fn lasts(&self, random: &mut StdRng) -> Duration;
 
     /// Starts the fault, and returns its description.

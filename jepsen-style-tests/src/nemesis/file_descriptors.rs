@@ -30,7 +30,7 @@ pub(super) struct FileDescriptors {
 struct LimitedProcess {
     member: Member,
     process: u32,
-    /// Its original limit.
+    /// Its limit on open files before the fault.
     usual: String,
     limit: u64,
     /// The offset in its log at the start of the fault.

@@ -15,11 +15,11 @@ pub(super) const ELECTION: Duration = Duration::from_secs(180);
 /// The processes that a fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target {
-    /// The leader.
+    /// The coordinator node that currently leads.
     Leader,
     /// Another node.
     Follower,
-    /// A participant.
+    /// One process among the participants.
     Participant,
     /// Two or more, nodes and participants.
     Several,

@@ -51,9 +51,9 @@ impl fmt::Display for Host {
 /// One direction between two hosts. Rules apply to single directions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Link {
-    /// The sender.
+    /// The host that the traffic leaves.
     pub from: Host,
-    /// The receiver.
+    /// The host that the traffic is addressed to.
     pub to: Host,
 }
 

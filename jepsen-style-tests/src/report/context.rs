@@ -37,7 +37,7 @@ pub(super) enum Relation {
     Shares(Vec<String>),
 }
 
-/// The name of the drawing's file.
+/// The name of the plot's file.
 pub(super) const NAME: &str = "first-bad";
 /// Maximum number of operations shown because of their cells.
 const MAX_SHARING: usize = 20;

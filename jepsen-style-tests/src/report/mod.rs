@@ -1,7 +1,7 @@
 //! The report of a run: all files in its folder.
 //!
 //! `history.jsonl` and `evidence.json` are the input, `result.json` has the checkers' findings. The other files are derived
-//! from them and can be regenerated: `history.edn` for Jepsen's tools, the drawings, and an HTML page.
+//! from them and can be regenerated: `history.edn` for Jepsen's tools, the plots, and an HTML page.
 
 mod context;
 mod edn;
@@ -33,11 +33,11 @@ pub use summary::{Quantiles, ReportedViolation, Summary};
 /// The parameters and result of a run: `result.json`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RunResult {
-    /// The verdict.
+    /// The conclusion of all checkers together.
     pub verdict: Verdict,
-    /// The seed.
+    /// Determines the random choices of the run's plan.
     pub seed: u64,
-    /// The workload.
+    /// The name of the workload that the clients ran.
     pub workload: String,
     /// The number of nodes and participants.
     pub layout: Layout,

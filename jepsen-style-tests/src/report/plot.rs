@@ -1,10 +1,10 @@
-//! What all drawings over time share: axes, legend and faults.
+//! What all plots over time share: axes, legend and faults.
 
 use super::markup::{Attribute, Markup, Px};
 use super::words;
 use crate::nemesis::InjectedFault;
 
-/// The target size of a plot. Scaling a drawing would scale its text, so there are two sizes.
+/// The target size of a plot. Scaling a plot would scale its text, so there are two sizes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Size {
     /// For wide screens, and for the files.
@@ -17,7 +17,7 @@ pub(super) enum Size {
 pub(super) struct Plot<'a> {
     size: Size,
     title: &'static str,
-    /// The legend: class and text of each sign.
+    /// The legend: class and text of each marker.
     legend: Vec<(&'static str, String)>,
     /// The visible interval, in nanoseconds.
     span: (u64, u64),
@@ -156,7 +156,7 @@ impl<'a> Plot<'a> {
         plot
     }
 
-    /// Adds a sign to the legend.
+    /// Adds a marker to the legend.
     pub(super) fn explain(&mut self, class: &'static str, text: impl Into<String>) {
         self.legend.push((class, text.into()));
     }

@@ -1,4 +1,4 @@
-//! The drawings of a run.
+//! The plots of a run.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::history::Event;
 pub(super) struct Drawing {
     /// The file name without extension.
     pub(super) name: &'static str,
-    /// The caption.
+    /// The text under the plot on the page.
     pub(super) caption: String,
     pub(super) wide: Markup,
     pub(super) narrow: Markup,
@@ -25,7 +25,7 @@ type Draw = fn(&RunView<'_>, Size) -> Option<Markup>;
 /// CSS classes of participants; further ones share the last.
 const MEMBERS: [&str; 5] = ["m1", "m2", "m3", "m4", "m5"];
 
-/// All drawings that have data.
+/// All plots that have data.
 pub(super) fn all(seen: &RunView<'_>) -> Vec<Drawing> {
     let drawings: [(&'static str, Draw, String); 5] = [
         ("rate", rate, "Operations by the time of their completion, stacked by outcome.".into()),

@@ -1,4 +1,4 @@
-//! A run, prepared for drawings.
+//! A run, prepared for plots.
 
 use super::plot::{Axis, Plot, Size};
 use super::shapes::ENDS;

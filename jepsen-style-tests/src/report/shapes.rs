@@ -1,4 +1,4 @@
-//! The signs that stand for operations in a drawing.
+//! The markers that stand for operations in a plot.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -7,7 +7,7 @@ use super::markup::{Attribute, Markup, Px};
 use crate::history::Kind;
 
 /// Points or bars of one class, combined into one path. Points at the same place are drawn once, so that the size of a
-/// drawing is bounded.
+/// plot is bounded.
 pub(super) struct Shapes {
     class: &'static str,
     path: String,
@@ -51,7 +51,7 @@ impl Shapes {
         debug_assert!(written.is_ok(), "writing to a string does not fail");
     }
 
-    /// Adds the path to a drawing.
+    /// Adds the path to a plot.
     pub(super) fn draw(self, svg: &mut Markup) {
         if self.path.is_empty() {
             return;

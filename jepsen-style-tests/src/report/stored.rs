@@ -33,17 +33,17 @@ pub enum ReportError {
     /// A file cannot be read or written.
     #[error("cannot read or write {}: {source}", path.display())]
     File {
-        /// The path.
+        /// The file that could not be accessed.
         path: PathBuf,
-        /// The cause.
+        /// The error that the operating system reported.
         source: io::Error,
     },
     /// A file is malformed.
     #[error("{} is malformed: {source}", path.display())]
     Content {
-        /// The path.
+        /// The file that does not parse.
         path: PathBuf,
-        /// The cause.
+        /// What is wrong with its JSON.
         source: serde_json::Error,
     },
 }
@@ -72,7 +72,7 @@ impl StoredRun {
         self.result.findings = findings;
     }
 
-    /// Writes the derived files: `result.json`, `history.edn`, the drawings and the page.
+    /// Writes the derived files: `result.json`, `history.edn`, the plots and the page.
     pub fn write(&self) -> Result<Summary, ReportError> {
         let path = self.folder.join("report.html");
         let report = std::path::absolute(&path).unwrap_or(path);

@@ -1,12 +1,12 @@
-//! The style sheets of the page and the drawings.
+//! The style sheets of the page and the plots.
 
 use super::markup::Markup;
 
-/// The style of drawings, for light and dark mode.
+/// The style of plots, for light and dark mode.
 pub(super) const PLOT: &str = include_str!("plot.css");
 pub(super) const PAGE: &str = include_str!("page.css");
 
-/// Converts a drawing to a self-contained file.
+/// Converts a plot to a self-contained file.
 pub(super) fn standalone(drawing: &Markup) -> String {
     let drawing = drawing.as_str();
     let inside = drawing.find('>').map_or(drawing.len(), |end| end + 1);

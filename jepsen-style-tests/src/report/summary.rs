@@ -14,11 +14,11 @@ use crate::history::{History, Kind};
 /// The summary of a run, which `--json` prints in one line.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Summary {
-    /// The verdict.
+    /// The conclusion of all checkers together.
     pub verdict: Verdict,
-    /// The seed.
+    /// Determines the random choices of the run's plan.
     pub seed: u64,
-    /// The workload.
+    /// The name of the workload that the clients ran.
     pub workload: String,
     /// Number of operations.
     pub operations: u64,
@@ -49,11 +49,11 @@ pub struct Summary {
 /// A violation with its checker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportedViolation {
-    /// The checker.
+    /// The name of the checker that found the violation.
     pub checker: String,
     /// The violated invariant.
     pub kind: String,
-    /// The description.
+    /// What was observed that breaks the invariant.
     pub what: String,
     /// The line of the history that shows it, from 0.
     pub event: Option<u64>,
@@ -62,11 +62,11 @@ pub struct ReportedViolation {
 /// Quantiles of durations, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quantiles {
-    /// The median.
+    /// 50th percentile.
     pub p50: u64,
     /// 99th percentile.
     pub p99: u64,
-    /// The maximum.
+    /// The longest duration observed.
     pub max: u64,
 }
 

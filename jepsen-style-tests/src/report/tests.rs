@@ -209,7 +209,7 @@ fn drawing(made: &ReportInput, name: &str) -> String {
     drawing.wide.as_str().to_owned()
 }
 
-/// The horizontal position of a time in a drawing of 1100 pixels for ten seconds, with a right margin of 14.
+/// The horizontal position of a time in a plot of 1100 pixels for ten seconds, with a right margin of 14.
 fn x(ms: u64) -> f64 {
     LEFT + ms as f64 / 10_000.0 * (1100.0 - LEFT - 14.0)
 }

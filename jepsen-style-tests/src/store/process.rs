@@ -31,7 +31,7 @@ pub(crate) const CELLS: &str = "cells";
 /// Configuration of a store.
 #[derive(Clone, Debug)]
 pub struct StoreConfig {
-    /// Its name.
+    /// The id under which the store takes part in transactions.
     pub name: ParticipantId,
     /// The cluster it belongs to.
     pub cluster: ClusterId,
@@ -41,7 +41,7 @@ pub struct StoreConfig {
     pub address: String,
     /// Every coordinator node as `host:port`.
     pub coordinators: Vec<String>,
-    /// Its data folder.
+    /// The folder for the state that survives a restart.
     pub data: PathBuf,
     /// The file in which it records its replies, on another disk than its data.
     pub said: PathBuf,
@@ -59,9 +59,9 @@ pub enum StoreError {
     /// The address cannot be bound.
     #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// The address.
+        /// The listen address, as configured.
         address: String,
-        /// The cause.
+        /// Why the operating system refused to listen there.
         source: std::io::Error,
     },
     /// The data folder or the file of recorded replies cannot be created, or a thread cannot be started.
@@ -69,7 +69,7 @@ pub enum StoreError {
     Data {
         /// The folder or file.
         path: PathBuf,
-        /// The cause.
+        /// The error that the operating system reported.
         source: std::io::Error,
     },
     /// The cells cannot be opened.
@@ -103,7 +103,7 @@ pub enum StoreError {
     /// Signal handlers are unavailable, so the process could not be terminated.
     #[error("cannot listen for signals: {source}")]
     Signals {
-        /// The cause.
+        /// Why the handlers could not be installed.
         source: std::io::Error,
     },
     /// The server failed.

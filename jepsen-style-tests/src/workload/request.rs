@@ -16,7 +16,7 @@ pub enum Request {
 /// A call with its options.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ask {
-    /// The call.
+    /// What the client asks of the cluster.
     pub call: Call,
     /// Delay before the call.
     pub after: Duration,

@@ -39,7 +39,7 @@ pub enum UrlError {
          question mark in the password"
     )]
     Malformed {
-        /// The cause.
+        /// What is wrong with the URL.
         reason: String,
     },
     /// The URL has an unknown setting. The text does not quote it, because it may be part of a password with a question mark.

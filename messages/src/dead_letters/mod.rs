@@ -36,13 +36,13 @@ pub enum DeadLetterError {
     /// There is no dead letter with this number.
     #[error("there is no dead letter {number}; it may have been handled since")]
     Unknown {
-        /// The number.
+        /// The dead letter number that was asked for.
         number: i64,
     },
     /// The message is unreadable, so every attempt would fail.
     #[error("message {number} is unreadable ({reason}): have its producer send it again, and drop this one")]
     Unreadable {
-        /// The number.
+        /// Identifies the dead letter for operators.
         number: i64,
         /// What is wrong with it.
         reason: String,

@@ -94,7 +94,7 @@ pub enum SendError {
         "the payload has {bytes} bytes, and the limit is {MAX_PAYLOAD}: store the content elsewhere, and send a reference to it"
     )]
     TooLarge {
-        /// Its size.
+        /// The size of the rejected payload.
         bytes: usize,
     },
     /// MariaDB's table `unanimo_outbox_turns` lacks rows. Nothing was written.

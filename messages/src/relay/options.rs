@@ -84,9 +84,9 @@ pub enum RelayError {
         "this program has no relay for {database}: compile unanimo-messages with the feature `{feature}`"
     )]
     NotCompiled {
-        /// The database.
+        /// The name of the database product that has no relay.
         database: &'static str,
-        /// The feature.
+        /// The Cargo feature to enable.
         feature: &'static str,
     },
     /// The source is empty, too long, or has a control character, so that no consumer could read the messages.

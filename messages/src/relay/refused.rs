@@ -9,7 +9,7 @@ use crate::message::Message;
 pub struct RefusedMessage {
     /// Identifies the message for operators.
     pub number: i64,
-    /// The message.
+    /// What the relay tried to publish.
     pub message: Message,
     /// The broker's reason.
     pub reason: String,

@@ -51,21 +51,21 @@ pub enum SagaError {
     /// There is no such saga.
     #[error("there is no saga with the id {id:?}; it may have been deleted after its end")]
     Unknown {
-        /// The id.
+        /// The id of the saga that was asked for.
         id: String,
     },
     /// The saga has ended, so it has no step to skip or give up.
     #[error("the saga {id:?} has ended")]
     Ended {
-        /// The id.
+        /// The id of the saga that was asked for.
         id: String,
     },
     /// The saga has reached another step since the operator has looked at it.
     #[error("the saga {id:?} has continued, and is at the step {step:?}: look at it again")]
     Moved {
-        /// The id.
+        /// The id of the saga that was asked for.
         id: String,
-        /// Its current step.
+        /// The name of the step that the saga has reached.
         step: String,
     },
     /// The database failed.

@@ -42,11 +42,11 @@ pub enum ServerError {
         "the database user {user} may not create or use the table {table}: {reason}. Run as an administrator:\n{sql}"
     )]
     Table {
-        /// The table.
+        /// The name of the table that is missing or inaccessible.
         table: &'static str,
-        /// The user.
+        /// The database user that lacks the privileges.
         user: String,
-        /// The cause.
+        /// Why the table cannot be created or used.
         reason: String,
         /// The missing statements.
         sql: String,

@@ -45,7 +45,7 @@ pub(crate) enum FaultKind {
 }
 
 impl FaultKind {
-    /// Its counter.
+    /// The counter under which this fault is tallied.
     pub(crate) const fn kind(&self) -> FaultCounter {
         match self {
             Self::Crash { after: 0, .. } => FaultCounter::Crash,

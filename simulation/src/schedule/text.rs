@@ -8,7 +8,7 @@ use crate::message::{kind_name, kind_named};
 use crate::node::Node;
 
 impl Schedule {
-    /// The script.
+    /// Writes the schedule as a script that can be replayed.
     pub(crate) fn to_text(&self) -> String {
         let mut text = format!("seed {}\n", self.seed);
         let defaults = Knobs::default();

@@ -13,7 +13,7 @@ pub enum BankError {
     /// The table contains something that no bank writes.
     #[error("the accounts are damaged: {what}")]
     Damaged {
-        /// The contradiction.
+        /// What was found that should be impossible.
         what: String,
     },
     /// An operation was already applied or cannot be applied: the accounts do not match the participant's journal.
@@ -27,7 +27,7 @@ pub enum BankError {
     /// The call is invalid; nothing was changed.
     #[error("{what}")]
     Refused {
-        /// The reason.
+        /// What is invalid about the call.
         what: String,
     },
 }

@@ -36,7 +36,7 @@ pub enum BankFilesError {
     Unreadable {
         /// The file or folder.
         path: PathBuf,
-        /// The cause.
+        /// Why reading the file failed.
         source: io::Error,
     },
     /// The journal cannot be opened.

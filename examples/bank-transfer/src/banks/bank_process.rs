@@ -32,7 +32,7 @@ pub struct BankConfig {
     pub coordinators: Vec<String>,
     /// The folder with its certificate. None for plain text.
     pub certificates: Option<PathBuf>,
-    /// Its data folder.
+    /// The folder for the state that survives a restart.
     pub data: PathBuf,
     /// The connection string of the PostgreSQL server with its accounts. Without a database they are in the data folder.
     pub postgres: Option<String>,
@@ -48,17 +48,17 @@ pub enum BankProcessError {
     /// The address cannot be bound.
     #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// The address.
+        /// The listen address, as configured.
         address: String,
-        /// The cause.
+        /// Why the operating system refused to listen there.
         source: std::io::Error,
     },
     /// The data folder cannot be created, or a thread cannot be started.
     #[error("cannot use the data folder {}: {source}", path.display())]
     Data {
-        /// The folder.
+        /// The configured data folder.
         path: PathBuf,
-        /// The cause.
+        /// The error that the operating system reported.
         source: std::io::Error,
     },
     /// The certificate cannot be used.

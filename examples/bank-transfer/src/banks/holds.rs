@@ -38,13 +38,13 @@ pub enum Refusal {
     /// The account does not exist.
     #[error("unknown account: {account}")]
     UnknownAccount {
-        /// The account.
+        /// The account that was requested and not found.
         account: AccountId,
     },
     /// The balance minus the holds is too small.
     #[error("insufficient funds: {account} has {available} available, {needed} is needed")]
     InsufficientFunds {
-        /// The account.
+        /// The account that was to be debited.
         account: AccountId,
         /// The balance minus the holds.
         available: Cents,
@@ -54,7 +54,7 @@ pub enum Refusal {
     /// The new balance could exceed [`Cents::MAX`].
     #[error("balance too large: {account} cannot take another {amount}")]
     BalanceTooLarge {
-        /// The account.
+        /// The account that was to be credited.
         account: AccountId,
         /// The amount of the credit.
         amount: Cents,

@@ -10,7 +10,7 @@ use crate::{AccountId, Bank, BankError, Cents, MAX_PAGE};
 pub struct BankService {
     /// The bank. None if its accounts are in a database, whose tables the audit reads directly.
     pub bank: Option<Bank>,
-    /// Its participant.
+    /// The bank's side of the commit protocol.
     pub participant: Participant,
 }
 

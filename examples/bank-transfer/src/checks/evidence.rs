@@ -34,9 +34,9 @@ pub enum EvidenceError {
     /// A query of a bank failed, or its reply is malformed.
     #[error("cannot query {bank}: {problem}")]
     Bank {
-        /// The bank.
+        /// The bank that was queried.
         bank: BankName,
-        /// The problem.
+        /// The call's error, or what is malformed in the reply.
         problem: String,
     },
     /// A bank's database cannot be read.
@@ -48,17 +48,17 @@ pub enum EvidenceError {
     /// A bank's files cannot be read.
     #[error("cannot inspect the files of {bank}: {source}")]
     Files {
-        /// The bank.
+        /// The bank that owns the files.
         bank: BankName,
-        /// The cause.
+        /// Why the files cannot be read.
         source: BankFilesError,
     },
     /// The coordinators do not answer.
     #[error("cannot query the outcome of transaction {transaction}: {source}")]
     Coordinators {
-        /// The transaction.
+        /// The transaction whose outcome is asked for.
         transaction: TransactionId,
-        /// The cause.
+        /// How the call to the coordinators failed.
         source: CallError,
     },
 }

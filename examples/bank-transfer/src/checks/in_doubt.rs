@@ -10,7 +10,7 @@ use crate::workload::distribution::{Quantiles, new_histogram};
 /// Distribution of the time in doubt, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct InDoubtSummary {
-    /// The quantiles.
+    /// How long branches were in doubt.
     #[serde(flatten)]
     pub times: Quantiles,
     /// The number of branches.

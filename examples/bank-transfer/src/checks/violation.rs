@@ -14,7 +14,7 @@ pub struct TransferReference {
     pub row: u64,
     /// Its key in the input.
     pub key: String,
-    /// Its transaction.
+    /// The transaction that carried the transfer.
     pub transaction: TransactionId,
 }
 
@@ -29,7 +29,7 @@ impl fmt::Display for TransferReference {
     }
 }
 
-/// A violation.
+/// A broken guarantee that the checks found in a run.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Violation {
     /// The initiator and the coordinators disagree on an outcome.
@@ -37,7 +37,7 @@ pub enum Violation {
         "outcome differs: {culprit}: the initiator received {received}, the coordinators have {recorded}"
     )]
     OutcomeDiffers {
-        /// The transfer.
+        /// The transfer with two outcomes.
         culprit: TransferReference,
         /// The outcome that the initiator received.
         received: String,
@@ -47,7 +47,7 @@ pub enum Violation {
     /// A committed transfer was applied at one bank only.
     #[error("half committed: {culprit}: it committed, but {missing} does not have it")]
     HalfCommitted {
-        /// The transfer.
+        /// The transfer that one bank lacks.
         culprit: TransferReference,
         /// The bank without it.
         missing: BankName,
@@ -55,25 +55,25 @@ pub enum Violation {
     /// A committed transfer was applied at no bank.
     #[error("not applied: {culprit}: it committed, but no bank has it")]
     NotApplied {
-        /// The transfer.
+        /// The transfer that left no effect.
         culprit: TransferReference,
     },
     /// A transfer that did not commit was applied.
     #[error("effect without commit: {culprit}: {bank} has it, but the outcome is {outcome}")]
     EffectWithoutCommit {
-        /// The transfer.
+        /// The transfer that should have had no effect.
         culprit: TransferReference,
         /// The bank that has it.
         bank: BankName,
-        /// Its outcome.
+        /// How the transaction ended, as text for the message.
         outcome: String,
     },
     /// A bank applied another operation than the requested one.
     #[error("wrong effect: {culprit}: {bank} applied {found:?} instead of {expected:?}")]
     WrongEffect {
-        /// The transfer.
+        /// The transfer that was applied wrongly.
         culprit: TransferReference,
-        /// The bank.
+        /// The bank that applied the operation.
         bank: BankName,
         /// The requested operation; None if the bank is not a member.
         expected: Option<Operation>,
@@ -85,9 +85,9 @@ pub enum Violation {
         "unrequested effect: {bank} applied {found:?} in transaction {transaction}, which was not submitted"
     )]
     UnaskedEffect {
-        /// The bank.
+        /// The bank that applied the operation.
         bank: BankName,
-        /// The transaction.
+        /// The transaction under which it was applied.
         transaction: TransactionId,
         /// The applied operation.
         found: Operation,
@@ -95,17 +95,17 @@ pub enum Violation {
     /// A balance does not match the ledger.
     #[error("balance differs: {account} has {actual} cents, but its ledger makes it {expected} cents")]
     BalanceDiffers {
-        /// The account.
+        /// The account whose balance and ledger disagree.
         account: AccountId,
         /// The opening balance and all ledger entries, added up.
         expected: i128,
-        /// The balance.
+        /// The balance that the bank has, in cents.
         actual: i128,
     },
     /// An account was added or removed.
     #[error("accounts differ: {account} is {}", if *.appeared { "new" } else { "gone" })]
     AccountsDiffer {
-        /// The account.
+        /// The account that appeared or vanished.
         account: AccountId,
         /// True if it is new.
         appeared: bool,
@@ -113,13 +113,13 @@ pub enum Violation {
     /// The sum of all balances has increased.
     #[error("money created: {cents} cents more than before")]
     MoneyCreated {
-        /// The difference.
+        /// By how much the sum has grown.
         cents: u128,
     },
     /// The sum of all balances has decreased.
     #[error("money destroyed: {cents} cents less than before")]
     MoneyDestroyed {
-        /// The difference.
+        /// By how much the sum has shrunk.
         cents: u128,
     },
     /// Every member had prepared durably, and the decision was Abort.
@@ -129,13 +129,13 @@ pub enum Violation {
     AbortedFullyPrepared {
         /// The transfer or audit.
         transaction: TransactionId,
-        /// Its outcome.
+        /// How the transaction ended, as text for the message.
         outcome: String,
     },
     /// An audit read a wrong sum.
     #[error("wrong audit: audit {transaction} saw {found} cents in total, but there are {expected}")]
     WrongAudit {
-        /// The audit.
+        /// The id of the audit's transaction.
         transaction: TransactionId,
         /// The sum that it read.
         found: u128,
@@ -145,11 +145,11 @@ pub enum Violation {
     /// A bank has no sum of a committed audit, or has one of an aborted audit.
     #[error("half an audit: the outcome of audit {transaction} is {outcome}, but {bank} has {} sum for it", if *.has_sum { "a" } else { "no" })]
     HalfAudit {
-        /// The audit.
+        /// The id of the audit's transaction.
         transaction: TransactionId,
-        /// Its outcome.
+        /// How the transaction ended, as text for the message.
         outcome: String,
-        /// The bank.
+        /// The bank that contradicts the outcome.
         bank: BankName,
         /// Whether the bank has a sum.
         has_sum: bool,
@@ -159,7 +159,7 @@ pub enum Violation {
         "outcome differs: audit {transaction}: the auditor received {received}, the coordinators have {recorded}"
     )]
     AuditOutcomeDiffers {
-        /// The audit.
+        /// The id of the audit's transaction.
         transaction: TransactionId,
         /// The outcome that the auditor received.
         received: String,
@@ -169,17 +169,17 @@ pub enum Violation {
     /// A bank has applied a transaction more than once.
     #[error("applied twice: {bank} has several ledger entries of transaction {transaction}")]
     AppliedTwice {
-        /// The bank.
+        /// The bank whose ledger has the duplicates.
         bank: BankName,
-        /// The transaction.
+        /// The transaction with several ledger entries.
         transaction: TransactionId,
     },
     /// Transactions keep their locks in a database, although all are decided.
     #[error("left prepared: the database of {bank} has {count} prepared transactions")]
     LeftPrepared {
-        /// The bank.
+        /// The bank whose database holds the locks.
         bank: BankName,
-        /// The count.
+        /// How many transactions are still prepared.
         count: u64,
     },
     /// A participant refused messages that the protocol does not allow.
@@ -187,9 +187,9 @@ pub enum Violation {
         "refused messages: the participant of {bank} refused {count} messages that break the protocol's rules"
     )]
     RefusedMessages {
-        /// The bank.
+        /// The bank whose participant refused them.
         bank: BankName,
-        /// The count.
+        /// How many messages were refused.
         count: u64,
     },
 }

@@ -28,7 +28,7 @@ pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 pub enum Role {
     /// A coordinator node, by its id.
     Coordinator(u64),
-    /// A bank.
+    /// The process of the named bank.
     Bank(BankName),
     /// Another process of a bank whose journal is in its database, numbered from 2.
     FurtherBank(BankName, u16),

@@ -17,7 +17,7 @@ const DELAY_MAX: Duration = Duration::from_secs(1);
 pub enum Victim {
     /// The current leader.
     Leader,
-    /// A bank.
+    /// The process of the named bank.
     Bank(BankName),
     /// The database server of a bank.
     Database(BankName),
@@ -28,7 +28,7 @@ pub enum Victim {
 pub struct Fault {
     /// The process to kill.
     pub victim: Victim,
-    /// Its downtime.
+    /// How long the victim stays down before its restart.
     pub downtime: Duration,
 }
 
@@ -47,7 +47,7 @@ impl Fault {
 pub enum Extent {
     /// A number of transfers.
     Transfers(usize),
-    /// A duration.
+    /// The load runs for this long.
     Time(Duration),
 }
 

@@ -18,7 +18,7 @@ const CUT_AHEAD: Duration = Duration::from_millis(15);
 /// An audit that was submitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubmittedAudit {
-    /// Its transaction id.
+    /// The id under which the audit's outcome can be queried.
     pub transaction: TransactionId,
     /// The outcome that the auditor received. The banks have the sums.
     pub received: SubmitOutcome,

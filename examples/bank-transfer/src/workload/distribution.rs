@@ -6,11 +6,11 @@ use serde::Serialize;
 /// Quantiles of a distribution.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Quantiles {
-    /// The median.
+    /// 50th percentile.
     pub p50: f64,
     /// 99th percentile.
     pub p99: f64,
-    /// The maximum.
+    /// The largest value observed.
     pub max: f64,
 }
 

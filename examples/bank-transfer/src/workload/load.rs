@@ -24,7 +24,7 @@ pub enum Work {
     Listed(Vec<Transfer>),
     /// Generated transfers, for a given time.
     Generated {
-        /// The seed.
+        /// Determines the random choice of transfers.
         seed: u64,
         /// How long new transfers are started.
         lasting: Duration,
@@ -43,7 +43,7 @@ pub struct LoadOptions {
 /// The outcome that the initiator received.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SubmitOutcome {
-    /// A decision.
+    /// The initiator learned whether the transaction committed or aborted.
     Decided(Decision),
     /// Refused before it was started.
     Refused(String),

@@ -90,7 +90,7 @@ impl Database {
         Ok(database)
     }
 
-    /// The product.
+    /// Whether the server is PostgreSQL or MariaDB.
     pub fn product(&self) -> Product {
         match &self.server {
             DatabaseServer::Postgres(_) => Product::Postgres,

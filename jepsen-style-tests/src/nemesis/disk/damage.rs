@@ -21,7 +21,7 @@ pub(super) enum DamageKind {
 pub(super) struct Damage {
     /// The file, relative to the data folder.
     pub(super) file: PathBuf,
-    /// Its description.
+    /// What was damaged, in words.
     pub(super) what: String,
 }
 

@@ -34,7 +34,7 @@ pub(super) struct Start {
 pub(super) enum StartOutcome {
     /// It exited with a reason.
     Refused {
-        /// The reason.
+        /// Why the process refused to start.
         why: String,
         /// Whether it had served before.
         after_serving: bool,

@@ -22,7 +22,7 @@ const MAX_CALLS: usize = 60_000;
 
 #[derive(Clone, Debug)]
 pub(super) struct RecordedCall {
-    /// The participant.
+    /// The participant that received the call.
     pub(super) to: Member,
     /// The process id of the receiver.
     pub(super) process: u32,
@@ -30,7 +30,7 @@ pub(super) struct RecordedCall {
     pub(super) message: Message,
     /// Whether it was held and never delivered.
     pub(super) held: bool,
-    /// The reply.
+    /// What the participant replied.
     pub(super) answer: String,
 }
 

@@ -52,7 +52,7 @@ impl ToCoordinator {
         }
     }
 
-    /// Its sender.
+    /// The role in which this message is sent.
     fn caller(&self) -> Caller {
         match self {
             Self::Submit(_) | Self::Commit(_) | Self::Abort(_) | Self::GetOutcome(_) => Caller::Client,

@@ -15,9 +15,9 @@ pub enum TlsError {
     /// The file in `issuers` cannot be read, or has no certificate.
     #[error("cannot read certificates from MariaDbOptions::issuers, {}: {reason}", file.display())]
     Issuers {
-        /// The file.
+        /// The path given in `issuers`.
         file: PathBuf,
-        /// The cause.
+        /// Why the file yields no certificate.
         reason: String,
     },
     /// The operating system has no certificates.
@@ -26,7 +26,7 @@ pub enum TlsError {
          name a file in MariaDbOptions::issuers"
     )]
     NoSystemIssuers {
-        /// The cause.
+        /// Why none could be loaded from the system.
         reason: String,
     },
 }

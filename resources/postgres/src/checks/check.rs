@@ -26,11 +26,11 @@ pub enum ServerError {
         "the database role {role} may not create or use the table {table}: {reason}. Run as its owner:\n{sql}"
     )]
     Table {
-        /// The table.
+        /// The name of the table that is missing or inaccessible.
         table: &'static str,
-        /// The role.
+        /// The database role that lacks the privileges.
         role: String,
-        /// The cause.
+        /// Why the table cannot be created or used.
         reason: String,
         /// The missing statements.
         sql: String,
@@ -41,7 +41,7 @@ pub enum ServerError {
          into a plain table of this name"
     )]
     Partitioned {
-        /// The table.
+        /// The name of the table to replace with a plain one.
         table: &'static str,
     },
     /// The check itself failed.

@@ -20,7 +20,7 @@ pub enum UrlError {
         "sslmode={value} in the connection string is none of disable, allow, prefer, require, verify-ca, verify-full"
     )]
     SslMode {
-        /// The value.
+        /// What the connection string gives for `sslmode`.
         value: String,
     },
 }

@@ -54,15 +54,15 @@ pub enum ConnectionError {
     /// The file with the password cannot be read.
     #[error("cannot read the password from {}: {source}", file.display())]
     PasswordFile {
-        /// The file.
+        /// The configured path of the password file.
         file: PathBuf,
-        /// The cause.
+        /// Why reading the file failed.
         source: io::Error,
     },
     /// The server did not answer.
     #[error("the server did not answer within {within:?}")]
     TimedOut {
-        /// The timeout.
+        /// How long the wait lasted before it was given up.
         within: Duration,
     },
 }

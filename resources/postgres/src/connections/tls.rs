@@ -23,9 +23,9 @@ pub enum TlsError {
     /// The file in `sslrootcert` cannot be read, or has no certificate.
     #[error("cannot read certificates from sslrootcert={}: {reason}", file.display())]
     RootFile {
-        /// The file.
+        /// The path given in `sslrootcert`.
         file: PathBuf,
-        /// The cause.
+        /// Why the file yields no certificate.
         reason: String,
     },
     /// The operating system has no certificates.
@@ -34,7 +34,7 @@ pub enum TlsError {
          name a file: sslrootcert=/path/to/root.pem"
     )]
     NoSystemRoots {
-        /// The cause.
+        /// Why none could be loaded from the system.
         reason: String,
     },
     /// The certificates cannot be used.

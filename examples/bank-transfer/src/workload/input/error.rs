@@ -17,15 +17,15 @@ pub enum InputError {
     /// The file cannot be read.
     #[error("cannot read the input file {file}: {source}")]
     Unreadable {
-        /// The file.
+        /// The input file's name, for the message.
         file: String,
-        /// The cause.
+        /// Why reading the file failed.
         source: std::io::Error,
     },
     /// The file is a spreadsheet's native format.
     #[error("input file {file} is a workbook, such as .xlsx; save the sheet with the transfers as CSV")]
     Workbook {
-        /// The file.
+        /// The input file's name, for the message.
         file: String,
     },
     /// There is no header row.
@@ -35,7 +35,7 @@ pub enum InputError {
         HEADER.join(",")
     )]
     BadHeader {
-        /// The file.
+        /// The input file's name, for the message.
         file: String,
         /// The row that resembles a header most.
         row: u64,
@@ -45,13 +45,13 @@ pub enum InputError {
     /// The file has no transfers.
     #[error("input file {file} has no transfers")]
     NoTransfers {
-        /// The file.
+        /// The input file's name, for the message.
         file: String,
     },
     /// More than [`MAX_ROWS`].
     #[error("input file {file}, row {row}: more than {MAX_ROWS} transfers; split the file")]
     TooManyRows {
-        /// The file.
+        /// The input file's name, for the message.
         file: String,
         /// The first row above the limit.
         row: u64,
@@ -61,17 +61,17 @@ pub enum InputError {
         "input file {file}, row {row}: the line is longer than {MAX_LINE_BYTES} bytes; is this a CSV file?"
     )]
     LineTooLong {
-        /// The file.
+        /// The input file's name, for the message.
         file: String,
-        /// The row.
+        /// The number of the row with the long line.
         row: u64,
     },
     /// Some rows are bad.
     #[error("input file {file} has {count} bad rows; nothing was started{}", listed(bad, *count))]
     BadRows {
-        /// The file.
+        /// The input file's name, for the message.
         file: String,
-        /// The count.
+        /// How many rows are bad in all; `bad` may list fewer.
         count: usize,
         /// The first of them.
         bad: Vec<BadRow>,
@@ -118,45 +118,45 @@ pub enum RowProblem {
     /// The value is not text.
     #[error("column {column}: {value:?} is not UTF-8; save the file as \"CSV UTF-8\"")]
     NotUtf8 {
-        /// The column.
+        /// The name of the column with the bad value.
         column: &'static str,
-        /// The value.
+        /// The cell's content, as far as it can be shown as text.
         value: String,
     },
     /// The value is not an account.
     #[error("column {column}: {value:?} {problem}")]
     Account {
-        /// The column.
+        /// The name of the column with the bad value.
         column: &'static str,
-        /// The value.
+        /// The text of the rejected cell.
         value: String,
-        /// The problem.
+        /// Why the text is not an account.
         problem: AccountError,
     },
     /// Both accounts are the same.
     #[error("column to: {value:?} is also the account in column from; a transfer needs two accounts")]
     SameAccount {
-        /// The account.
+        /// The account that both columns name.
         value: String,
     },
     /// The value is not an amount.
     #[error("column amount: {value:?} {problem}")]
     Amount {
-        /// The value.
+        /// The text of the rejected cell.
         value: String,
-        /// The problem.
+        /// Why the text is not an amount.
         problem: AmountError,
     },
     /// The value is not a key.
     #[error("column key: {value:?} is not a key; use 1 to {MAX_KEY_BYTES} visible ASCII characters")]
     Key {
-        /// The value.
+        /// The text of the rejected cell.
         value: String,
     },
     /// An earlier row has the same key.
     #[error("column key: {value:?} is the key of row {first} already; a key names one transfer")]
     RepeatedKey {
-        /// The key.
+        /// The key that both rows have.
         value: String,
         /// The earlier row.
         first: u64,
