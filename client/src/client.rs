@@ -120,7 +120,7 @@ impl Client {
         })
     }
 
-    /// The cluster.
+    /// The cluster id from the client's options.
     pub fn cluster(&self) -> &ClusterId {
         &self.options.cluster
     }

@@ -41,7 +41,7 @@ pub enum SubmitError {
     /// aborted or never started, and nothing will happen under this id again. Only the participants' data shows the outcome.
     #[error("the outcome of transaction {transaction} has expired: {message}")]
     Expired {
-        /// The transaction.
+        /// The id whose outcome is unknown.
         transaction: TransactionId,
         /// The explanation, with the age limit.
         message: String,
@@ -93,7 +93,7 @@ pub enum CommitError {
     /// No participant has joined, so there is nothing to commit. Nothing was sent.
     #[error("no participant has joined transaction {transaction}; there is nothing to commit")]
     NoBranches {
-        /// The transaction.
+        /// The transaction without branches.
         transaction: TransactionId,
     },
     /// Calls of the transaction have no reply yet. The commit was not sent, and the transaction aborts at its deadline at the latest.
@@ -101,7 +101,7 @@ pub enum CommitError {
         "{calls} calls of transaction {transaction} are still in flight; nothing was committed. Await their replies first"
     )]
     CallsUnderWay {
-        /// The transaction.
+        /// The transaction with calls in flight.
         transaction: TransactionId,
         /// The number of calls in flight.
         calls: usize,
@@ -109,9 +109,9 @@ pub enum CommitError {
     /// The transaction can only be aborted. The commit was not sent.
     #[error("transaction {transaction} can only be aborted: {doom}")]
     Doomed {
-        /// The transaction.
+        /// The transaction to abort.
         transaction: TransactionId,
-        /// The reason.
+        /// Why it cannot commit.
         doom: Doom,
     },
     /// The commit was refused permanently and started nothing; or it was the first, through
@@ -129,7 +129,7 @@ pub enum CommitError {
     /// committed it. Nothing will happen under this id again; only the participants' data shows the outcome.
     #[error("the outcome of transaction {transaction} has expired: {message}")]
     Expired {
-        /// The transaction.
+        /// The id whose outcome is unknown.
         transaction: TransactionId,
         /// The explanation, with the age limit.
         message: String,
@@ -195,7 +195,7 @@ pub enum Doom {
     /// An operation failed at a participant, or its outcome there is unknown.
     #[error("an operation at participant {participant} failed, or its outcome is unknown")]
     Refused {
-        /// The participant.
+        /// Where the operation was sent.
         participant: ParticipantId,
     },
     /// A call ended without a reply, so it is unknown whether its service has joined.
@@ -217,7 +217,7 @@ pub enum Doom {
     /// A participant restarted after it had joined, and lost its work.
     #[error("participant {participant} restarted between two calls and lost its work")]
     Restarted {
-        /// The participant.
+        /// The participant that lost its work.
         participant: ParticipantId,
     },
     /// A participant released its work before the transaction's deadline.
@@ -225,7 +225,7 @@ pub enum Doom {
         "participant {participant} released its work after {held:?} (ParticipantOptions::joined_for_at_most)"
     )]
     LetGo {
-        /// The participant.
+        /// The participant that released its work.
         participant: ParticipantId,
         /// How long the participant held the work.
         held: Duration,

@@ -35,7 +35,7 @@ use crate::{
     Decision, IgnoreReason, Prepared, Record, RequestHash, Timestamp, TransactionId, Violation, Vote,
 };
 
-/// A branch.
+/// The state machine of one transaction at one participant.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Branch {
     transaction: TransactionId,
@@ -67,12 +67,12 @@ impl Branch {
         }
     }
 
-    /// The transaction.
+    /// The transaction that the branch is part of.
     pub fn transaction(&self) -> TransactionId {
         self.transaction
     }
 
-    /// The current phase.
+    /// The state that the inputs so far have led to.
     pub fn phase(&self) -> &Phase {
         &self.phase
     }

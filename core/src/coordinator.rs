@@ -36,7 +36,7 @@ use crate::{Limits, Members, ParticipantId, Timestamp, TransactionId};
 
 /// The state of a node that the rules read.
 pub trait Node {
-    /// Its table.
+    /// Read access to the node's decision table.
     type Table: View;
     /// A failed read, or a refusal.
     type Error: From<<Self::Table as View>::Error> + From<Refusal>;

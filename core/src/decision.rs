@@ -43,7 +43,7 @@ impl fmt::Display for Decision {
 pub enum AbortReason {
     /// A member voted No.
     VotedNo {
-        /// The member.
+        /// The member whose No caused the abort.
         participant: ParticipantId,
         /// The reason of its resource manager, for example "insufficient funds".
         reason: String,
@@ -98,7 +98,7 @@ impl fmt::Display for AbortReason {
 /// Why a message correctly had no effect (R9). Drivers count these.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum IgnoreReason {
-    /// A repeated vote.
+    /// The member's vote has arrived before.
     RepeatedVote,
     /// A vote after the decision was proposed.
     LateVote,
@@ -110,7 +110,7 @@ pub enum IgnoreReason {
     RepeatedAcknowledgement,
     /// A request to abort while a decision is being proposed. The caller gets that decision.
     AlreadyDeciding,
-    /// A repeated decision.
+    /// The decision has arrived before.
     RepeatedDecision,
     /// An answer to an inquiry, after the coordinator has delivered the decision.
     LateAnswer,
@@ -137,9 +137,9 @@ pub enum Violation {
     CommitOfAnotherRequest,
     /// A decision that contradicts the known one.
     DecisionChanged {
-        /// The known decision.
+        /// The decision that was known first.
         known: Decision,
-        /// The contradicting decision.
+        /// The decision that arrived later.
         other: Decision,
     },
 }

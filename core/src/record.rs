@@ -31,7 +31,7 @@ pub enum Record {
     Started {
         /// The participant's cluster, which never changes (R11).
         cluster: ClusterId,
-        /// The new generation.
+        /// The generation that this start begins.
         generation: Generation,
     },
     /// The cluster has confirmed that no records of earlier generations are missing. Precedes every promise of this generation: see
@@ -59,14 +59,14 @@ pub enum Record {
     Prepared(TransactionId, Prepared),
     /// The resource manager has committed durably. Durable before the acknowledgement.
     Committed {
-        /// The transaction.
+        /// The transaction whose branch committed.
         transaction: TransactionId,
         /// Hash of the committed request.
         request_hash: RequestHash,
     },
     /// A tombstone: the branch holds nothing and never will (R4). Losing it in a crash costs time, not safety.
     Aborted {
-        /// The transaction.
+        /// The transaction whose branch aborted.
         transaction: TransactionId,
         /// The reason, for a repeated Prepare.
         reason: String,
@@ -84,11 +84,11 @@ impl Record {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("the records of transaction {transaction} contradict each other: {found} after {known}")]
 pub struct Contradiction {
-    /// The transaction.
+    /// The transaction whose records conflict.
     pub transaction: TransactionId,
     /// The state of the branch according to the earlier records.
     pub known: &'static str,
-    /// The contradicting record.
+    /// What the later record says.
     pub found: &'static str,
 }
 

@@ -68,7 +68,7 @@ pub trait View {
         Ok(self.registration(participant)?.map(|known| known.witness))
     }
 
-    /// The horizon.
+    /// Cluster time and watermark.
     fn horizon(&self) -> Result<Horizon, Self::Error>;
 
     /// The binding in this slot, if there is one.
@@ -80,7 +80,7 @@ pub trait View {
     /// The entries of the audit trail with this outcome.
     fn audited(&self, outcome: CommandOutcome) -> Result<BTreeSet<AuditId>, Self::Error>;
 
-    /// The revoked certificates.
+    /// All revocations, by the certificate's serial number.
     fn revoked(&self) -> Result<BTreeMap<SerialNumber, Revocation>, Self::Error>;
 }
 
@@ -357,7 +357,7 @@ pub struct DecisionTable {
 }
 
 impl DecisionTable {
-    /// An empty table.
+    /// Creates a table without entries.
     pub fn new() -> Self {
         Self::default()
     }

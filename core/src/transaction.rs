@@ -26,7 +26,7 @@ pub enum TransactionPhase {
     },
     /// A decision was proposed to the table, and may not be recorded yet. No message contains it (R2).
     Deciding {
-        /// The proposed decision.
+        /// May differ from the decision that the table records.
         proposed: Decision,
         /// The votes on which it is based.
         tally: Tally,
@@ -35,14 +35,14 @@ pub enum TransactionPhase {
     },
     /// The decision is recorded, and is being delivered to the members.
     Completing {
-        /// The recorded decision.
+        /// The outcome being delivered.
         decision: Decision,
         /// The members that have not acknowledged it.
         unacknowledged: Members,
     },
     /// All required members have acknowledged.
     Ended {
-        /// The recorded decision.
+        /// The final outcome.
         decision: Decision,
     },
 }
@@ -62,11 +62,11 @@ impl fmt::Display for TransactionPhase {
 /// An input of the state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransactionInput {
-    /// A member voted.
+    /// A member's reply to Prepare arrived.
     Voted {
-        /// The member.
+        /// The sender of the vote.
         participant: ParticipantId,
-        /// The vote.
+        /// Its reply to Prepare.
         vote: Vote,
         /// Position of the vote's record in the member's journal; absent for a vote without a record.
         witness: Option<Witness>,
@@ -82,12 +82,12 @@ pub enum TransactionInput {
     /// The table rejected the proposed Commit, because these members have restarted since they voted. They must repeat their votes
     /// (R11).
     PromisesSuperseded {
-        /// The members.
+        /// The members whose votes are void.
         participants: Members,
     },
     /// A member has made the decision durable.
     Acknowledged {
-        /// The member.
+        /// The sender of the acknowledgement.
         participant: ParticipantId,
         /// The end of its journal at that time, if it reports it.
         witness: Option<Witness>,
@@ -99,7 +99,7 @@ pub enum TransactionInput {
 pub enum TransactionEffect {
     /// Request the vote of a member, with retries until it votes or the voting phase ends.
     Prepare {
-        /// The member.
+        /// The receiver of the Prepare.
         participant: ParticipantId,
         /// The operation; absent if the member should already have it.
         operation: Option<Operation>,
@@ -115,9 +115,9 @@ pub enum TransactionEffect {
     },
     /// Deliver the decision to a member, with retries until it acknowledges.
     Deliver {
-        /// The member.
+        /// The receiver of the decision.
         participant: ParticipantId,
-        /// The decision.
+        /// The outcome that the table has recorded.
         decision: Decision,
     },
     /// Propose this record of the acknowledgements. Losing it costs a repeated delivery.
@@ -235,7 +235,7 @@ impl Transaction {
         self.reports.as_ref().is_some_and(PromiseReports::prove_commit)
     }
 
-    /// The id.
+    /// The id that this transaction runs under.
     pub fn id(&self) -> TransactionId {
         self.id
     }
@@ -250,7 +250,7 @@ impl Transaction {
         &self.members
     }
 
-    /// The current phase.
+    /// The state that the inputs so far have led to.
     pub fn phase(&self) -> &TransactionPhase {
         &self.phase
     }

@@ -50,7 +50,7 @@ pub enum Verdict {
     Refused {
         /// The first such member by name.
         participant: ParticipantId,
-        /// Its reason.
+        /// The reason that the member gave with its No.
         reason: String,
     },
 }

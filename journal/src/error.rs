@@ -41,7 +41,7 @@ pub enum OpenError {
         file: String,
         /// Why the file should exist.
         reason: String,
-        /// The remedy.
+        /// What the operator should do, as the end of the message.
         repair: &'static str,
     },
     /// The size, the header or the first frame of a segment is wrong.
@@ -49,11 +49,11 @@ pub enum OpenError {
     UnusableSegment {
         /// The name of the journal.
         journal: &'static str,
-        /// The file.
+        /// Name of the unusable segment.
         file: String,
-        /// The reason.
+        /// What is wrong with the segment.
         reason: String,
-        /// The remedy.
+        /// What the operator should do, as the end of the message.
         repair: &'static str,
     },
     /// A record that was durable is missing or damaged.
@@ -76,7 +76,7 @@ pub enum OpenError {
         proof_file: String,
         /// The offset of the proof.
         proof_offset: u64,
-        /// The remedy.
+        /// What the operator should do, as the end of the message.
         repair: &'static str,
     },
     /// The replay hint belongs to another journal, or is older than a release. Nothing was changed. The journal itself may be intact:
@@ -93,7 +93,7 @@ pub enum OpenError {
     Refused {
         /// The name of the journal.
         journal: &'static str,
-        /// The record.
+        /// Position of the refused record.
         sequence: Sequence,
         /// The owner's error.
         source: Box<dyn Error + Send + Sync>,
@@ -152,7 +152,7 @@ pub enum ReadError {
     ReplayedOnly {
         /// The name of the journal.
         journal: &'static str,
-        /// The requested position.
+        /// The position passed to the read.
         sequence: Sequence,
     },
     /// No record has this position yet.
@@ -160,7 +160,7 @@ pub enum ReadError {
     NotYet {
         /// The name of the journal.
         journal: &'static str,
-        /// The requested position.
+        /// The position passed to the read.
         sequence: Sequence,
         /// The position that the next append will get.
         next: Sequence,
@@ -170,7 +170,7 @@ pub enum ReadError {
     Released {
         /// The name of the journal.
         journal: &'static str,
-        /// The requested position.
+        /// The position passed to the read.
         sequence: Sequence,
         /// The first position that can be read.
         first: Sequence,
@@ -180,7 +180,7 @@ pub enum ReadError {
     Truncated {
         /// The name of the journal.
         journal: &'static str,
-        /// The requested position.
+        /// The position passed to the read.
         sequence: Sequence,
     },
     /// The bytes on disk are not the record that was written.
@@ -188,9 +188,9 @@ pub enum ReadError {
     Damaged {
         /// The name of the journal.
         journal: &'static str,
-        /// The requested position.
+        /// The position passed to the read.
         sequence: Sequence,
-        /// The file.
+        /// The segment that holds the record.
         file: String,
         /// The offset of the record.
         offset: u64,
@@ -200,9 +200,9 @@ pub enum ReadError {
     Disk {
         /// The name of the journal.
         journal: &'static str,
-        /// The requested position.
+        /// The position passed to the read.
         sequence: Sequence,
-        /// The file.
+        /// The segment that holds the record.
         file: String,
         /// The error of the disk.
         source: io::Error,

@@ -85,7 +85,7 @@ pub enum Ending {
     Empty,
     /// A seal confirms that all records are durable, and none is missing.
     Sealed {
-        /// The last record.
+        /// Position of the last record.
         last: Sequence,
         /// The file in which the records end.
         file: String,
@@ -94,7 +94,7 @@ pub enum Ending {
     },
     /// Only zeros follow the last record: the last group was written, but not sealed.
     Open {
-        /// The last record.
+        /// Position of the last record.
         last: Sequence,
         /// The file in which the records end.
         file: String,

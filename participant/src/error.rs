@@ -28,7 +28,7 @@ pub enum StartError {
     /// The data folder cannot be used.
     #[error("cannot use the data folder {}: {}", path.display(), error_chain(source))]
     Data {
-        /// The folder.
+        /// Path of the data folder.
         path: PathBuf,
         /// The error of the operating system.
         source: io::Error,
@@ -73,7 +73,7 @@ pub enum StartError {
     /// This version cannot read a record.
     #[error("record {sequence} of the participant journal: {}", error_chain(source))]
     Unreadable {
-        /// Its position.
+        /// Position of the record in the journal.
         sequence: Sequence,
         /// The error in it.
         source: UnreadableRecord,
@@ -90,7 +90,7 @@ pub enum StartError {
          old participant data\", says what can be done: start {found} is recorded after start {known}"
     )]
     StartsOutOfOrder {
-        /// The previous generation.
+        /// The generation of the earlier record.
         known: Generation,
         /// The generation found after it.
         found: Generation,
@@ -112,7 +112,7 @@ pub enum StartError {
          its data is older than the journal; restore both from the same copy"
     )]
     ResourceManagerBehind {
-        /// The transaction.
+        /// The committed transaction that is listed as prepared.
         transaction: TransactionId,
     },
     /// The resource manager has prepared a transaction that is closed (R7) and unknown here. It may have been committed and
@@ -124,7 +124,7 @@ pub enum StartError {
          resource manager by hand as the others ended it. Then start again"
     )]
     ResourceManagerHoldsClosed {
-        /// The transaction.
+        /// The closed transaction that is still prepared.
         transaction: TransactionId,
     },
     /// There is neither a data folder nor a database for the journal.
@@ -136,7 +136,7 @@ pub enum StartError {
     /// The address is unspecified, such as `0.0.0.0`. The cluster could not tell the participant's processes apart by it.
     #[error("the address {address} names no host: use the one at which coordinators reach this process")]
     NoHost {
-        /// The address.
+        /// The unspecified address, as given.
         address: String,
     },
     /// The participant's own address is invalid.
@@ -159,12 +159,12 @@ pub enum StopReason {
     /// The journal or the branch table failed, so the state of the disk is unknown. The process must exit, and restart with a
     /// working disk (R10).
     StorageFailed {
-        /// The failure.
+        /// The error of the journal or the branch table.
         source: Arc<dyn Error + Send + Sync>,
     },
     /// The resource manager's storage failed. The process must exit and restart (R10).
     ResourceManagerFailed {
-        /// Its error.
+        /// The error that the resource manager returned.
         source: Arc<dyn Error + Send + Sync>,
     },
     /// An assertion of this crate failed while a branch changed or in a background task, which is a bug. The process must exit
@@ -220,10 +220,10 @@ impl StopReason {
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ServeError {
-    /// The participant stopped.
+    /// The participant stopped itself, for this reason.
     #[error("the participant stopped: {0}")]
     Stopped(StopReason),
-    /// The server failed.
+    /// The gRPC server stopped with a transport error.
     #[error("the server failed: {}", error_chain(.0))]
     Transport(#[from] tonic::transport::Error),
 }
@@ -236,7 +236,7 @@ pub enum JoinError {
     /// only be aborted.
     #[error("{reason}")]
     Refused {
-        /// The reason.
+        /// Why the operation was refused.
         reason: String,
     },
     /// Another operation of the transaction is running here; nothing was changed. Call them sequentially.
@@ -248,9 +248,9 @@ pub enum JoinError {
     /// The operation exceeds the size limit; nothing was done.
     #[error("the operation has {bytes} bytes, the limit of this participant is {limit}; nothing was done")]
     TooLarge {
-        /// Its size.
+        /// Size of the operation, in bytes.
         bytes: usize,
-        /// The limit.
+        /// The maximum size of an operation, in bytes.
         limit: usize,
     },
     /// The call has already been answered, so its reply cannot report the operation; nothing was done.

@@ -174,7 +174,7 @@ pub struct Parts {
     pub table: Arc<dyn Table>,
     /// Connects to the coordinators, unless the options have [credentials](ParticipantOptions::with_credentials).
     pub connector: Arc<dyn Connector>,
-    /// The wall clock.
+    /// The wall clock, which tests can replace.
     pub clock: Arc<dyn Clock>,
     /// Seed of the jitter. Two participants with the same seed retry at the same moments.
     pub seed: u64,

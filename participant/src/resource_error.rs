@@ -11,14 +11,14 @@ pub enum ResourceError {
     /// Temporary: a connection was refused, a database is restarting. A retry may succeed.
     #[error("the resource manager is unavailable: {}", error_chain(&**source))]
     Unavailable {
-        /// The cause.
+        /// The temporary error, as the resource manager reported it.
         source: Box<dyn Error + Send + Sync>,
     },
     /// The storage is broken, and its state is unknown. The participant stops (R10). An error made with
     /// [`promise_lost`](Self::promise_lost) only means that one promise cannot be kept.
     #[error("{}: {}", if source.is::<LostPromise>() { "a promise is lost" } else { "the resource manager's storage failed" }, error_chain(&**source))]
     Failed {
-        /// The cause.
+        /// The storage error, or the lost promise.
         source: Box<dyn Error + Send + Sync>,
     },
 }

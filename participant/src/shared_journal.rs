@@ -109,7 +109,7 @@ pub enum Promise {
     ReadOnly,
     /// The promise is refused. `abort` is called to release the holds.
     No {
-        /// The reason.
+        /// Why the vote is No.
         reason: String,
     },
     /// Another process has promised or committed the transaction.
@@ -130,19 +130,19 @@ pub enum Lookup {
     Promised {
         /// The current generation, and the position of the record.
         witness: Witness,
-        /// The record.
+        /// The encoded promise.
         record: Bytes,
     },
     /// The record exists, but the database has no prepared work for it: the promise was refused before its Yes was sent, or is lost.
     Unprepared {
         /// The current generation, and the position of the record.
         witness: Witness,
-        /// The record.
+        /// The encoded promise.
         record: Bytes,
     },
     /// It is committed.
     Committed {
-        /// The request.
+        /// Hash of the committed request.
         request: RequestHash,
     },
     /// It is closed, and forgotten if it was committed.

@@ -41,7 +41,7 @@ const MAX_VALUE_BYTES: usize = 512;
 pub struct Context {
     /// The cluster that the transaction belongs to.
     pub cluster: ClusterId,
-    /// The transaction.
+    /// The id under which the callee joins.
     pub transaction: TransactionId,
     /// The deadline by the initiator's clock. For logs only: it is never compared with another clock (R8).
     pub deadline: Timestamp,
@@ -106,7 +106,7 @@ pub enum BadContext {
     Malformed {
         /// The key of the metadata.
         key: &'static str,
-        /// The field.
+        /// Name of the malformed field.
         field: &'static str,
     },
     /// The transaction belongs to another cluster (R11).
@@ -120,15 +120,15 @@ pub enum BadContext {
     /// The deadline has passed.
     #[error("the deadline of transaction {transaction} has passed")]
     Expired {
-        /// The transaction.
+        /// The id in the rejected context.
         transaction: TransactionId,
     },
     /// The transaction's id lies so far ahead that its records could not be forgotten for a long time (R7).
     #[error("transaction {transaction} lies {ahead:?} or more ahead of this side's clock")]
     Ahead {
-        /// The transaction.
+        /// The id in the rejected context.
         transaction: TransactionId,
-        /// The limit.
+        /// How far ahead an id must lie to be rejected.
         ahead: Duration,
     },
 }
@@ -149,7 +149,7 @@ impl From<BadContext> for Status {
 }
 
 impl Context {
-    /// The metadata value.
+    /// Encodes the context as a gRPC metadata value.
     pub fn to_wire(&self) -> String {
         seal(
             CONTEXT_KEY,
@@ -187,7 +187,7 @@ impl Context {
 }
 
 impl BranchReport {
-    /// The metadata value.
+    /// Encodes the report as a gRPC metadata value.
     pub fn to_wire(&self) -> String {
         seal(
             BRANCH_KEY,

@@ -23,7 +23,7 @@ const MEMBER_OF: &str = "unanimo-member-of";
 pub enum Caller {
     /// An initiator, or the cluster itself.
     Cluster,
-    /// A participant.
+    /// A participant that calls its cluster; sends `unanimo-member-of`.
     Participant,
 }
 
@@ -61,7 +61,7 @@ impl IdentityHeader {
         *self.known.write().unwrap_or_else(PoisonError::into_inner) = named;
     }
 
-    /// The current identity.
+    /// The identity that calls carry, or `None` if none is known yet.
     pub fn known(&self) -> Option<ClusterIdentity> {
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         known.as_ref().map(|(identity, _)| *identity)

@@ -13,9 +13,9 @@ pub enum TableError {
     TooLarge {
         /// The part that is too large.
         part: Part,
-        /// Its size.
+        /// Size of that part, in bytes.
         bytes: usize,
-        /// The limit.
+        /// The maximum for that part, in bytes.
         limit: usize,
     },
 
@@ -73,7 +73,7 @@ pub enum TableError {
     /// They were left in place, unless damage was found before and they were set aside.
     #[error("cannot {operation} {}: {reason}", path.display())]
     Open {
-        /// The attempted operation.
+        /// The verb that follows "cannot" in the message.
         operation: &'static str,
         /// The file or directory of the operation.
         path: PathBuf,

@@ -45,7 +45,7 @@ impl Default for State {
 }
 
 impl MemoryTable {
-    /// An empty table.
+    /// Creates a table without entries.
     pub fn new() -> Self {
         Self::default()
     }

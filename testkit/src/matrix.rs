@@ -20,7 +20,7 @@ pub enum Cell {
 /// The results of one rule under all schedules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
-    /// The rule.
+    /// Name of the rule under test.
     pub rule: &'static str,
     /// A cell for each schedule, in the order of [`Matrix::schedules`].
     pub cells: Vec<Cell>,
@@ -31,7 +31,7 @@ pub struct Row {
 pub struct Matrix {
     /// The schedules, by name.
     pub schedules: Vec<&'static str>,
-    /// The rules.
+    /// One row of results per rule.
     pub rows: Vec<Row>,
 }
 

@@ -45,7 +45,7 @@ fn hash() -> RequestHash {
 }
 
 pub(crate) enum CallResult<T> {
-    /// A reply.
+    /// The call returned this value.
     Answered(T),
     /// A temporary refusal; the caller has to retry.
     Refused(String),

@@ -15,7 +15,7 @@ pub type OpenError = Box<dyn Error + Send + Sync>;
 /// Durable state belongs to the value itself or to the [`Storage`]; state in memory belongs to the [`Manager`](Self::Manager),
 /// which a crash drops.
 pub trait Service: Send + Sync + 'static {
-    /// Its resource manager.
+    /// The resource manager under test, which a crash drops.
     type Manager: ResourceManager;
 
     /// Opens the data, at the first start and after a crash.

@@ -54,7 +54,7 @@ pub enum BootstrapError {
     OtherPlace {
         /// This node.
         node: NodeId,
-        /// Its address.
+        /// Where this node runs.
         address: String,
         /// The node that is configured at this address.
         other: NodeId,

@@ -36,7 +36,7 @@ pub enum PeerError {
     /// No answer; a retry may succeed.
     #[error("no answer from {address}: {reason}")]
     Silent {
-        /// The address.
+        /// The address that was called.
         address: String,
         /// The cause, such as a name that does not resolve, or a refused connection.
         reason: String,
@@ -44,7 +44,7 @@ pub enum PeerError {
     /// The node belongs to another cluster.
     #[error("{address} does not belong to this cluster: {reason}")]
     Foreign {
-        /// The address.
+        /// The address that was called.
         address: String,
         /// The node's reason.
         reason: String,
@@ -52,7 +52,7 @@ pub enum PeerError {
     /// Another node of this cluster answers.
     #[error("{address} is expected to be node {expected}, but it is node {found}")]
     OtherNode {
-        /// The address.
+        /// The address that was called.
         address: String,
         /// The node that is configured at this address.
         expected: NodeId,

@@ -45,7 +45,7 @@ pub enum OperatorError {
     NoCertificate {
         /// The given folder or serial number.
         certificate: String,
-        /// The reason.
+        /// Why it cannot be read.
         problem: String,
     },
     /// The node does not support the call.
@@ -53,7 +53,7 @@ pub enum OperatorError {
         "{address} does not know this command: it is no coordinator, or runs an earlier version, which needs an update"
     )]
     Unsupported {
-        /// The node.
+        /// The address that was called.
         address: String,
     },
     /// No node of the cluster answers.
@@ -73,9 +73,9 @@ pub enum OperatorError {
     /// The node refused or did not answer.
     #[error("{address}: {message}")]
     Refused {
-        /// The node.
+        /// The address that was called.
         address: String,
-        /// The message.
+        /// The refusal or the transport failure, as text.
         message: String,
     },
 }

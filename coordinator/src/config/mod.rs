@@ -77,9 +77,9 @@ pub enum ConfigError {
     /// The file cannot be read.
     #[error("cannot read the configuration file {file}: {source}", file = file.display())]
     Unreadable {
-        /// The file.
+        /// The path that was tried.
         file: PathBuf,
-        /// The cause.
+        /// The I/O error behind the failure.
         source: std::io::Error,
     },
     /// Some settings are invalid.

@@ -16,9 +16,9 @@ pub enum RunError {
     /// The listening address cannot be bound.
     #[error("cannot listen on {address} (configuration key listen): {source}")]
     Listen {
-        /// The address.
+        /// The value of the configuration key `listen`.
         address: String,
-        /// The cause.
+        /// Why listening failed.
         source: std::io::Error,
     },
     /// This node's address is malformed.
@@ -30,9 +30,9 @@ pub enum RunError {
     /// The data folder cannot be used.
     #[error("cannot use the data folder {folder} (configuration key data): {source}")]
     Folder {
-        /// The folder.
+        /// The value of the configuration key `data`.
         folder: String,
-        /// The cause.
+        /// The I/O error behind the failure.
         source: std::io::Error,
     },
     /// The certificates cannot be used.
@@ -67,7 +67,7 @@ pub enum RunError {
          please report it with the lines of the log before this one"
     )]
     Panicked(String),
-    /// The server failed.
+    /// The gRPC server stopped with a transport error.
     #[error("the server stopped: {0}")]
     Server(#[from] tonic::transport::Error),
 }

@@ -35,9 +35,9 @@ const VOTE_BUCKETS: [f64; 4] = [0.01, 0.1, 1.0, 10.0];
 #[derive(Debug, Error)]
 #[error("cannot serve metrics on {address} (configuration key metrics_address): {source}")]
 pub struct ExportError {
-    /// The configured address.
+    /// The value of the configuration key `metrics_address`.
     pub address: SocketAddr,
-    /// The cause.
+    /// Why the endpoint did not start.
     pub source: Box<dyn std::error::Error + Send + Sync>,
 }
 

@@ -32,7 +32,7 @@ pub struct Parts {
     pub connector: Arc<dyn Connector>,
     /// For the connections that this node accepts. None without TLS.
     pub credentials: Option<Credentials>,
-    /// The wall clock.
+    /// The wall clock, which tests can replace.
     pub clock: Arc<dyn Clock>,
     /// Randomness for ids.
     pub ids: Arc<dyn IdSource>,

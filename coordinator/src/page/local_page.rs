@@ -29,9 +29,9 @@ pub struct LocalPage {
 #[derive(Debug, Error)]
 #[error("cannot listen on port {port} of 127.0.0.1: {source}; choose another --port, or leave it out")]
 pub struct PageError {
-    /// The port.
+    /// The requested port on 127.0.0.1.
     pub port: u16,
-    /// The cause.
+    /// Why listening failed.
     pub source: io::Error,
 }
 

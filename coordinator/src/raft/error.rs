@@ -17,7 +17,7 @@ pub enum StartError {
     /// The options are inconsistent or unsafe.
     #[error("invalid options of the replica: {reason}")]
     Options {
-        /// The reason.
+        /// Which requirement the options violate.
         reason: String,
     },
     /// The log's journal does not open.
@@ -29,7 +29,7 @@ pub enum StartError {
          new id; never edit or delete files of the log"
     )]
     LogContents {
-        /// The reason.
+        /// The inconsistency that was found.
         reason: String,
     },
     /// The log of a restored node cannot be written.

@@ -78,12 +78,12 @@ impl Principal {
         Ok(principal)
     }
 
-    /// The cluster.
+    /// The cluster in which the role is valid.
     pub fn cluster(&self) -> &ClusterId {
         &self.cluster
     }
 
-    /// The role.
+    /// What the certificate's holder acts as.
     pub fn role(&self) -> &Role {
         &self.role
     }

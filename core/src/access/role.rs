@@ -11,16 +11,16 @@ use crate::{ClientId, IdError, Members, OperatorId, ParticipantId};
 pub enum Role {
     /// A coordinator node, by its id.
     Node(u64),
-    /// A participant.
+    /// A participant, by its name.
     Participant(ParticipantId),
     /// An initiator of transactions.
     Client {
-        /// Its name.
+        /// The name that its certificate states.
         name: ClientId,
         /// The participants that may be members of its transactions.
         may_use: MayUse,
     },
-    /// An operator.
+    /// An operator, by name.
     Operator(OperatorId),
 }
 
@@ -36,13 +36,13 @@ pub enum MayUse {
 /// A role without its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RoleKind {
-    /// A coordinator node.
+    /// The kind of [`Role::Node`].
     Node,
-    /// A participant.
+    /// The kind of [`Role::Participant`].
     Participant,
     /// An initiator of transactions.
     Client,
-    /// An operator.
+    /// The kind of [`Role::Operator`].
     Operator,
 }
 

@@ -15,7 +15,7 @@ use crate::{
 pub struct JoinRequest {
     /// The cluster that the transaction belongs to.
     pub cluster: ClusterId,
-    /// The operation.
+    /// The payload for the resource manager.
     pub operation: Operation,
     /// When work that is not prepared is released, by this participant's clock.
     pub deadline: Timestamp,
@@ -28,7 +28,7 @@ pub enum JoinAnswer {
     Joined,
     /// The operation was refused. Unless the commit has begun, this participant will vote No.
     Refused {
-        /// The reason.
+        /// Why the operation was refused.
         reason: String,
     },
     /// Another operation of the transaction is running here. Nothing was changed.
@@ -80,12 +80,12 @@ pub enum Resolution {
     ReadOnly,
     /// Refused, without holds.
     No {
-        /// The reason.
+        /// Why the vote is No.
         reason: String,
     },
     /// The resource manager votes No after it has taken holds, which have to be released.
     NoWithHolds {
-        /// The reason.
+        /// Why the vote is No.
         reason: String,
         /// The redo data of the holds.
         redo: Bytes,
@@ -93,7 +93,7 @@ pub enum Resolution {
     /// The promise is durable in a journal that several processes of the participant share. Another process may have sent the Yes, so only
     /// the decision releases the promise (R3).
     Promised {
-        /// The record.
+        /// The promise as the shared journal records it.
         promise: Prepared,
         /// The position of the record in the shared journal.
         witness: Witness,
@@ -129,7 +129,7 @@ pub enum BranchInput {
     Answered {
         /// Hash of the request in the inquiry.
         request_hash: RequestHash,
-        /// The decision.
+        /// The cluster's decision on the transaction.
         decision: Decision,
     },
     /// The resource manager has applied the decision durably.
@@ -161,7 +161,7 @@ pub enum BranchEffect {
     Extend {
         /// The redo data of the current holds.
         redo: Bytes,
-        /// The further operation.
+        /// The payload to add to the held work.
         operation: Operation,
     },
     /// Request the resource manager's vote on joined work; continue with [`BranchInput::Resolved`].

@@ -46,14 +46,14 @@ pub enum Phase {
     Unknown,
     /// The resource manager works on an operation of an interactive transaction.
     Joining {
-        /// The operation.
+        /// The join that is in progress.
         request: JoinRequest,
         /// The work of earlier operations.
         done: Option<Work>,
     },
     /// Work is held until a vote is requested or the deadline passes.
     Joined {
-        /// The work.
+        /// What the operations so far have left held.
         work: Work,
         /// When it is released, by this participant's clock.
         deadline: Timestamp,

@@ -13,7 +13,7 @@ use crate::{
 /// A request to commit a transaction.
 #[derive(Clone, Copy, Debug)]
 pub struct CommitRequest<'a> {
-    /// The transaction.
+    /// The id to commit under.
     pub transaction: TransactionId,
     /// The hash of the request.
     pub request_hash: RequestHash,
@@ -38,7 +38,7 @@ impl<'a> CommitRequest<'a> {
         }
     }
 
-    /// An interactive transaction.
+    /// A request for an interactive transaction, whose hash covers only the members.
     pub fn interactive(transaction: TransactionId, members: &'a Members) -> Self {
         Self {
             transaction,
@@ -47,7 +47,7 @@ impl<'a> CommitRequest<'a> {
         }
     }
 
-    /// The members.
+    /// The participants that must vote.
     pub fn members(&self) -> &'a Members {
         match self.work {
             CommitWork::OneShot(request) => request.members(),

@@ -19,7 +19,7 @@ pub enum KeyStep {
     ReadBarrier,
     /// Propose this binding, and continue with [`resolve_key`] and the recorded one.
     Bind {
-        /// The binding.
+        /// The transaction to bind the key to.
         binding: Binding,
         /// Whether the request starts a new transaction. If so, admission control must precede the proposal, so that a refused request
         /// binds no key.

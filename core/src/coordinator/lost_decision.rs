@@ -63,9 +63,9 @@ pub fn check_decision<N: Node>(
 /// A request about which members have inquired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InquiredRequest {
-    /// Its hash.
+    /// Identifies the request in the inquiries.
     pub request_hash: RequestHash,
-    /// Its members.
+    /// The participants that the request names.
     pub members: Members,
     /// The members that have inquired.
     pub in_doubt: Members,

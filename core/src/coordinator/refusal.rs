@@ -10,14 +10,14 @@ use crate::{ParticipantId, RequestError, RequestHash, TransactionId};
 pub enum Refusal {
     /// The transaction is closed and has no record: its outcome is unknown, and nothing will happen under this id (R7).
     Expired {
-        /// The transaction.
+        /// The id whose outcome is unknown.
         transaction: TransactionId,
         /// Transactions below it are closed.
         watermark: TransactionId,
     },
     /// The timestamp in the id is too far ahead, so the record could not be forgotten in time. Nothing was started.
     Premature {
-        /// The transaction.
+        /// The id whose timestamp is too far ahead.
         transaction: TransactionId,
         /// How far the id is ahead of a majority's clocks.
         ahead: Duration,
@@ -37,14 +37,14 @@ pub enum Refusal {
     },
     /// A member is not registered. Nothing was started.
     UnknownParticipant {
-        /// The member.
+        /// The name without a registration.
         participant: ParticipantId,
     },
     /// The request is malformed or exceeds a limit. Nothing was started (R14).
     NotAllowed(RequestError),
     /// The transaction is older than this cluster, and the lost predecessor may have decided it differently.
     Lost {
-        /// The transaction.
+        /// The id that predates this cluster.
         transaction: TransactionId,
     },
 }

@@ -8,7 +8,7 @@ use crate::{Generation, ParticipantId};
 pub struct OtherGeneration {
     /// The generation of the vote.
     pub voted: Generation,
-    /// The registered generation.
+    /// The generation in the member's registration.
     pub registered: Generation,
 }
 

@@ -17,7 +17,7 @@ pub struct Recovery {
 /// A branch that is in doubt or finished.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveredBranch {
-    /// The branch.
+    /// Its state after the replay.
     pub branch: Branch,
     /// Position of the branch's last record, which is the Prepared record if the branch is in doubt.
     pub position: Position,

@@ -9,10 +9,10 @@ use super::{
 use crate::access::SerialNumber;
 use crate::{Decision, IdempotencyKey, Members, ParticipantId, RequestHash, Timestamp, TransactionId};
 
-/// A proposed decision.
+/// A decision that the leader asks the table to record.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Proposal {
-    /// The transaction.
+    /// The transaction to decide.
     pub transaction: TransactionId,
     /// The proposed decision. The table may have an earlier one.
     pub decision: Decision,
@@ -58,7 +58,7 @@ pub enum Command {
     },
     /// Register a participant.
     Register {
-        /// The participant.
+        /// The name to register under.
         participant: ParticipantId,
         /// Its address, generation and journal position.
         registration: Registration,
@@ -67,12 +67,12 @@ pub enum Command {
     Advance(Horizon),
     /// Forget these transactions, if they are closed and no member needs their records.
     Forget {
-        /// The transactions.
+        /// The candidates for removal.
         transactions: Vec<TransactionId>,
     },
     /// Bind an idempotency key to a transaction, unless the client's key is bound already.
     Bind {
-        /// The key.
+        /// The idempotency key that the client chose.
         key: IdempotencyKey,
         /// The transaction, its request and its client.
         binding: Binding,
@@ -86,14 +86,14 @@ pub enum Command {
     Configure(Setting),
     /// Remove a participant. From [`Level::SETTINGS`](super::Level::SETTINGS) on.
     Unregister {
-        /// The participant.
+        /// The name whose registration is removed.
         participant: ParticipantId,
     },
     /// Record a command of an operator. From [`Level::AUDIT`](super::Level::AUDIT) on.
     Audit(AuditEntry),
     /// Revoke a certificate. From [`Level::AUDIT`](super::Level::AUDIT) on.
     Revoke {
-        /// Its serial number.
+        /// Serial number of the certificate to revoke.
         serial: SerialNumber,
         /// Its expiry, and the revoking operator. An expiry at the epoch undoes an earlier revocation.
         revocation: Revocation,
@@ -108,7 +108,7 @@ pub enum CommandResult {
     /// Not recorded: the Commit is based on votes of earlier generations of these participants, which may have lost their promises.
     /// Their votes must be requested again (R11).
     Superseded {
-        /// The participants.
+        /// The members that must vote again.
         participants: Members,
     },
     /// Not recorded: the transaction is closed and has no record (R7). It may have been decided and forgotten, or never have
@@ -131,10 +131,10 @@ pub enum CommandResult {
     Registered,
     /// Not registered: the participant lacks records that it once had, or runs on a second copy of its data (R11).
     Outdated {
-        /// The known registration.
+        /// The registration that the table keeps.
         known: Registration,
     },
-    /// The current settings.
+    /// The settings after the command, if the cluster has any.
     Configured(Option<Settings>),
     /// The participant is not registered.
     Unregistered,
@@ -158,7 +158,7 @@ pub enum Change {
     Registration(ParticipantId, Registration),
     /// The witness of a registered participant.
     Witness(ParticipantId, Witness),
-    /// The horizon.
+    /// New cluster time and watermark.
     Horizon(Horizon),
     /// The decision record of a transaction is removed.
     Forgotten(TransactionId),

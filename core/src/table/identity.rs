@@ -16,7 +16,7 @@ impl ClusterIdentity {
         Self(bits)
     }
 
-    /// The bits.
+    /// The identity as one integer.
     pub const fn as_u128(self) -> u128 {
         self.0
     }

@@ -8,7 +8,7 @@ use crate::{ClientId, IdempotencyKey, RequestHash, TransactionId};
 /// only transaction that may have been started under the key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Binding {
-    /// The transaction.
+    /// The only transaction that may run under the key.
     pub transaction: TransactionId,
     /// Hash of the request.
     pub request_hash: RequestHash,
@@ -21,7 +21,7 @@ pub struct Binding {
 /// The place of a binding in the table.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeySlot {
-    /// The key.
+    /// The idempotency key that the client chose.
     pub key: IdempotencyKey,
     /// The client of the slot. None for the key's shared slot, which the first client to use the key occupies.
     pub client: Option<ClientId>,

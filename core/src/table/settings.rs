@@ -118,14 +118,14 @@ impl Settings {
 pub enum Setting {
     /// All members support this level. The other fields are the initial settings of a cluster that has none.
     Level {
-        /// The new level.
+        /// The level to raise the cluster to.
         level: Level,
-        /// The initial identity.
+        /// The identity for a cluster that has none.
         identity: ClusterIdentity,
         /// The initial retention window.
         window: Duration,
     },
-    /// The retention window.
+    /// Sets the retention window.
     Window(Duration),
     /// Participants of this lost cluster may register.
     Predecessor(ClusterIdentity),

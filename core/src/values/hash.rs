@@ -42,7 +42,7 @@ impl RequestHash {
         Self(bytes)
     }
 
-    /// The 32 bytes.
+    /// The raw digest.
     pub const fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }

@@ -61,7 +61,7 @@ impl TransactionId {
         Self::new(at, 0)
     }
 
-    /// The 128 bits.
+    /// The UUID as one integer.
     pub const fn as_u128(self) -> u128 {
         self.0
     }
@@ -287,10 +287,10 @@ pub enum IdError {
     /// A UUID, but not one of version 7.
     #[error("transaction id {bits:032x} is not a UUID of version 7; make it with a version 7 generator")]
     NotVersion7 {
-        /// The given bits.
+        /// The rejected UUID as one integer.
         bits: u128,
     },
-    /// A malformed name.
+    /// A name is empty, too long, or has a character that is not allowed there.
     #[error(
         "{what} name {name:?} is not allowed: use 1 to 64 of a-z, 0-9, '-', '_' and '.', starting with a letter or digit"
     )]

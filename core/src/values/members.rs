@@ -16,7 +16,7 @@ use crate::ParticipantId;
 pub struct Members(Option<Arc<BTreeSet<ParticipantId>>>);
 
 impl Members {
-    /// An empty list.
+    /// Creates a list without participants.
     pub fn new() -> Self {
         Self::default()
     }

@@ -14,7 +14,7 @@ impl Operation {
         Self(bytes.into())
     }
 
-    /// The bytes.
+    /// The payload, which only the participant interprets.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }

@@ -97,7 +97,7 @@ impl Request {
         &self.branches
     }
 
-    /// The members.
+    /// The participants that must vote.
     pub fn members(&self) -> &Members {
         &self.members
     }
@@ -133,13 +133,13 @@ pub enum RequestError {
     /// There are more members than the limit.
     #[error("the transaction has more than {limit} branches, the limit of this cluster; split it")]
     TooManyBranches {
-        /// The limit.
+        /// The maximum number of branches.
         limit: usize,
     },
     /// A participant has more than one branch.
     #[error("participant {participant} is named twice; combine its operations into one")]
     RepeatedParticipant {
-        /// The participant.
+        /// The name that occurs twice.
         participant: ParticipantId,
     },
     /// An operation is larger than the limit.
@@ -147,11 +147,11 @@ pub enum RequestError {
         "the operation for {participant} has {bytes} bytes, the limit is {limit}; store the payload elsewhere and send a reference"
     )]
     OperationTooLarge {
-        /// The participant.
+        /// The receiver of the oversized operation.
         participant: ParticipantId,
-        /// Its size.
+        /// Size of the operation, in bytes.
         bytes: usize,
-        /// The limit.
+        /// The maximum size of an operation, in bytes.
         limit: usize,
     },
 }

@@ -29,7 +29,7 @@ pub(crate) struct Facts {
     pub(crate) broken: BTreeMap<Rule, &'static str>,
 }
 
-/// A decision.
+/// A decision, with its request and the members that it binds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Outcome {
     pub(crate) commit: bool,

@@ -25,7 +25,7 @@ impl SimulatedDisk {
     /// The error number of a full disk.
     pub const ENOSPC: i32 = 28;
 
-    /// An empty directory.
+    /// Creates a disk without files.
     pub fn new() -> SimulatedDisk {
         SimulatedDisk::default()
     }

@@ -31,7 +31,7 @@ pub(crate) const OVERHEAD_BYTES: usize = HEADER_BYTES + POSITION_BYTES;
 pub enum FrameKind {
     /// The first frame of a segment. It names the last record before the segment.
     Begin,
-    /// A record.
+    /// Carries one record of the journal's owner.
     Record,
     /// Truncates the journal after a position. Its payload is the record that follows.
     Truncation,

@@ -57,7 +57,7 @@ enum HeartbeatOutcome {
     Registered,
     /// The attempt failed, and is retried with backoff.
     Failed,
-    /// The participant stops.
+    /// The participant is shutting down.
     Stopped,
 }
 

@@ -5,9 +5,9 @@ use std::fmt;
 /// A setting with which the server would not keep a promise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WrongSetting {
-    /// Its name.
+    /// The setting's name on the database server.
     pub name: &'static str,
-    /// Its value.
+    /// The value that the server reports.
     pub value: String,
     /// What goes wrong, and the remedy.
     pub remedy: String,

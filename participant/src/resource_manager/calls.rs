@@ -37,7 +37,7 @@ pub(crate) struct ResourceCalls {
 
 /// Why the retries of an unapplied decision end.
 enum Interruption {
-    /// The participant stops.
+    /// The participant is shutting down.
     Stopping,
     /// An operator has applied the decision.
     Settled,

@@ -35,7 +35,7 @@ pub(crate) const RESTORE_FAILED: &str = "its holds could not be restored: ";
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct StuckBranch {
-    /// The transaction.
+    /// The transaction that the branch is part of.
     pub transaction: TransactionId,
     /// The call that fails.
     pub call: StuckCall,
@@ -81,7 +81,7 @@ impl fmt::Display for StuckCall {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("transaction {transaction} is not set aside at this participant; nothing was done")]
 pub struct NotSetAside {
-    /// The transaction.
+    /// The id that the caller named.
     pub transaction: TransactionId,
 }
 

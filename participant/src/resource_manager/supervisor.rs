@@ -30,7 +30,7 @@ const REASON_BYTES: usize = 1024;
 /// The error of a resource manager.
 pub(super) type BoxError = Box<dyn Error + Send + Sync>;
 
-/// A failed call.
+/// Why a call to the resource manager failed.
 pub(super) enum CallFailure {
     /// Temporary: the call is retried.
     Unavailable(String),

@@ -200,7 +200,7 @@ impl Enlistment {
         })
     }
 
-    /// The transaction.
+    /// The transaction that the incoming call belongs to.
     pub fn transaction(&self) -> TransactionId {
         self.call.context.transaction
     }

@@ -47,7 +47,7 @@ pub(crate) struct Replay<'a> {
 pub(crate) struct ReplayResult {
     /// In journal order.
     pub(crate) in_doubt: Vec<RecoveredBranch>,
-    /// The last generation.
+    /// The generation of the last start in the journal.
     pub(crate) generation: Generation,
     /// The position with which the next generation registers.
     pub(crate) reach: Position,

@@ -29,7 +29,7 @@ pub enum Holder {
     Subject(String),
 }
 
-/// An invalid entry.
+/// Why an entry of the role table is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum BadEntry {
     /// The subject is malformed.

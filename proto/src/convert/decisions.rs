@@ -11,9 +11,9 @@ use crate::v1;
 /// A parsed `Commit` to a participant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommitMessage {
-    /// The transaction.
+    /// The transaction to commit.
     pub transaction: TransactionId,
-    /// The receiver.
+    /// The participant that the message is addressed to.
     pub participant: ParticipantId,
     /// Hash of the committed request.
     pub request_hash: RequestHash,
@@ -54,9 +54,9 @@ impl TryFrom<v1::CommitRequest> for CommitMessage {
 /// A parsed `Abort` to a participant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AbortMessage {
-    /// The transaction.
+    /// The transaction to abort.
     pub transaction: TransactionId,
-    /// The receiver.
+    /// The participant that the message is addressed to.
     pub participant: ParticipantId,
     /// The leader's term, for logs.
     pub epoch: u64,

@@ -12,7 +12,7 @@ use crate::{ErrorReason, reason_of, v1};
 /// An inquiry about one branch in doubt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inquiry {
-    /// The transaction.
+    /// The transaction whose decision is requested.
     pub transaction: TransactionId,
     /// Hash of the request that the branch prepared for.
     pub request_hash: RequestHash,
@@ -50,7 +50,7 @@ impl Inquiry {
 /// The answer to an inquiry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InquiryAnswer {
-    /// The recorded decision.
+    /// The table has recorded this decision.
     Decided(Decision),
     /// No decision is known; the participant retries later.
     Undecided,

@@ -66,29 +66,29 @@ pub enum MalformedMessage {
     /// A field has the wrong length.
     #[error("field {field} has {found} bytes, it must have {expected}")]
     WrongLength {
-        /// The field.
+        /// Name of the protobuf field.
         field: &'static str,
-        /// The required length.
+        /// The required length, in bytes.
         expected: usize,
-        /// The actual length.
+        /// The received length, in bytes.
         found: usize,
     },
     /// A field is too long.
     #[error("field {field} has {found} bytes, the limit is {limit}")]
     TooLong {
-        /// The field.
+        /// Name of the protobuf field.
         field: &'static str,
-        /// The limit.
+        /// The maximum length, in bytes.
         limit: usize,
-        /// The actual length.
+        /// The received length, in bytes.
         found: usize,
     },
     /// A number is too large.
     #[error("field {field} is {found}, it must be below {limit}")]
     OutOfRange {
-        /// The field.
+        /// Name of the protobuf field.
         field: &'static str,
-        /// The number.
+        /// The received value.
         found: u64,
         /// The exclusive upper limit.
         limit: u64,
@@ -96,19 +96,19 @@ pub enum MalformedMessage {
     /// A list names a participant twice.
     #[error("{participant} is named twice in {field}")]
     Repeated {
-        /// The field.
+        /// Name of the protobuf field.
         field: &'static str,
-        /// The participant.
+        /// The name that occurs twice.
         participant: ParticipantId,
     },
     /// A list is too long.
     #[error("{field} has {found} entries, the limit is {limit}")]
     TooMany {
-        /// The field.
+        /// Name of the protobuf field.
         field: &'static str,
         /// The number of entries.
         found: usize,
-        /// The limit.
+        /// The maximum number of entries.
         limit: usize,
     },
     /// One of several processes registers an address that is only valid on its own host.
@@ -116,19 +116,19 @@ pub enum MalformedMessage {
         "{address} is only valid on its own host: start each process with an address that coordinators can reach"
     )]
     UnspecifiedHost {
-        /// The address.
+        /// The address in the rejected registration.
         address: Address,
     },
     /// A list that must have an entry is empty.
     #[error("{field} is empty")]
     Empty {
-        /// The field.
+        /// Name of the protobuf field.
         field: &'static str,
     },
     /// A list of members cannot be decoded.
     #[error("field {field} is not a list of members: {source}")]
     NoList {
-        /// The field.
+        /// Name of the protobuf field.
         field: &'static str,
         /// Why its bytes cannot be decoded.
         source: prost::DecodeError,
@@ -144,7 +144,7 @@ pub enum MalformedMessage {
     /// The receiver is not among the members.
     #[error("participant {participant} is not among the members")]
     NotAMember {
-        /// The receiver.
+        /// The participant that the message is addressed to.
         participant: ParticipantId,
     },
 }

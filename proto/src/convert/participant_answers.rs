@@ -18,9 +18,9 @@ use crate::v1::prepare_reply::{No, ReadOnly};
 pub struct ParticipantAnswer {
     /// The participant's cluster.
     pub cluster: ClusterId,
-    /// The participant.
+    /// The sender of the answer.
     pub participant: ParticipantId,
-    /// The reply.
+    /// The answer without its sender.
     pub reply: ParticipantReply,
 }
 

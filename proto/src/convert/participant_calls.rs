@@ -18,7 +18,7 @@ use crate::v1::participant_call::{self as wire, Call};
 pub struct ParticipantCall {
     /// The coordinator's cluster.
     pub cluster: ClusterId,
-    /// The message.
+    /// What the participant is asked to do.
     pub message: ParticipantMessage,
     /// Where the call belongs in a distributed trace.
     pub trace: Option<TraceContext>,

@@ -17,9 +17,9 @@ use crate::v1::prepare_reply::Promise;
 /// A parsed `Prepare`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PrepareMessage {
-    /// The transaction.
+    /// The transaction to vote on.
     pub transaction: TransactionId,
-    /// The receiver.
+    /// The participant that the message is addressed to.
     pub participant: ParticipantId,
     /// Every member, the receiver included.
     pub members: Members,
@@ -77,7 +77,7 @@ impl TryFrom<v1::PrepareRequest> for PrepareMessage {
 /// A vote, with the state of the participant's promise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PrepareVote {
-    /// The vote.
+    /// The participant's reply to Prepare.
     pub vote: Vote,
     /// For a Yes: the position of its record in the participant's journal.
     pub witness: Option<Witness>,

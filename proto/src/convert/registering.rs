@@ -12,7 +12,7 @@ const ADDRESS_BYTES: usize = 256;
 /// A parsed `Register`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registering {
-    /// The participant.
+    /// The name to register under.
     pub participant: ParticipantId,
     /// Its addresses, and how far its journal reaches.
     pub registration: Registration,

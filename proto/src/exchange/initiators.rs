@@ -23,7 +23,7 @@ pub enum Initiators {}
 /// A call with its deadline. The wire carries the remaining time, so time in the send queue counts.
 #[derive(Clone, Debug, PartialEq)]
 pub struct InitiatorCall {
-    /// The request.
+    /// What the initiator asks the coordinator to do.
     pub call: Call,
     /// When the caller stops waiting.
     pub until: Instant,

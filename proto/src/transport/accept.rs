@@ -61,7 +61,7 @@ impl Acceptor {
         Self { slots, ..self }
     }
 
-    /// The next connection.
+    /// Waits for the next admitted connection, and retries after accept errors.
     pub async fn accept(&mut self) -> Connection {
         loop {
             match self.listener.accept().await {

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 /// The wall clock, injected so that tests can move it (R8).
 pub trait Clock: Send + Sync + 'static {
-    /// The current time.
+    /// Wall-clock time, which may jump in either direction.
     fn now(&self) -> unanimo_core::Timestamp;
 }
 
-/// The system clock.
+/// Reads the operating system's wall clock.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
 

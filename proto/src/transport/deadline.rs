@@ -24,7 +24,7 @@ impl Deadline {
         Self(until)
     }
 
-    /// The remaining time.
+    /// Time until the deadline; zero once it has passed.
     pub fn remaining(self) -> Duration {
         self.0.saturating_duration_since(Instant::now())
     }

@@ -52,10 +52,10 @@ pub struct SledTable {
     directory: Directory,
 }
 
-/// An opened table.
+/// The result of opening a table, which says whether damaged contents were set aside.
 #[derive(Debug)]
 pub struct OpenedTable {
-    /// The table.
+    /// Ready for use; lacks the former contents if they were set aside.
     pub table: SledTable,
     /// The path of the former contents, if they were damaged. The table does not have them: the caller must either rebuild it from
     /// another source, and then call [`SledTable::rebuilt`], or refuse to start. Until that call every opening returns the path again,

@@ -12,13 +12,13 @@ use crate::config::ConfigError;
 /// Why a certificate was not made.
 #[derive(Debug, Error)]
 pub enum CertError {
-    /// The folder exists.
+    /// The certificate's folder exists, and `--replace` was not given.
     #[error("{folder} exists, and is unchanged: renew its certificate with --replace", folder = folder.display())]
     Exists {
-        /// The folder.
+        /// The existing certificate folder.
         folder: PathBuf,
     },
-    /// The authority exists.
+    /// An authority exists already, and is never overwritten.
     #[error(
         "{folder} exists, and is unchanged: `unanimo cert node ID` makes the certificate of another node, and with --replace renews one. \
          Certificates of a new authority are refused until all processes trust it: choose another --folder for one, and follow \
@@ -26,7 +26,7 @@ pub enum CertError {
         folder = folder.display()
     )]
     AuthorityExists {
-        /// The folder.
+        /// The existing folder, left unchanged.
         folder: PathBuf,
     },
     /// A folder for a new cluster has a certificate, but not its authority.
@@ -45,9 +45,9 @@ pub enum CertError {
     /// The folder has another use.
     #[error("{folder} belongs to {owner}, and is unchanged: choose another name", folder = folder.display())]
     Taken {
-        /// The folder.
+        /// The folder that the name maps to.
         folder: PathBuf,
-        /// Its use.
+        /// What the folder belongs to, as text for the message.
         owner: String,
     },
     /// The folder lacks the certificate to renew, which names the participants that the client may use.
@@ -57,7 +57,7 @@ pub enum CertError {
         folder = folder.display()
     )]
     UnknownRestriction {
-        /// The folder.
+        /// The client's certificate folder.
         folder: PathBuf,
     },
     /// The folder does not trust the authority that would sign its certificate.
@@ -73,13 +73,13 @@ pub enum CertError {
     /// There is no authority.
     #[error("{folder} has no authority: make one with `unanimo cert init`, or name its folder with --folder", folder = folder.display())]
     NoAuthority {
-        /// The folder.
+        /// Where the authority was expected.
         folder: PathBuf,
     },
     /// The authority cannot make certificates.
     #[error("{file} is not usable: {problem}", file = file.display())]
     BadAuthority {
-        /// The file.
+        /// The authority's file that is at fault.
         file: PathBuf,
         /// The reason and the remedy.
         problem: String,
@@ -87,17 +87,17 @@ pub enum CertError {
     /// A file or folder cannot be read or written.
     #[error("cannot {action} {path}: {source}", path = path.display())]
     Inaccessible {
-        /// The attempted action.
+        /// The verb that follows "cannot" in the message.
         action: &'static str,
         /// The file or folder.
         path: PathBuf,
-        /// The cause.
+        /// The I/O error behind the failure.
         source: io::Error,
     },
     /// The cluster's name could not be read.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// A malformed name.
+    /// A name breaks the rules for ids.
     #[error(transparent)]
     BadName(#[from] IdError),
     /// The role does not fit into a certificate.

@@ -16,23 +16,23 @@ pub enum BackupError {
     /// The file is damaged or foreign.
     #[error("{file} is no usable backup: {source}; use another one", file = file.display())]
     Unusable {
-        /// The file.
+        /// Path of the backup.
         file: PathBuf,
-        /// The cause.
+        /// What is wrong with its contents.
         source: io::Error,
     },
     /// The file cannot be read. The backup may be intact.
     #[error("cannot read {file}: {source}", file = file.display())]
     Unreadable {
-        /// The file.
+        /// Path of the backup.
         file: PathBuf,
-        /// The cause.
+        /// The I/O error behind the failure.
         source: io::Error,
     },
-    /// The file exists.
+    /// The backup would overwrite a file.
     #[error("{file} exists, and is unchanged: choose another name, or a folder", file = file.display())]
     Exists {
-        /// The file.
+        /// The path that is taken.
         file: PathBuf,
     },
     /// A file or folder cannot be written.
@@ -40,7 +40,7 @@ pub enum BackupError {
     Unwritable {
         /// The file or folder.
         path: PathBuf,
-        /// The cause.
+        /// The I/O error behind the failure.
         source: io::Error,
     },
     /// The node did not send all of the backup.
@@ -56,7 +56,7 @@ pub enum BackupError {
     OtherCluster {
         /// The cluster of the backup.
         found: ClusterId,
-        /// The configured cluster.
+        /// The cluster that the configuration names.
         expected: ClusterId,
     },
     /// Without an identity, participants could not distinguish the cluster from a restored one.
@@ -72,7 +72,7 @@ pub enum BackupError {
          certificate of its own"
     )]
     UsedId {
-        /// The configured id.
+        /// The node id that the configuration names.
         node: NodeId,
         /// This id and all higher ones are free.
         free: u64,
@@ -92,7 +92,7 @@ pub enum BackupError {
     /// The data folder of the new node has contents.
     #[error("the data folder {folder} is not empty, and is unchanged: name an empty one in the configuration", folder = folder.display())]
     NotEmpty {
-        /// The folder.
+        /// The new node's data folder.
         folder: PathBuf,
     },
     /// Both nodes have the same data folder.
@@ -102,13 +102,13 @@ pub enum BackupError {
         folder = folder.display()
     )]
     SameFolder {
-        /// The folder.
+        /// The folder that both configurations name.
         folder: PathBuf,
     },
     /// The folder holds no node's data.
     #[error("the data folder {folder} has no log of a node: correct the key data in its configuration", folder = folder.display())]
     NoData {
-        /// The folder.
+        /// The value of the configuration key `data`.
         folder: PathBuf,
     },
     /// The data folder of a node cannot be read, or the new node's folder cannot be written.

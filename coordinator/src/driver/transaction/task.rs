@@ -68,9 +68,9 @@ pub(super) struct TransactionTask {
     fan_out: FanOut,
     /// When the votes arrived.
     voted_at: Vec<(ParticipantId, Instant)>,
-    /// The proposed decision.
+    /// The proposal of the decision, while it is in flight.
     deciding: Option<BoxFuture<'static, TaskEvent>>,
-    /// The proposed acknowledgements.
+    /// The proposal that records acknowledgements, while it is in flight.
     recording: Option<BoxFuture<'static, ()>>,
 }
 

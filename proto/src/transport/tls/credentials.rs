@@ -53,7 +53,7 @@ struct CredentialsState {
 /// Certificates from changed files that peers would refuse. A later check may accept them: clocks are corrected, and revocations undone.
 struct Successor {
     config: TlsConfig,
-    /// The logged reason.
+    /// Why peers would refuse them, as last logged.
     problem: String,
 }
 

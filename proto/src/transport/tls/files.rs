@@ -12,7 +12,7 @@ use thiserror::Error;
 
 use crate::certificate::BadEntry;
 
-/// The trusted authorities.
+/// File with the certificates of the trusted authorities.
 const AUTHORITIES: &str = "ca.crt";
 /// The certificate of this process, followed by intermediate ones.
 const CERTIFICATE: &str = "tls.crt";
@@ -32,15 +32,15 @@ pub enum CredentialsError {
         file = file.display()
     )]
     Unreadable {
-        /// The file.
+        /// Path of the offending file.
         file: PathBuf,
-        /// The cause.
+        /// The I/O error behind the failure.
         source: io::Error,
     },
     /// A file has unusable content.
     #[error("{file} is not usable: {problem}", file = file.display())]
     Unusable {
-        /// The file.
+        /// Path of the offending file.
         file: PathBuf,
         /// The reason. It may quote a name from a certificate, but no PEM text.
         problem: String,

@@ -39,7 +39,7 @@ pub(in crate::transport) enum HandshakeError {
     /// The peer has closed the connection without a reason.
     #[error("the peer closed the connection during the handshake")]
     Closed,
-    /// The connection failed.
+    /// An I/O error ended the handshake.
     #[error(transparent)]
     Io(io::Error),
 }

@@ -37,7 +37,6 @@ pub(super) struct Site {
     listener: Option<TcpListener>,
 }
 
-/// A running node.
 pub(super) struct RunningNode {
     pub(super) replica: Replica,
     pub(super) table: Arc<dyn Table>,
