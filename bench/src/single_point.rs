@@ -51,7 +51,7 @@ impl fmt::Display for PointReport {
         let latency = figures.latency_us;
         writeln!(
             f,
-            "{:.0} a second, {} made, {} refused",
+            "{:.0} payments a second, {} made, {} refused",
             figures.per_second, figures.made, figures.refused
         )?;
         writeln!(

@@ -149,7 +149,9 @@ impl<D: Database> RequestHandler<D> {
         let request = Request::from_parts(parts, Body::from(content));
         let (parts, content) = self.run(handler, request).await?;
         let Some(loan) = Arc::into_inner(loan) else {
-            tracing::error!("a handler returned a response and kept its transaction, which is rolled back");
+            tracing::error!(
+                "request rolled back: the handler kept its transaction; drop it before returning"
+            );
             return Err(Refusal::Failed.into());
         };
         let (response, stored) = self.finish(loan.into_inner(), &identity, parts, content).await?;
@@ -264,7 +266,7 @@ impl<D: Database> RequestHandler<D> {
         self.claim(identity, self.deadline()).await
     }
 
-    /// The deadline of a request that waits for a duplicate one.
+    /// The deadline of a request that waits for its duplicate.
     fn deadline(&self) -> Instant {
         Instant::now() + self.options.wait.min(MAX_WAIT)
     }

@@ -88,7 +88,7 @@ fn throughput(among_two: &SortedPoints<'_>) -> Chart {
     Chart {
         title: "Throughput against payments in flight, 2 members",
         x: Axis::logarithmic_at("in flight", among_two.iter().map(|(at, _)| *at).collect()),
-        y: Axis::linear("a second", highest(&series)),
+        y: Axis::linear("payments a second", highest(&series)),
         series,
         marks: Vec::new(),
     }
@@ -103,7 +103,7 @@ fn latency(among_two: &SortedPoints<'_>) -> Chart {
     let busiest = points().map(|(x, _)| *x).fold(0.0, f64::max);
     Chart {
         title: "Median latency against throughput, 2 members",
-        x: Axis::linear("a second", busiest),
+        x: Axis::linear("payments a second", busiest),
         y: Axis::logarithmic("ms", fastest, highest(&series)),
         series,
         marks: Vec::new(),
@@ -129,7 +129,7 @@ fn death(kills: &LeaderKills) -> Chart {
     Chart {
         title: "The leader is killed",
         x: Axis::linear("seconds", kills.rate.last().map_or(0.0, |(second, _)| *second)),
-        y: Axis::linear("a second", highest(&series)),
+        y: Axis::linear("payments a second", highest(&series)),
         series,
         // Later kills are outside the chart.
         marks: kills

@@ -42,7 +42,7 @@ pub(crate) struct Answer {
     pub(crate) content: Bytes,
 }
 
-/// Long timeouts for slow disks, and no limit on requests in progress. The timeout of requests that wait for a duplicate one is shorter
+/// Long timeouts for slow disks, and no limit on requests in progress. The timeout of requests that wait for its duplicate is shorter
 /// than that of a handler.
 pub(crate) fn long_timeouts() -> IdempotencyOptions {
     IdempotencyOptions {
