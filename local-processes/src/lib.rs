@@ -3,7 +3,8 @@
 //! [`Processes`] starts programs by role, each with a log and a data folder, signals them, waits for them, and kills the remaining ones
 //! when it is dropped. [`PortBlock`] reserves their ports, and [`NodeConfig`] is the configuration of a coordinator node. [`Certificates`]
 //! runs `unanimo cert` for a cluster. Usually a program runs its own executable as child processes: [`open_log`] and [`end_with_parent`]
-//! are for its `main`, and [`run_example`] is the `main` of an example.
+//! are for its `main`, and [`run_example`] is the `main` of an example. A process records events in an [`EventLog`],
+//! which survives its kill.
 //!
 //! A [`Server`] is a private database server, [`PostgresServer`] or [`MariaDbServer`], or a private broker: [`KafkaServer`],
 //! [`NatsServer`], [`RabbitMqServer`], [`RedisServer`] or [`SqsServer`]. A [`PrometheusServer`] scrapes the metrics of the processes.
@@ -14,6 +15,7 @@ mod arguments;
 mod certificates;
 mod child;
 mod error;
+mod event_log;
 mod node_config;
 mod own_program;
 mod ports;
@@ -25,6 +27,7 @@ pub use arguments::{coordinator_arguments, participant_arguments};
 pub use certificates::{Certificates, CertificatesError};
 pub use child::{Program, StartOptions};
 pub use error::{ProcessError, ServerError};
+pub use event_log::EventLog;
 pub use node_config::NodeConfig;
 pub use own_program::{end_with_parent, open_log, run_example};
 pub use ports::{NoFreePorts, PortBlock};

@@ -67,14 +67,14 @@ pub fn add_files(evidence: &mut Evidence, cluster: &mut Cluster) {
         }
         let has_database = cluster.database(member).is_some();
         match reply_log::read(&cluster.said(member)) {
-            Ok(words) => {
+            Ok(replies) => {
                 if is_without_folder {
-                    found.starts = words.starts;
-                    journal::take_noted(words.records, found);
+                    found.starts = replies.starts;
+                    journal::take_noted(replies.records, found);
                 }
-                found.heard = words.heard;
-                found.said_yes = Some(words.yes);
-                found.said_committed = Some(words.committed);
+                found.heard = replies.heard;
+                found.said_yes = Some(replies.yes);
+                found.said_committed = Some(replies.committed);
             }
             Err(error) => evidence
                 .missing

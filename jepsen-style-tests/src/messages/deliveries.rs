@@ -3,10 +3,10 @@
 //! The marks of an inbox count a repeated delivery only if its transaction commits, and a distributed transaction aborts on a repetition.
 
 use std::collections::HashSet;
-use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
+use local_processes::EventLog;
 use unanimo_messages::{Delivery, SubscribeError, Subscriber};
 
 use super::setup::Role;
@@ -14,17 +14,17 @@ use super::setup::Role;
 /// A subscription that records each delivery in a file.
 pub(super) struct RecordingSubscriber<S> {
     subscriber: S,
-    file: File,
+    deliveries: EventLog,
 }
 
 impl<S> RecordingSubscriber<S> {
     /// Adds the deliveries to this consumer's file.
     pub(super) fn new(subscriber: S, folder: &Path, consumer: Role) -> io::Result<Self> {
-        let file = File::options()
-            .create(true)
-            .append(true)
-            .open(file_of(folder, consumer))?;
-        Ok(Self { subscriber, file })
+        let deliveries = EventLog::open(&file_of(folder, consumer))?;
+        Ok(Self {
+            subscriber,
+            deliveries,
+        })
     }
 }
 
@@ -34,9 +34,8 @@ impl<S: Subscriber> Subscriber for RecordingSubscriber<S> {
     async fn receive(&mut self) -> Result<Delivery<S::Receipt>, SubscribeError> {
         let delivery = self.subscriber.receive().await?;
         if let Ok(message) = &delivery.message {
-            // One write call, because a kill does not interrupt it.
-            let line = format!("{} {}\n", message.topic, message.id);
-            if let Err(error) = self.file.write_all(line.as_bytes()) {
+            let line = format!("{} {}", message.topic, message.id);
+            if let Err(error) = self.deliveries.append(&line) {
                 tracing::error!(%error, "delivery not recorded");
             }
         }
@@ -52,9 +51,9 @@ impl<S: Subscriber> Subscriber for RecordingSubscriber<S> {
 pub(super) fn count_repeated(folder: &Path) -> io::Result<u64> {
     let (mut delivered, mut repeated) = (HashSet::new(), HashSet::new());
     for consumer in Role::CONSUMERS {
-        for line in fs::read_to_string(file_of(folder, consumer))?.lines() {
-            if !delivered.insert(line.to_owned()) {
-                repeated.insert(line.to_owned());
+        for line in EventLog::read(&file_of(folder, consumer))? {
+            if !delivered.insert(line.clone()) {
+                repeated.insert(line);
             }
         }
     }
@@ -67,6 +66,8 @@ fn file_of(folder: &Path, consumer: Role) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

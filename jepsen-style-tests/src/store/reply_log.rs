@@ -1,11 +1,11 @@
 //! Records a store's Yes votes and Commit acknowledgements, for comparison with its journal after the run.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{File, OpenOptions};
-use std::io::{self, Write as _};
+use std::io;
 use std::path::Path;
 use std::time::SystemTime;
 
+use local_processes::EventLog;
 use tonic::Status;
 use unanimo_core::{Record, RequestHash, TransactionId};
 use unanimo_proto::storage::decode_participant_record;
@@ -15,7 +15,7 @@ use crate::late::Reaction;
 
 /// A log of a store's binding replies, on another disk than its data, so that it survives all faults of the process and its
 /// disk.
-pub(super) struct ReplyLog(File);
+pub(super) struct ReplyLog(EventLog);
 
 /// The content of such a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub(crate) struct BindingReplies {
 impl ReplyLog {
     /// Appends to this file.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
-        OpenOptions::new().create(true).append(true).open(path).map(Self)
+        EventLog::open(path).map(Self)
     }
 
     /// Records a reply before it is sent. If that fails, the reply must not be sent.
@@ -45,24 +45,19 @@ impl ReplyLog {
             ("Commit", Reaction::Acknowledged) => "committed",
             _ => return Ok(()),
         };
-        // A single write, so that concurrent lines do not mix.
-        let line = format!("{word} {transaction}\n");
-        let unnoted = |error| Status::unavailable(format!("cannot record the reply: {error}"));
-        (&self.0).write_all(line.as_bytes()).map_err(unnoted)
+        let recorded = self.0.append(&format!("{word} {transaction}"));
+        recorded.map_err(|error| Status::unavailable(format!("cannot record the reply: {error}")))
     }
 
     /// Records that the decision of a prepared branch has arrived.
     pub(super) fn note_decision(&self, transaction: TransactionId) {
         let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        self.append(
-            transaction,
-            &format!("heard {transaction} {}\n", since.as_millis()),
-        );
+        self.append(transaction, &format!("heard {transaction} {}", since.as_millis()));
     }
 
     /// Records that a shared journal is in this generation.
     pub(super) fn note_start(&self, start: u32) {
-        if let Err(error) = (&self.0).write_all(format!("start {start}\n").as_bytes()) {
+        if let Err(error) = self.0.append(&format!("start {start}")) {
             tracing::warn!(start, %error, "cannot record the generation of the journal");
         }
     }
@@ -70,52 +65,55 @@ impl ReplyLog {
     /// Records a promise, with its record in the shared journal.
     pub(super) fn note_promise(&self, transaction: TransactionId, record: &[u8]) {
         let digits: String = record.iter().map(|byte| format!("{byte:02x}")).collect();
-        self.append(transaction, &format!("promised {transaction} {digits}\n"));
+        self.append(transaction, &format!("promised {transaction} {digits}"));
     }
 
     /// Records the outcome of a prepared branch in a shared journal.
     pub(super) fn note_end(&self, transaction: TransactionId, is_committed: bool) {
         let word = if is_committed { "commit" } else { "abort" };
-        self.append(transaction, &format!("ended {transaction} {word}\n"));
+        self.append(transaction, &format!("ended {transaction} {word}"));
     }
 
     fn append(&self, transaction: TransactionId, line: &str) {
-        if let Err(error) = (&self.0).write_all(line.as_bytes()) {
+        if let Err(error) = self.0.append(line) {
             tracing::warn!(%transaction, %error, "cannot record a branch event");
         }
     }
 }
 
 pub(crate) fn read(path: &Path) -> io::Result<BindingReplies> {
-    let mut words = BindingReplies::default();
-    for line in std::fs::read_to_string(path)?.lines() {
-        let unknown = || io::Error::new(io::ErrorKind::InvalidData, format!("a malformed line: {line:?}"));
+    let mut replies = BindingReplies::default();
+    for line in EventLog::read(path)? {
+        let malformed = || io::Error::new(io::ErrorKind::InvalidData, format!("a malformed line: {line:?}"));
         if let Some(start) = line.strip_prefix("start ") {
-            let start = start.parse().map_err(|_| unknown())?;
-            if !words.starts.contains(&start) {
-                words.starts.push(start);
+            let start = start.parse().map_err(|_| malformed())?;
+            if !replies.starts.contains(&start) {
+                replies.starts.push(start);
             }
             continue;
         }
         let mut fields = line.split(' ');
         let word = fields.next().unwrap_or_default();
         let transaction = fields.next().and_then(|transaction| transaction.parse().ok());
-        let transaction = Tx(transaction.ok_or_else(unknown)?);
+        let transaction = Tx(transaction.ok_or_else(malformed)?);
         match word {
-            "yes" => drop(words.yes.insert(transaction)),
-            "committed" => drop(words.committed.insert(transaction)),
+            "yes" => drop(replies.yes.insert(transaction)),
+            "committed" => drop(replies.committed.insert(transaction)),
             "heard" => {
                 let at = fields.next().and_then(|at| at.parse().ok());
-                words.heard.entry(transaction).or_insert(at.ok_or_else(unknown)?);
+                replies
+                    .heard
+                    .entry(transaction)
+                    .or_insert(at.ok_or_else(malformed)?);
             }
             "promised" | "ended" => {
                 let record = record(word, transaction.0, fields.next().unwrap_or_default());
-                words.records.push(record.ok_or_else(unknown)?);
+                replies.records.push(record.ok_or_else(malformed)?);
             }
-            _ => return Err(unknown()),
+            _ => return Err(malformed()),
         }
     }
-    Ok(words)
+    Ok(replies)
 }
 
 /// The record that a line stands for.
@@ -146,35 +144,54 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_reply_torn_by_a_kill_does_not_hide_the_others() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("p1.said");
+        let transaction = TransactionId::new(Timestamp::from_unix_ms(1), 0);
+        let text = transaction.to_string();
+        let acknowledge = || {
+            ReplyLog::open(&path)
+                .unwrap()
+                .note("Commit", &text, &Reaction::Acknowledged)
+        };
+        acknowledge().unwrap();
+        let whole = std::fs::read(&path).unwrap();
+        std::fs::write(&path, &whole[..whole.len() - 10]).unwrap();
+        assert_eq!(read(&path).unwrap(), BindingReplies::default());
+        acknowledge().unwrap();
+        assert_eq!(read(&path).unwrap().committed, BTreeSet::from([Tx(transaction)]));
+    }
+
+    #[test]
     fn binding_replies_are_recorded_across_a_restart() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("p1.said");
         let id = |number| TransactionId::new(Timestamp::from_unix_ms(number), 0);
         for number in [1, 2] {
-            let said = ReplyLog::open(&path).unwrap();
+            let log = ReplyLog::open(&path).unwrap();
             let text = id(number).to_string();
-            said.note("Prepare", &text, &Reaction::Yes).unwrap();
-            said.note("Prepare", &text, &Reaction::No).unwrap();
-            said.note("Commit", &text, &Reaction::Refused("no".to_owned()))
+            log.note("Prepare", &text, &Reaction::Yes).unwrap();
+            log.note("Prepare", &text, &Reaction::No).unwrap();
+            log.note("Commit", &text, &Reaction::Refused("no".to_owned()))
                 .unwrap();
-            said.note("Abort", &text, &Reaction::Acknowledged).unwrap();
+            log.note("Abort", &text, &Reaction::Acknowledged).unwrap();
         }
         let text = id(2).to_string();
-        let said = ReplyLog::open(&path).unwrap();
-        said.note("Commit", &text, &Reaction::Acknowledged).unwrap();
-        said.note_decision(id(2));
-        let words = read(&path).unwrap();
-        assert_eq!(words.yes, BTreeSet::from([Tx(id(1)), Tx(id(2))]));
-        assert_eq!(words.committed, BTreeSet::from([Tx(id(2))]));
-        assert!(words.heard[&Tx(id(2))] > 1_700_000_000_000);
-        said.note_end(id(1), true);
-        said.note_end(id(2), false);
+        let log = ReplyLog::open(&path).unwrap();
+        log.note("Commit", &text, &Reaction::Acknowledged).unwrap();
+        log.note_decision(id(2));
+        let replies = read(&path).unwrap();
+        assert_eq!(replies.yes, BTreeSet::from([Tx(id(1)), Tx(id(2))]));
+        assert_eq!(replies.committed, BTreeSet::from([Tx(id(2))]));
+        assert!(replies.heard[&Tx(id(2))] > 1_700_000_000_000);
+        log.note_end(id(1), true);
+        log.note_end(id(2), false);
         for start in [1, 2, 2] {
-            said.note_start(start);
+            log.note_start(start);
         }
-        let words = read(&path).unwrap();
-        assert_eq!(words.starts, [1, 2]);
-        let records = words.records;
+        let replies = read(&path).unwrap();
+        assert_eq!(replies.starts, [1, 2]);
+        let records = replies.records;
         assert!(
             matches!(&records[..], [Record::Committed { transaction, .. }, Record::Aborted { .. }] if *transaction == id(1))
         );

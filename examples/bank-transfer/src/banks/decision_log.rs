@@ -1,12 +1,12 @@
 //! Records when a resource manager received a decision, to measure the time in doubt independently of the participant.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use local_processes::EventLog;
 use unanimo_core::{Timestamp, TransactionId};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{Durable, LockHolder, Preparation, ResourceError, ResourceManager};
@@ -16,36 +16,33 @@ use super::promise_log::PromiseLog;
 
 /// Decorator that records each received decision as one line in a file: wall clock in milliseconds, and transaction.
 ///
-/// Each line is a single write, so it survives `kill -9`. Decisions repeated after a restart are recorded again; the first line
-/// counts. The file serves measurement only, so it is never synced.
+/// Decisions repeated after a restart are recorded again; the first line counts.
 pub struct DecisionLog<R> {
     inner: R,
-    file: File,
+    decisions: EventLog,
     /// The file of promises, if the participant has no data folder.
-    promises: Option<Arc<File>>,
+    promises: Option<Arc<EventLog>>,
 }
 
 impl<R> DecisionLog<R> {
     /// Appends to this file.
     pub fn new(inner: R, file: &Path) -> io::Result<Self> {
-        let file = File::options().create(true).append(true).open(file)?;
-        let promises = None;
         Ok(Self {
             inner,
-            file,
-            promises,
+            decisions: EventLog::open(file)?,
+            promises: None,
         })
     }
 
     /// Also records the promises, in this file.
     pub(crate) fn with_promises(self, file: &Path) -> io::Result<Self> {
-        let promises = Some(PromiseLog::open(file)?);
+        let promises = Some(Arc::new(EventLog::open(file)?));
         Ok(Self { promises, ..self })
     }
 
     fn note(&self, transaction: TransactionId) {
-        let line = format!("{} {transaction}\n", SystemClock.now().unix_ms());
-        if let Err(error) = (&self.file).write_all(line.as_bytes()) {
+        let line = format!("{} {transaction}", SystemClock.now().unix_ms());
+        if let Err(error) = self.decisions.append(&line) {
             // The measurement reports missing decisions.
             tracing::error!(%transaction, %error, "cannot record the time of the decision");
         }
@@ -109,16 +106,15 @@ impl<R: ResourceManager> ResourceManager for DecisionLog<R> {
     }
 
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {
-        let (inner, file) = (self.inner.shared_journal()?, self.promises.clone()?);
-        Some(Arc::new(PromiseLog { inner, file }))
+        let (inner, promises) = (self.inner.shared_journal()?, self.promises.clone()?);
+        Some(Arc::new(PromiseLog { inner, promises }))
     }
 }
 
 /// The time of each transaction's first decision.
 pub(crate) fn read(file: &Path) -> io::Result<BTreeMap<TransactionId, Timestamp>> {
-    let text = fs::read_to_string(file)?;
     let mut decisions = BTreeMap::new();
-    for line in text.lines() {
+    for line in EventLog::read(file)? {
         let entry = line.split_once(' ').and_then(|(time, transaction)| {
             let time = Timestamp::from_unix_ms(time.parse().ok()?);
             Some((transaction.parse().ok()?, time))
@@ -134,6 +130,8 @@ pub(crate) fn read(file: &Path) -> io::Result<BTreeMap<TransactionId, Timestamp>
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

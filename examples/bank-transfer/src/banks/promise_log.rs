@@ -1,11 +1,9 @@
 //! Records the promises of a bank whose journal is in its database, because that journal deletes old promises.
 
-use std::fs::File;
-use std::io::{self, Write as _};
-use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use local_processes::EventLog;
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, RequestHash, TransactionId};
 use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
@@ -15,14 +13,7 @@ use unanimo_proto::transport::{Clock as _, SystemClock};
 /// it.
 pub(crate) struct PromiseLog {
     pub(crate) inner: Arc<dyn SharedJournal>,
-    pub(crate) file: Arc<File>,
-}
-
-impl PromiseLog {
-    /// Opens the file to append to.
-    pub(crate) fn open(file: &Path) -> io::Result<Arc<File>> {
-        File::options().create(true).append(true).open(file).map(Arc::new)
-    }
+    pub(crate) promises: Arc<EventLog>,
 }
 
 #[warn(
@@ -40,8 +31,8 @@ impl SharedJournal for PromiseLog {
             let before = SystemClock.now().unix_ms();
             let promise = self.inner.promise(transaction, request, record).await?;
             if matches!(promise, Promise::Yes(_)) {
-                let line = format!("{before} {transaction}\n");
-                if let Err(error) = (&*self.file).write_all(line.as_bytes()) {
+                let line = format!("{before} {transaction}");
+                if let Err(error) = self.promises.append(&line) {
                     tracing::error!(%transaction, %error, "cannot record the time of the promise");
                 }
             }
