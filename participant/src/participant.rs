@@ -1,5 +1,6 @@
 //! The handle of a participant, and the state that its parts share.
 
+mod assemble;
 mod join;
 mod operator;
 mod recover;

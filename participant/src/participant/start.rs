@@ -1,36 +1,19 @@
-//! Opens a participant: its disk, its journal, and its background tasks.
+//! The constructors of a participant, and the real disk, table and network that they use by default.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use tokio::sync::watch;
-use tokio_util::task::TaskTracker;
-use unanimo_client::{Client, ClientOptions};
-use unanimo_core::Address;
-use unanimo_core::access::Role;
-use unanimo_core::table::Witness;
-use unanimo_journal::{RealDisk, RunningWriter};
-use unanimo_proto::identity::{Caller, IdentityHeader};
-use unanimo_proto::transport::{Credentials, PlainText, SystemClock, TcpConnector, TlsConnector};
+use unanimo_journal::{Disk, RealDisk};
+use unanimo_proto::transport::{SystemClock, TcpConnector};
 use unanimo_table::{PackedTable, SledOptions, SledTable, Table, WriteBackTable};
 
-use super::{Inner, Participant};
-use crate::background::spawn_tasks;
-use crate::backoff::Jitter;
-use crate::blocking::{on_blocking_thread, run_blocking};
-use crate::branch::{
-    BranchRecovery, Branches, BranchesInDoubt, CommitSyncer, Dependencies, MessageRouter, SetAsideBranches,
-    SharedBranches,
-};
-use crate::lifecycle::{Lifecycle, StartGuard, spawn_watched};
-use crate::observer::observe;
-use crate::peers::Peers;
-use crate::resource_manager::{
-    AnyResourceManager, CallSupervisor, HoldRestorer, PendingSync, ResourceCalls, SharedCalls, StuckBranches,
-};
-use crate::statistics::Counters;
-use crate::storage::{BranchTable, RecentEnds, Store, VolatileDisk};
-use crate::{DiskExecutor, ParticipantOptions, Parts, ResourceManager, StartError, StartOptions};
+use super::Participant;
+use super::assemble::assemble;
+use crate::blocking::on_blocking_thread;
+use crate::lifecycle::StartGuard;
+use crate::resource_manager::AnyResourceManager;
+use crate::storage::{RecentEnds, VolatileDisk};
+use crate::{DiskExecutor, Parts, ResourceManager, StartError, StartOptions};
 
 impl Participant {
     /// Starts with the real disk, sled and TCP. On return the holds of all prepared branches are restored, and messages are
@@ -128,17 +111,8 @@ impl Participant {
                     "branch table damaged; rebuilding it from the journal"
                 );
             }
-            let clock = SystemClock::shared();
-            let parts = Parts {
-                disk: Arc::new(disk),
-                table: Arc::clone(&table) as _,
-                connector: TcpConnector::shared(),
-                seed: rand::random(),
-                random: rand::random(),
-                clock,
-                writing: DiskExecutor::Threads,
-            };
-            let participant = Self::open_with_dyn(start, parts, manager).await?;
+            let parts = real_parts(Arc::new(disk), Arc::clone(&table) as _);
+            let participant = assemble(start, parts, manager).await?;
             if opened.set_aside.is_some() {
                 let guard = StartGuard::new(&participant.inner.lifecycle);
                 on_blocking_thread(move || table.checkpoint().and_then(|()| beneath.rebuilt())).await?;
@@ -156,16 +130,8 @@ impl Participant {
         if manager.shared_journal().is_none() {
             return Err(StartError::NoJournal);
         }
-        let parts = Parts {
-            disk: Arc::new(VolatileDisk::default()),
-            table: Arc::new(RecentEnds::default()),
-            connector: TcpConnector::shared(),
-            seed: rand::random(),
-            random: rand::random(),
-            clock: SystemClock::shared(),
-            writing: DiskExecutor::Threads,
-        };
-        Self::open_with_dyn(start, parts, manager).await
+        let parts = real_parts(Arc::new(VolatileDisk::default()), Arc::new(RecentEnds::default()));
+        assemble(start, parts, manager).await
     }
 
     /// Like [`open`](Self::open), with injected [`Parts`].
@@ -178,181 +144,19 @@ impl Participant {
         parts: Parts,
         manager: impl ResourceManager,
     ) -> Result<Self, StartError> {
-        Self::open_with_dyn(options.into(), parts, Arc::new(manager)).await
-    }
-
-    /// [`open_with`](Self::open_with) without type parameters.
-    fn open_with_dyn(
-        start: StartOptions,
-        mut parts: Parts,
-        manager: Arc<dyn AnyResourceManager>,
-    ) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(async move {
-            let StartOptions {
-                mut options,
-                credentials,
-            } = start;
-            let address = options.address.parse::<Address>()?;
-            options.address = address.to_string();
-            match &credentials {
-                Some(credentials) => {
-                    check_certificate(&options, credentials)?;
-                    parts.connector = Arc::new(TlsConnector::new(credentials.clone(), PlainText::Refused));
-                }
-                None if !address.is_loopback() => tracing::warn!(
-                    participant = %options.name,
-                    "connections are neither encrypted nor authenticated: any program that reaches this participant can send it \
-                     decisions. Use ParticipantOptions::with_credentials"
-                ),
-                None => {}
-            }
-            // The options decide this and not the parts, because a simulation injects its own parts.
-            let journal = match options.has_folder() {
-                true => None,
-                false => manager.shared_journal(),
-            };
-            if journal.is_some() && address.is_unspecified() {
-                let address = options.address;
-                return Err(StartError::NoHost { address });
-            }
-            let client_options =
-                ClientOptions::new(options.cluster.clone(), options.coordinators.iter().cloned());
-            let identity = IdentityHeader::of(Caller::Participant);
-            let client = Client::of_participant(client_options, parts.connector.as_ref(), identity.clone())?;
-            let options = Arc::new(options);
-            let (store, writer, replayed) = {
-                let (options, disk) = (Arc::clone(&options), parts.disk);
-                let table = BranchTable::new(parts.table);
-                run_blocking(parts.writing, move || Store::open(&options, disk, table)).await?
-            };
-            let store = Arc::new(store);
-            identity.set(store.identity());
-            let lifecycle = Arc::new(Lifecycle::new());
-            let to_stop = Arc::clone(&lifecycle);
-            store.on_failure(move |reason| to_stop.stop(reason));
-            let writers = RunningWriter::start(writer, parts.writing).map_err(|source| StartError::Data {
-                path: options.data.clone(),
-                source,
-            })?;
-            let generation = replayed.generation.next(parts.random);
-            store.record_start(&options, generation).await?;
-            let start = Witness {
-                generation,
-                position: replayed.reach,
-            };
-            let counters = Arc::new(Counters::new(&options.name));
-            let jitter = Arc::new(Jitter::new(parts.seed));
-            let in_doubt = Arc::new(BranchesInDoubt::new(options.inquiry_after));
-            let tasks = TaskTracker::new();
-            let recovered = replayed
-                .in_doubt
-                .iter()
-                .map(|promise| promise.branch.transaction());
-            let stuck = StuckBranches::new(options.name.clone(), recovered.collect(), replayed.failed_before);
-            let stuck = Arc::new(stuck);
-            let max_backoff = options.retry_pause_max;
-            let supervisor =
-                CallSupervisor::new(&lifecycle, &counters, &jitter, max_backoff, &store, parts.writing);
-            let supervisor = Arc::new(supervisor);
-            let restorer = Arc::new(HoldRestorer::new(&manager, &supervisor, &stuck, &lifecycle));
-            let shared = journal.map(|journal| {
-                let (name, clock) = (options.name.clone(), Arc::clone(&parts.clock));
-                let (cluster, connector) = (options.cluster.clone(), Arc::clone(&parts.connector));
-                let peers = Peers::new(cluster, name.clone(), connector, Arc::clone(&clock));
-                Arc::new(SharedCalls::new(journal, peers, name, clock))
-            });
-            let calls = ResourceCalls::new(
-                manager,
-                shared,
-                &supervisor,
-                &restorer,
-                &stuck,
-                &lifecycle,
-                options.redo_bytes,
-            );
-            let dependencies = Dependencies {
-                options: Arc::clone(&options),
-                start,
-                store: Arc::clone(&store),
-                calls: Arc::new(calls),
-                supervisor,
-                restorer,
-                stuck,
-                ended: Arc::default(),
-                pending_sync: Arc::new(PendingSync::new(options.in_flight)),
-                in_doubt: Arc::clone(&in_doubt),
-                lifecycle: Arc::clone(&lifecycle),
-                counters: Arc::clone(&counters),
-                clock: Arc::clone(&parts.clock),
-                tasks: tasks.clone(),
-            };
-            let branches = Arc::new(Branches::new(&dependencies));
-            let shared_branches = SharedBranches::new(&branches, &dependencies).map(Arc::new);
-            let set_aside = SetAsideBranches::new(&branches, &dependencies);
-            let commit_syncer = Arc::new(CommitSyncer::new(&branches, &dependencies));
-            spawn_tasks(&branches, &dependencies, parts.writing);
-            spawn_watched(&lifecycle, Arc::clone(&commit_syncer).run());
-            spawn_watched(
-                &lifecycle,
-                observe(
-                    counters.metrics.gauges(),
-                    credentials.clone(),
-                    Arc::downgrade(&branches),
-                    Arc::clone(&in_doubt),
-                    Arc::clone(&lifecycle),
-                    Arc::clone(&parts.clock),
-                ),
-            );
-            Ok(Self {
-                inner: Arc::new(Inner {
-                    options,
-                    credentials,
-                    generation,
-                    reach: start.position,
-                    store,
-                    router: Arc::new(MessageRouter::new(
-                        &branches,
-                        shared_branches.clone(),
-                        set_aside.clone(),
-                        &dependencies,
-                    )),
-                    set_aside,
-                    commit_syncer,
-                    recovery: Arc::new(BranchRecovery::new(&branches, &dependencies)),
-                    calls: dependencies.calls,
-                    supervisor: dependencies.supervisor,
-                    stuck: dependencies.stuck,
-                    ended_transactions: dependencies.ended,
-                    branches,
-                    shared_branches,
-                    in_doubt,
-                    lifecycle,
-                    counters,
-                    jitter,
-                    clock: parts.clock,
-                    client,
-                    identity,
-                    writing: parts.writing,
-                    tasks,
-                    promises: Mutex::new(Some(replayed.in_doubt)),
-                    recovered: watch::Sender::new(false),
-                    recovery_error: Mutex::default(),
-                    writers: Mutex::new(Some(writers)),
-                    ended: watch::Sender::new(false),
-                }),
-            })
-        })
+        assemble(options.into(), parts, Arc::new(manager)).await
     }
 }
 
-fn check_certificate(options: &ParticipantOptions, credentials: &Credentials) -> Result<(), StartError> {
-    let found = credentials.principal();
-    let expected = Role::Participant(options.name.clone());
-    if *found.cluster() == options.cluster && *found.role() == expected {
-        return Ok(());
+/// The real network, clock and threads, with this storage.
+fn real_parts(disk: Arc<dyn Disk>, table: Arc<dyn Table>) -> Parts {
+    Parts {
+        disk,
+        table,
+        connector: TcpConnector::shared(),
+        seed: rand::random(),
+        random: rand::random(),
+        clock: SystemClock::shared(),
+        writing: DiskExecutor::Threads,
     }
-    Err(StartError::OtherCertificate {
-        found: found.to_string(),
-        expected: format!("spiffe://{}/{expected}", options.cluster),
-    })
 }

@@ -10,5 +10,6 @@ mod table_queue;
 mod volatile;
 
 pub(crate) use branch_table::BranchTable;
+pub(crate) use replay::ReplayResult;
 pub(crate) use store::Store;
 pub(crate) use volatile::{RecentEnds, VolatileDisk};
