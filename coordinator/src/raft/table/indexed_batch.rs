@@ -214,9 +214,10 @@ impl View for IndexedBatch<'_> {
     }
 
     fn binding(&self, slot: &KeySlot) -> Result<Option<Binding>, ReadTableError> {
-        match self.batch.change(binding_key(slot)) {
+        let key = binding_key(slot);
+        match self.batch.change(&key) {
             Some(encoded) => Ok(encoded.map(decode_binding).transpose()?),
-            None => layout::binding(self.table, slot),
+            None => layout::binding_at(self.table, &key),
         }
     }
 

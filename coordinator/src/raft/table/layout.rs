@@ -248,7 +248,12 @@ pub(in crate::raft) fn horizon(table: &dyn Table) -> Result<Horizon, ReadTableEr
 }
 
 pub(in crate::raft) fn binding(table: &dyn Table, slot: &KeySlot) -> Result<Option<Binding>, ReadTableError> {
-    read(table, &binding_key(slot), decode_binding)
+    binding_at(table, &binding_key(slot))
+}
+
+/// Reads the binding under a [`binding_key`].
+pub(super) fn binding_at(table: &dyn Table, key: &[u8]) -> Result<Option<Binding>, ReadTableError> {
+    read(table, key, decode_binding)
 }
 
 /// Writes an idempotency key and its index entry.
