@@ -28,6 +28,9 @@ pub fn run(asked: &SimulatedMutants) -> io::Result<ExitStatus> {
     command(asked).status()
 }
 
+/// The released name of [`run`].
+pub use run as hunt;
+
 fn command(asked: &SimulatedMutants) -> Command {
     let mut command = cargo::run("unanimo-simulation");
     command

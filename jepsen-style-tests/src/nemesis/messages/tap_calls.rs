@@ -5,7 +5,8 @@ use std::io;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use tonic::{ConnectError, Request, Response, Status};
+use tonic::{Request, Response, Status};
+use unanimo_proto::never_sent;
 
 use crate::cluster::Member;
 use crate::nemesis::NemesisError;
@@ -37,11 +38,11 @@ where
 }
 
 fn may_connect_later(status: &Status) -> bool {
-    let causes = || std::iter::successors(status.source(), |&error| error.source());
-    let is_refused = causes()
+    let causes = std::iter::successors(status.source(), |&error| error.source());
+    let is_refused = causes
         .filter_map(|error| error.downcast_ref::<io::Error>())
         .any(|error| error.kind() == io::ErrorKind::ConnectionRefused);
-    causes().any(|error| error.is::<ConnectError>()) && !is_refused
+    never_sent(status) && !is_refused
 }
 
 #[cfg(test)]
