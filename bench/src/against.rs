@@ -32,7 +32,7 @@ pub struct Comparison {
     pub storage: Storage,
     /// The connections of each bank to its database.
     pub pools: PoolSizes,
-    /// The point that both measure.
+    /// The point that both builds measure.
     pub one: SinglePoint,
     /// Number of pairs.
     pub pairs: u16,
@@ -92,8 +92,8 @@ pub enum CompareError {
         /// What it wrote to standard error, which may explain the failure.
         stderr: String,
     },
-    /// The output is not that of `bench`.
-    #[error("{} printed output that is not that of `bench`: {source}", program.display())]
+    /// The output is not a `bench` report.
+    #[error("{} printed output that is not a `bench` report: {source}", program.display())]
     Unknown {
         /// Path of the build's executable.
         program: PathBuf,

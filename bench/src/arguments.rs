@@ -32,7 +32,7 @@ pub(crate) struct Arguments {
     /// Measure only the most important points, within two minutes.
     #[arg(long, conflicts_with_all = ["single", "retained"])]
     pub(crate) quick: bool,
-    /// How often the ways are measured in turn at each point, instead of 5 times.
+    /// Number of turns at each point, instead of 5.
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["single", "retained"])]
     #[arg(value_parser = clap::value_parser!(u8).range(1..))]
     pub(crate) turns: Option<u8>,
@@ -145,6 +145,6 @@ fn cluster_size(text: &str) -> Result<u16, String> {
         "1" => Ok(1),
         "3" => Ok(3),
         "5" => Ok(5),
-        _ => Err("a cluster has 1, 3 or 5 nodes here".to_owned()),
+        _ => Err("the number of nodes must be 1, 3 or 5".to_owned()),
     }
 }

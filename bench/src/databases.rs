@@ -1,4 +1,4 @@
-//! The database servers of banks that keep their accounts in one.
+//! The banks' database servers.
 
 use std::path::{Path, PathBuf};
 

@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_median_is_in_the_middle() {
+    fn median_of_odd_even_and_empty_input() {
         assert_eq!(median([9.0, 1.0, 3.0].into_iter()), 3.0);
         assert_eq!(median([9.0, 1.0, 3.0, 4.0].into_iter()), 3.5);
         assert!(median(std::iter::empty()).is_nan());

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quartiles_are_those_of_the_turns() {
+    fn quartiles_are_computed_over_the_turns() {
         let ratio = Ratio::of([1.5, 0.5, 1.0, 0.75, 1.25].into_iter());
         assert_eq!(
             ratio,

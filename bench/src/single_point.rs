@@ -21,7 +21,7 @@ pub struct SinglePoint {
     pub lasting: Duration,
 }
 
-/// What the measurement of a [`SinglePoint`] found.
+/// The result of measuring a [`SinglePoint`].
 #[derive(Clone, Debug, Serialize)]
 pub struct PointReport {
     /// Throughput, latency and resource use.

@@ -33,7 +33,7 @@ fn measure(data: &Path, way: &str, tls: Option<&str>) -> Option<serde_json::Valu
 }
 
 #[test]
-fn each_way_to_pay_gives_figures_and_leaves_nothing_behind() {
+fn each_way_to_pay_gives_figures_and_removes_its_data() {
     let data = folder();
     for (way, tls) in [
         ("baseline", None),
@@ -56,7 +56,7 @@ fn each_way_to_pay_gives_figures_and_leaves_nothing_behind() {
 }
 
 #[test]
-fn without_a_disk_there_are_no_figures() {
+fn a_data_folder_in_memory_is_refused() {
     let output = bench(Path::new("/dev/shm"), &["--only", "unanimo"]);
     assert!(!output.status.success());
     assert!(output.stdout.is_empty());

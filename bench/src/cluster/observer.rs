@@ -41,8 +41,8 @@ pub(crate) enum ObserverError {
     BadAddress(#[from] BadAddress),
     /// A process does not answer.
     #[error("{role} does not answer: {status}")]
-    Silent {
-        /// Which process is silent.
+    Unreachable {
+        /// The process whose call failed.
         role: String,
         /// The status of the call.
         status: Status,
@@ -88,7 +88,7 @@ impl Observer {
 
     /// Waits for a leader that accepts transactions.
     pub(crate) async fn wait_for_leader(&self) -> Result<GetStatusReply, ObserverError> {
-        self.until("a coordinator leads", |_| true).await
+        self.until("a leader is elected", |_| true).await
     }
 
     /// Waits for a leader that accepts transactions and knows all banks.
@@ -144,7 +144,7 @@ impl Observer {
         };
         for (role, process) in world.processes() {
             let asked = self.probes[&role].clone().get_syncs(GetSyncsRequest {}).await;
-            let syncs = asked.map_err(|status| ObserverError::Silent {
+            let syncs = asked.map_err(|status| ObserverError::Unreachable {
                 role: role.to_string(),
                 status,
             })?;

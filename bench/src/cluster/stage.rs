@@ -24,7 +24,7 @@ use crate::wire::{GetTotalsRequest, OpenAccountsRequest};
 const ACCOUNTS: u32 = 10_000;
 /// Balance of each account: more than any run can withdraw.
 const OPENING_BALANCE: u64 = 1_000_000_000;
-/// A forced write below this time, in microseconds, has not reached a disk.
+/// A forced write faster than this, in microseconds, has not reached a disk.
 const LEAST_FDATASYNC_US: f64 = 5.0;
 /// Warm-up at the start of each slice, which is not measured.
 const WARM_UP: Duration = Duration::from_millis(250);
@@ -68,25 +68,25 @@ pub(crate) enum Problem {
     #[error(transparent)]
     BadAddress(#[from] BadAddress),
     #[error("in the other cluster of the comparison: {0}")]
-    Beside(#[from] Box<StageError>),
-    #[error("{bank} does not open or add up its accounts: {status}")]
+    OtherCluster(#[from] Box<StageError>),
+    #[error("{bank} failed to open or sum its accounts: {status}")]
     Bank { bank: String, status: Status },
-    #[error("cannot force writes: {0}")]
+    #[error("cannot measure fdatasync: {0}")]
     Floor(#[from] std::io::Error),
     #[error(
         "a forced write took {fdatasync_us:.1} us, so it did not reach a disk: no figures; name a folder on a disk with \
          --data"
     )]
-    NothingForced { fdatasync_us: f64 },
+    FsyncTooFast { fdatasync_us: f64 },
     #[error("no payment was made within {lasting:?}")]
-    NothingPaid { lasting: Duration },
+    NoPayments { lasting: Duration },
     #[error("an empty call failed: {0}")]
     Echo(Status),
     #[error(
         "audit failed, no figures: the balances add up to {found} instead of {expected}; each bank should have {made} \
          changes, and they have {changes:?}"
     )]
-    Money {
+    AuditMismatch {
         found: u64,
         expected: u64,
         made: u64,
@@ -124,7 +124,7 @@ impl<'a> Stage<'a> {
     async fn prepare(world: &'a mut World, hot: bool) -> Result<Self, Problem> {
         let fdatasync_us = time_fdatasync(world.folder()).await?;
         if fdatasync_us < LEAST_FDATASYNC_US {
-            return Err(Problem::NothingForced { fdatasync_us });
+            return Err(Problem::FsyncTooFast { fdatasync_us });
         }
         let [load, operator] = match world.callers() {
             Some([load, operator]) => [with_tls(load)?, with_tls(operator)?],
@@ -179,7 +179,7 @@ impl<'a> Stage<'a> {
                 });
             }
             if lasting >= LONGEST_SLICE {
-                return Err(Problem::NothingPaid { lasting });
+                return Err(Problem::NoPayments { lasting });
             }
             lasting *= 2;
         }
@@ -206,7 +206,7 @@ impl<'a> Stage<'a> {
         if found == expected && changes.iter().all(|&changes| changes == self.made) {
             return Ok(());
         }
-        Err(Problem::Money {
+        Err(Problem::AuditMismatch {
             found,
             expected,
             made: self.made,

@@ -7,7 +7,7 @@ use crate::figures::{Slice, median};
 use crate::{Pace, Place, Size, Turns, Way};
 
 /// The load when ten members are compared with two.
-const AMONG_MEMBERS: Pace = Pace::InFlight(16);
+const MEMBERS_LOAD: Pace = Pace::InFlight(16);
 
 /// Median latencies of one turn with 16 transactions in flight, in microseconds.
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -26,7 +26,7 @@ pub(crate) async fn measure_members(place: &Place, turns: Turns) -> Result<Vec<M
     };
     on_stage(place, size(2), false, async |two| {
         let compared = on_stage(place, size(10), false, async |ten| {
-            in_turns(two, ten, AMONG_MEMBERS, turns).await
+            in_turns(two, ten, MEMBERS_LOAD, turns).await
         });
         let (two, ten) = compared.await.map_err(Box::new)?;
         let turn = |(two, ten): (&Slice, &Slice)| MembersTurn {

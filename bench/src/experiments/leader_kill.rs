@@ -81,12 +81,12 @@ pub(crate) async fn measure(place: &Place, kills: u32) -> Result<LeaderKills, St
             .skip(1)
             .map(|outage| outage.at)
             .chain([Instant::now()]);
-        let judged = outages
+        let evaluated = outages
             .iter()
             .zip(ends)
-            .map(|(outage, end)| judge(outage, end, started, &calls.made));
+            .map(|(outage, end)| evaluate_kill(outage, end, started, &calls.made));
         Ok(LeaderKills {
-            kills: judged.collect(),
+            kills: evaluated.collect(),
             refused: calls.refused,
             rate: rate(&calls.made, started, started + CHART_SPAN),
         })
@@ -113,7 +113,7 @@ async fn kill_leaders(stage: &mut Stage<'_>, started: Instant, kills: u32) -> Re
 }
 
 /// Evaluates the payments between a kill and `until`. The payments are sorted by end time.
-fn judge(outage: &Outage, until: Instant, started: Instant, made: &[Call]) -> Kill {
+fn evaluate_kill(outage: &Outage, until: Instant, started: Instant, made: &[Call]) -> Kill {
     let milliseconds = |time: Duration| time.as_secs_f64() * 1000.0;
     let hit = made
         .iter()
@@ -169,7 +169,7 @@ mod tests {
             at: at(1000),
             over: at(1600),
         };
-        let kill = judge(&outage, at(5000), started, &steady);
+        let kill = evaluate_kill(&outage, at(5000), started, &steady);
         assert_eq!(
             kill,
             Kill {

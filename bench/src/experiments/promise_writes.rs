@@ -18,7 +18,7 @@ use crate::vault::{Change, MariaDbVault, PostgresVault};
 
 /// High enough that the server's background writes, a few each second, add at most 1%.
 const PROMISES: u32 = 500;
-/// How long the server may take to end a closed connection.
+/// Timeout for the backend of a closed connection to exit.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The address of a participant that no coordinator calls.
 const NOWHERE: &str = "127.0.0.1:9";
@@ -60,7 +60,7 @@ async fn count_on_postgres(url: &str) -> Result<i64, BoxError> {
         let record = Bytes::from_static(&[0; 200]);
         let promised = journal.promise(transaction, RequestHash::NONE, record).await?;
         if !matches!(promised, Promise::Yes(_)) {
-            return Err(format!("the bank does not promise {change:?}: {promised:?}").into());
+            return Err(format!("the bank refused to promise {change:?}: {promised:?}").into());
         }
     }
     drop((bank, journal));
@@ -100,7 +100,7 @@ async fn prepare(
 ) -> Result<(), BoxError> {
     match bank.prepare(transaction, change.encode()).await? {
         Preparation::Yes { .. } => Ok(()),
-        refused => Err(format!("the bank does not prepare {change:?}: {refused:?}").into()),
+        refused => Err(format!("the bank refused to prepare {change:?}: {refused:?}").into()),
     }
 }
 

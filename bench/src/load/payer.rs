@@ -29,9 +29,9 @@ pub enum Way {
     /// One plain call to each bank, whose database prepares the change before it commits it (`PREPARE TRANSACTION`). Nothing
     /// coordinates the banks. Needs banks in a database.
     Prepared,
-    /// One one-shot transaction, submitted with all operations.
+    /// A one-shot transaction, submitted with all operations.
     Unanimo,
-    /// One interactive transaction: the application calls the banks itself.
+    /// An interactive transaction: the application calls the banks itself.
     Interactive,
 }
 
@@ -149,7 +149,7 @@ impl Payer {
         Ok(PaymentResult::from(&decision))
     }
 
-    /// The change at each bank: the first one pays all others.
+    /// The change at each bank: the first bank pays all others.
     fn changes(&self) -> impl Iterator<Item = Change> {
         let AccountRange { count, hot } = self.accounts;
         let others = self.banks.len() as i64 - 1;

@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drawing_has_every_line_and_no_foreign_markup() {
+    fn the_svg_has_every_line_and_escapes_text() {
         let chart = Chart {
             title: "a < b",
             x: Axis::linear("x", 10.0),

@@ -26,7 +26,7 @@ impl Results {
         if among_many.len() > 1 {
             charts.push(members(&among_many));
         }
-        charts.extend(self.kills.as_ref().map(death));
+        charts.extend(self.kills.as_ref().map(leader_kill));
         let charts: String = charts.iter().map(Chart::to_svg).collect();
         let table = escaped(&self.to_string());
         format!(
@@ -121,7 +121,7 @@ fn members(among_many: &SortedPoints<'_>) -> Chart {
     }
 }
 
-fn death(kills: &LeaderKills) -> Chart {
+fn leader_kill(kills: &LeaderKills) -> Chart {
     let series = vec![Series {
         name: "transactions, 64 in flight".to_owned(),
         points: kills.rate.clone(),

@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn differences_add_up_and_memory_is_the_last() {
+    fn deltas_are_summed_and_memory_is_a_gauge() {
         let mut sum = counters(15, 8, 500).since(&counters(10, 5, 900));
         assert_eq!(sum, counters(5, 3, 500));
         sum.add(&counters(1, 1, 700));

@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_mount_counts() {
+    fn the_longest_mount_prefix_wins() {
         let mounts = "/dev/vda / ext4 rw 0 0\ntmpfs /tmp tmpfs rw 0 0\n/dev/vdb /tmp/disk xfs rw 0 0\n";
         let kind = |folder: &str| kind_of(Path::new(folder), mounts);
         assert_eq!(kind("/home/user"), Some("ext4"));

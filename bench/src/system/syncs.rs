@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_forced_write_is_counted_and_nothing_else() {
+    fn exactly_the_forced_writes_are_counted() {
         let syncs = Syncs::default();
         let disk = syncs.count_disk(Arc::new(SimulatedDisk::new()));
         let table = syncs.count_table(Arc::new(MemoryTable::new()));

@@ -27,7 +27,7 @@ pub(super) struct Accounts {
 pub(super) struct AppliedChange {
     pub(super) id: TransactionId,
     pub(super) change: Change,
-    /// False for a repeated change, which may still have to be recorded.
+    /// False for a duplicate change, which may still have to be recorded.
     pub(super) is_new: bool,
 }
 
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prepare_relies_on_no_credit_that_a_crash_could_undo() {
+    fn a_prepare_cannot_spend_unsynced_credits() {
         let mut accounts = accounts();
         assert_eq!(accounts.promise(transaction(1), change(-70)).unwrap(), Ok(()));
         assert!(accounts.promise(transaction(2), change(-70)).unwrap().is_err());
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_prepare_is_held_once_and_applied_once() {
+    fn prepare_and_commit_are_idempotent() {
         let mut accounts = accounts();
         for _ in 0..2 {
             assert_eq!(accounts.promise(transaction(1), change(-70)).unwrap(), Ok(()));
@@ -328,7 +328,7 @@ mod tests {
                 [AppliedChange { id, change, is_new }]
             );
         }
-        // New accounts over the same books continue with their balances.
+        // After a restart the balances are loaded from the books.
         let mut again = Accounts::new(accounts.books.clone());
         again.restore_promise(transaction(1), change(-70)).unwrap();
         for accounts in [&mut accounts, &mut again] {
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_change_is_applied_once_and_respects_holds() {
+    fn a_plain_change_is_idempotent_and_respects_holds() {
         let mut accounts = accounts();
         assert_eq!(accounts.promise(transaction(1), change(-70)).unwrap(), Ok(()));
         assert!(accounts.change(transaction(2), change(-31)).unwrap().is_err());
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn a_balance_on_disk_has_no_change_whose_entry_is_missing() {
+    fn a_durable_balance_includes_only_recorded_changes() {
         let table = MemoryTable::new();
         let mut accounts = Accounts::new(Books::new(Arc::new(table.clone())));
         accounts.open(2, 100).unwrap();

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_decodes_as_it_was_encoded() {
+    fn the_change_encoding_round_trips() {
         for amount in [i64::MIN, -1, 0, 1, i64::MAX] {
             let change = Change { account: 77, amount };
             assert_eq!(Change::decode(&change.encode()), Ok(change));

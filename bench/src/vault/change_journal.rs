@@ -209,7 +209,7 @@ mod tests {
         (books, changes, writer, checkpoints)
     }
 
-    fn take_one(books: &Books, changes: &ChangeJournal, number: u128) -> Arc<AtomicBool> {
+    fn debit_one(books: &Books, changes: &ChangeJournal, number: u128) -> Arc<AtomicBool> {
         let (id, change) = (transaction(number), CHANGE);
         books.apply_change(id, change).unwrap();
         let durable = Arc::new(AtomicBool::new(false));
@@ -226,11 +226,11 @@ mod tests {
             let (disk, table) = (SimulatedDisk::new(), MemoryTable::new());
             let (books, changes, mut writer, _) = open(&disk, &table);
             for number in 1..=10 {
-                let durable = take_one(&books, &changes, number);
+                let durable = debit_one(&books, &changes, number);
                 // At the crash some changes are only in the journal, some also in the table, and one is in the journal twice.
                 if number == 4 {
                     table.checkpoint().unwrap();
-                    take_one(&books, &changes, number);
+                    debit_one(&books, &changes, number);
                 }
                 while !durable.load(Ordering::Relaxed) {
                     writer.step();
@@ -276,7 +276,7 @@ mod tests {
         let (disk, table) = (SimulatedDisk::new(), MemoryTable::new());
         let (books, changes, mut writer, mut checkpoints) = open(&disk, &table);
         for number in 1..=u128::from(PER_CHECKPOINT) {
-            take_one(&books, &changes, number);
+            debit_one(&books, &changes, number);
             if number % 1024 == 0 {
                 writer.step();
             }

@@ -60,7 +60,7 @@ enum VaultError {
     /// The table or the journal contains something that no bank writes, or a prepared change cannot be applied.
     #[error("the accounts are damaged: {what}")]
     Damaged {
-        /// What was found that should be impossible.
+        /// The inconsistency that was found.
         what: String,
     },
 }

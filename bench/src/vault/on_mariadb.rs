@@ -145,8 +145,8 @@ impl PlainConnection for Conn {
 
     async fn change(&mut self, id: TransactionId, change: Change, commit: Commit) -> Result<bool, Error> {
         let (begin, roll_back) = match commit {
-            Commit::AtOnce => ("start transaction".to_owned(), "rollback".to_owned()),
-            Commit::InTwoPhases => (
+            Commit::OnePhase => ("start transaction".to_owned(), "rollback".to_owned()),
+            Commit::TwoPhase => (
                 format!("xa start '{id}'"),
                 format!("xa end '{id}'; xa rollback '{id}'"),
             ),
@@ -158,8 +158,8 @@ impl PlainConnection for Conn {
         }
         insert(self, id, change).await?;
         match commit {
-            Commit::AtOnce => self.query_drop("commit").await?,
-            Commit::InTwoPhases => {
+            Commit::OnePhase => self.query_drop("commit").await?,
+            Commit::TwoPhase => {
                 self.query_drop(format!("xa end '{id}'; xa prepare '{id}'"))
                     .await?;
                 // Uses the connection that ran `xa prepare`, without a reset in between. Otherwise the server would lose the commit.
@@ -185,14 +185,14 @@ impl vault_server::Vault for MariaDbVault {
         &self,
         request: Request<wire::ChangePlainlyRequest>,
     ) -> Result<Response<wire::ChangePlainlyReply>, Status> {
-        self.plain.change(request, Commit::AtOnce).await
+        self.plain.change(request, Commit::OnePhase).await
     }
 
     async fn change_in_two_phases(
         &self,
         request: Request<wire::ChangePlainlyRequest>,
     ) -> Result<Response<wire::ChangePlainlyReply>, Status> {
-        self.plain.change(request, Commit::InTwoPhases).await
+        self.plain.change(request, Commit::TwoPhase).await
     }
 
     async fn change_within(

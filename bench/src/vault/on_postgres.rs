@@ -70,7 +70,7 @@ async fn apply_change(sql: &Sql, change: Change) -> Result<Vote, BoxError> {
 }
 
 /// The queries of a call within a transaction, where a refusal is an error.
-async fn make_joined(sql: &mut Sql, change: Change) -> Result<(), BoxError> {
+async fn apply_joined(sql: &mut Sql, change: Change) -> Result<(), BoxError> {
     match apply_change(sql, change).await? {
         Vote::Yes | Vote::ReadOnly => Ok(()),
         Vote::No { reason } => Err(reason.into()),
@@ -108,8 +108,8 @@ impl PlainConnection for PlainPostgres {
             .execute(&self.insert, &[&values.0, &values.1, &values.2])
             .await?;
         match commit {
-            Commit::AtOnce => client.batch_execute("commit").await?,
-            Commit::InTwoPhases => {
+            Commit::OnePhase => client.batch_execute("commit").await?,
+            Commit::TwoPhase => {
                 let prepare = format!("prepare transaction 'plain/{id}'");
                 client.batch_execute(&prepare).await?;
                 client
@@ -143,14 +143,14 @@ impl vault_server::Vault for PostgresVault {
         &self,
         request: Request<wire::ChangePlainlyRequest>,
     ) -> Result<Response<wire::ChangePlainlyReply>, Status> {
-        self.plain.change(request, Commit::AtOnce).await
+        self.plain.change(request, Commit::OnePhase).await
     }
 
     async fn change_in_two_phases(
         &self,
         request: Request<wire::ChangePlainlyRequest>,
     ) -> Result<Response<wire::ChangePlainlyReply>, Status> {
-        self.plain.change(request, Commit::InTwoPhases).await
+        self.plain.change(request, Commit::TwoPhase).await
     }
 
     async fn change_within(
@@ -161,7 +161,7 @@ impl vault_server::Vault for PostgresVault {
         let wire::ChangeWithinRequest { account, amount } = request.into_inner();
         let change = Change { account, amount };
         let joined = self.postgres.join(&enlistment, async move |sql: &mut Sql| {
-            make_joined(sql, change).await
+            apply_joined(sql, change).await
         });
         joined.await?;
         Ok(Response::new(wire::ChangeWithinReply {}))

@@ -17,8 +17,8 @@ pub(super) const REFUSED: &str = "unknown account, or insufficient funds";
 /// How the server commits a plain transaction.
 #[derive(Clone, Copy)]
 pub(super) enum Commit {
-    AtOnce,
-    InTwoPhases,
+    OnePhase,
+    TwoPhase,
 }
 
 pub(super) trait PlainConnection: Sized + Send {
