@@ -25,7 +25,7 @@ const REFUSALS_AT_ONE_ADDRESS: usize = 3;
 
 /// Why the retry loop ended without an answer.
 pub(crate) enum RetryFailure {
-    /// The last attempt was refused permanently, or as premature until the timeout.
+    /// The last attempt was refused permanently, or the call timed out on a `PREMATURE` refusal.
     Refused {
         reason: ErrorReason,
         message: String,

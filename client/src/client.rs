@@ -92,7 +92,7 @@ impl Client {
     }
 
     /// Restricts the client to the cluster with this identity, which `unanimo status` shows. A cluster whose nodes all lost their
-    /// data forms anew under its old name, and would run repeated requests again; with an identity it refuses them, with
+    /// data forms anew under its old name, and would run retried requests twice; with an identity it refuses them, with
     /// [`ErrorReason::WrongCluster`].
     #[must_use]
     pub fn with_identity(self, identity: ClusterIdentity) -> Self {
@@ -137,7 +137,7 @@ impl Client {
     /// with the same id and branches gives the same outcome (R12).
     ///
     /// If no coordinator accepts the request within `timeout`, the error is definite for the first call with an id that
-    /// [`new_transaction`](Self::new_transaction) has just made. Any other call may repeat one that has committed, so the outcome
+    /// [`new_transaction`](Self::new_transaction) has just made. Any other call may retry one that has committed, so the outcome
     /// is [unknown](SubmitError::Unknown).
     ///
     /// There is no read-your-writes guarantee: participants apply the decision after this call returns, usually within milliseconds, and an
@@ -431,7 +431,7 @@ impl Client {
     }
 
     /// Registers a participant with its address and the end of its journal (R11). For participants. [`ErrorReason::Outdated`] is
-    /// permanent: the participant runs on an old copy of its data.
+    /// permanent: the participant runs on a stale copy of its data.
     pub async fn register(&self, registering: &Registering, timeout: Duration) -> Result<(), CallError> {
         self.register_at(registering, timeout).await.map(drop)
     }

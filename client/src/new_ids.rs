@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_is_new_once_and_only_where_it_was_made() {
+    fn only_a_local_id_is_new_until_taken_or_evicted() {
         let ids = NewIds(Mutex::default());
         let (first, second) = (ids.make(), ids.make());
         assert!(ids.take(second) && !ids.take(second));

@@ -89,7 +89,7 @@ impl Node {
     }
 
     /// Notes that the node has denied permission for a call. Returns whether it seems to refuse every call of this client: the first
-    /// refusal after an accepted call may concern only what that call asks for.
+    /// refusal after an accepted call may apply only to the refused request.
     pub(crate) fn note_forbidden(&self) -> bool {
         !self.has_accepted.swap(false, Ordering::Relaxed)
     }

@@ -1,6 +1,6 @@
 //! The result of a client's call for every kind of answer, and without an answer.
 
-// In a test a panic is the report.
+// A panic fails the test.
 #![allow(clippy::unwrap_used)]
 
 #[allow(dead_code)]
@@ -46,8 +46,8 @@ enum Answer {
     Decide(Decision),
     Fail(Status),
     Hang,
-    OfAnotherTransaction,
-    Nothing,
+    WrongTransaction,
+    NoOutcome,
 }
 
 /// A coordinator with scripted answers, which records the requests.
@@ -113,14 +113,14 @@ impl Coordinator for ScriptedCoordinator {
             ))),
             Answer::Fail(status) => Err(status),
             Answer::Hang => std::future::pending().await,
-            Answer::OfAnotherTransaction => {
+            Answer::WrongTransaction => {
                 let other = "018bcfe5-687b-7fff-bfff-ffffffffffff".to_owned();
                 Ok(Response::new(reply(
                     other,
                     Some(Outcome(Decision::Commit).into()),
                 )))
             }
-            Answer::Nothing => Ok(Response::new(reply(request.transaction, None))),
+            Answer::NoOutcome => Ok(Response::new(reply(request.transaction, None))),
         }
     }
 
@@ -145,7 +145,7 @@ impl Coordinator for ScriptedCoordinator {
                 voting_timeout_ms: 0,
             })),
             Answer::Fail(status) => Err(status),
-            Answer::Hang | Answer::OfAnotherTransaction | Answer::Nothing => std::future::pending().await,
+            Answer::Hang | Answer::WrongTransaction | Answer::NoOutcome => std::future::pending().await,
         }
     }
 
@@ -214,7 +214,7 @@ async fn submit(client: &Client, timeout: Duration) -> (TransactionId, Result<De
 
 /// Submits new transactions of `maker` until the coordinator has received one, and returns that transaction with its error. On a busy
 /// machine the first attempts may time out before they arrive.
-async fn submit_until_asked(
+async fn submit_until_received(
     coordinator: &ScriptedCoordinator,
     maker: &Client,
     client: &Client,
@@ -232,7 +232,7 @@ async fn submit_until_asked(
 }
 
 /// The result of a call that ends before `SHORT_TIMEOUT`, because its next attempt would be later. On a busy machine the timeout may cut
-/// off an attempt. Its outcome is then unknown, and the call is repeated.
+/// off an attempt. Its outcome is then unknown, and the call is retried.
 async fn before_timeout<T>(call: impl AsyncFn() -> T) -> T {
     let deadline = Instant::now() + TIMEOUT * 3;
     loop {
@@ -241,7 +241,7 @@ async fn before_timeout<T>(call: impl AsyncFn() -> T) -> T {
         if begun.elapsed() < SHORT_TIMEOUT {
             return result;
         }
-        assert!(begun < deadline, "every call lasts until its timeout");
+        assert!(begun < deadline, "every call timed out");
     }
 }
 
@@ -266,8 +266,8 @@ async fn every_indefinite_answer_is_retried_with_the_same_id_and_branches() {
         Answer::Fail(refusal(ErrorReason::StorageFailed, "disk")),
         Answer::Fail(Status::internal("proxy")),
         Answer::Hang,
-        Answer::OfAnotherTransaction,
-        Answer::Nothing,
+        Answer::WrongTransaction,
+        Answer::NoOutcome,
         Answer::Decide(Decision::Commit),
     ];
     let attempts = indefinite.len();
@@ -297,7 +297,7 @@ async fn an_abort_is_an_outcome_and_not_an_error() {
 #[tokio::test]
 async fn the_client_fails_over_from_a_node_that_is_down() {
     let (coordinator, address) = ScriptedCoordinator::start([Answer::Decide(Decision::Commit)]).await;
-    let (_port, gone) = gone();
+    let (_port, gone) = closed_port();
     let (_, result) = submit(&client(&[&gone, &address]), TIMEOUT).await;
     assert_eq!(result.unwrap(), Decision::Commit);
     assert_eq!(coordinator.asked().len(), 1);
@@ -307,7 +307,7 @@ async fn the_client_fails_over_from_a_node_that_is_down() {
 async fn after_a_timeout_the_outcome_is_unknown_and_never_an_abort() {
     let (coordinator, address) = ScriptedCoordinator::start([]).await;
     let client = client(&[&address]);
-    let (transaction, error) = submit_until_asked(&coordinator, &client, &client).await;
+    let (transaction, error) = submit_until_received(&coordinator, &client, &client).await;
     assert!(!error.is_definite());
     let text = error.to_string();
     assert!(
@@ -321,7 +321,7 @@ async fn a_refusal_is_definite_unless_an_earlier_attempt_may_have_started_the_tr
     let refuse = || Answer::Fail(refusal(ErrorReason::UnknownParticipant, "who is a?"));
     // Without a leader, or at a node that is down, nothing was started.
     let (_one, address) = ScriptedCoordinator::start([no_leader(), refuse()]).await;
-    let (_port, gone) = gone();
+    let (_port, gone) = closed_port();
     let (_, result) = submit(&client(&[&gone, &address, &address]), TIMEOUT).await;
     let error = result.unwrap_err();
     assert!(error.is_definite(), "{error}");
@@ -403,7 +403,7 @@ fn why_refused((_, submitted): (TransactionId, Result<Decision, SubmitError>)) -
 }
 
 /// An address that refuses connections, as long as the socket holds its port.
-fn gone() -> (TcpSocket, String) {
+fn closed_port() -> (TcpSocket, String) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = socket.local_addr().unwrap().to_string();
@@ -412,7 +412,7 @@ fn gone() -> (TcpSocket, String) {
 
 #[tokio::test]
 async fn a_request_that_reached_no_coordinator_had_no_effect() {
-    let (_port, address) = gone();
+    let (_port, address) = closed_port();
     let submitted = before_timeout(async || submit(&client(&[&address]), SHORT_TIMEOUT).await).await;
     let (reason, message) = why_refused(submitted);
     assert_eq!(reason, ErrorReason::NoLeader);
@@ -436,7 +436,7 @@ async fn a_request_that_reached_no_coordinator_had_no_effect() {
 #[tokio::test]
 async fn a_request_that_every_coordinator_refused_temporarily_had_no_effect() {
     for reason in [ErrorReason::NoLeader, ErrorReason::Overloaded] {
-        let (_coordinator, address) = ScriptedCoordinator::start(not_now(reason)).await;
+        let (_coordinator, address) = ScriptedCoordinator::start(temporary_refusals(reason)).await;
         let client = client(&[&address]);
         let submitted = before_timeout(async || submit(&client, SHORT_TIMEOUT).await).await;
         let (received, message) = why_refused(submitted);
@@ -456,7 +456,7 @@ async fn a_request_that_every_coordinator_refused_temporarily_had_no_effect() {
 }
 
 /// Temporary refusals, with retry hints that allow three attempts within `SHORT_TIMEOUT`.
-fn not_now(reason: ErrorReason) -> impl Iterator<Item = Answer> {
+fn temporary_refusals(reason: ErrorReason) -> impl Iterator<Item = Answer> {
     let busy = move |hint| Answer::Fail(with_retry_after(reason, "not now", hint));
     let soon = std::iter::repeat_n(Duration::from_millis(5), 2);
     soon.chain(std::iter::repeat_n(SHORT_TIMEOUT, MANY)).map(busy)
@@ -466,25 +466,25 @@ fn not_now(reason: ErrorReason) -> impl Iterator<Item = Answer> {
 async fn a_refused_retry_leaves_the_outcome_unknown() {
     let branches = || vec![("a".parse().unwrap(), Operation::new("x"))];
     let members = ["a".parse().unwrap()].into();
-    // The leader records Commit and dies before it answers; the others have no majority.
-    let without_majority = not_now(ErrorReason::NoLeader);
+    // The leader records Commit and dies before it answers; the other nodes have no majority.
+    let without_majority = temporary_refusals(ErrorReason::NoLeader);
     let (leader, address) =
         ScriptedCoordinator::start(std::iter::once(Answer::Hang).chain(without_majority)).await;
     let maker = client(&[&address]);
-    let (transaction, first) = submit_until_asked(&leader, &maker, &maker).await;
+    let (transaction, first) = submit_until_received(&leader, &maker, &maker).await;
     assert!(matches!(first, SubmitError::Unknown { .. }), "{first:?}");
     let again = maker.submit(transaction, branches(), SHORT_TIMEOUT).await;
     assert!(matches!(again, Err(SubmitError::Unknown { .. })), "{again:?}");
 
     // A new process has read the id from its database.
-    let (_port, gone) = gone();
+    let (_port, gone) = closed_port();
     let mut coordinators = vec![gone];
     for reason in [
         ErrorReason::NoLeader,
         ErrorReason::Overloaded,
         ErrorReason::Premature,
     ] {
-        coordinators.push(ScriptedCoordinator::start(not_now(reason)).await.1);
+        coordinators.push(ScriptedCoordinator::start(temporary_refusals(reason)).await.1);
     }
     for address in coordinators {
         let client = client(&[&address]);
@@ -502,11 +502,11 @@ async fn a_refused_retry_leaves_the_outcome_unknown() {
 }
 
 #[tokio::test]
-async fn another_process_may_have_submitted_the_same_key() {
-    let (_port, gone) = gone();
+async fn an_unaccepted_keyed_call_has_an_unknown_outcome() {
+    let (_port, gone) = closed_port();
     let mut coordinators = vec![gone];
     for reason in [ErrorReason::NoLeader, ErrorReason::Overloaded] {
-        coordinators.push(ScriptedCoordinator::start(not_now(reason)).await.1);
+        coordinators.push(ScriptedCoordinator::start(temporary_refusals(reason)).await.1);
     }
     for address in coordinators {
         let key = "order 4711".parse().unwrap();
@@ -522,9 +522,9 @@ async fn another_process_may_have_submitted_the_same_key() {
 #[tokio::test]
 async fn an_id_is_new_until_any_client_of_the_process_has_submitted_it() {
     let (leader, address) = ScriptedCoordinator::start([]).await;
-    let (_port, gone) = gone();
+    let (_port, gone) = closed_port();
     let (maker, other) = (client(&[&gone]), client(&[&address]));
-    let (transaction, error) = submit_until_asked(&leader, &maker, &other).await;
+    let (transaction, error) = submit_until_received(&leader, &maker, &other).await;
     assert!(matches!(error, SubmitError::Unknown { .. }), "{error}");
     let branches = vec![("a".parse().unwrap(), Operation::new("x"))];
     let again = maker.submit(transaction, branches, SHORT_TIMEOUT).await;
@@ -533,7 +533,7 @@ async fn an_id_is_new_until_any_client_of_the_process_has_submitted_it() {
 }
 
 #[tokio::test]
-async fn a_refusal_mentions_earlier_calls_unless_there_was_none() {
+async fn a_refusal_warns_if_an_earlier_call_may_commit() {
     let refuse = || Answer::Fail(refusal(ErrorReason::UnknownParticipant, "who is a?"));
     let (_coordinator, address) = ScriptedCoordinator::start(std::iter::repeat_with(refuse).take(10)).await;
     let client = client(&[&address]);
@@ -683,7 +683,7 @@ async fn a_forgotten_interactive_transaction_may_have_committed() {
 #[tokio::test]
 async fn a_premature_id_is_retried_until_the_timeout() {
     let premature = || Answer::Fail(refusal(ErrorReason::Premature, "a day ahead"));
-    // Time passes, and another leader may read another clock.
+    // A retry may succeed: time passes, and another leader's clock may differ.
     let (_coordinator, address) =
         ScriptedCoordinator::start([premature(), premature(), Answer::Decide(Decision::Commit)]).await;
     let (_, result) = submit(&client(&[&address]), TIMEOUT).await;
@@ -704,13 +704,13 @@ async fn a_premature_id_is_retried_until_the_timeout() {
     let unknown = Answer::Fail(Status::internal("proxy"));
     let (coordinator, address) = ScriptedCoordinator::start(std::iter::once(unknown).chain(forever())).await;
     let client = client(&[&address]);
-    let (_, error) = submit_until_asked(&coordinator, &client, &client).await;
+    let (_, error) = submit_until_received(&coordinator, &client, &client).await;
     assert!(matches!(error, SubmitError::Unknown { .. }), "{error}");
 }
 
 /// The client fails over, because the refusing node may be misconfigured.
 #[tokio::test]
-async fn the_next_call_goes_to_another_node_after_a_refusal() {
+async fn the_next_call_fails_over_after_a_refusal() {
     let refused = || Answer::Fail(forbidden("this certificate has another name"));
     let (one, its_address) = ScriptedCoordinator::start([refused(), refused()]).await;
     let (other, address) = ScriptedCoordinator::start([refused(), refused()]).await;
@@ -723,7 +723,7 @@ async fn the_next_call_goes_to_another_node_after_a_refusal() {
 
 /// A client may lack permission for one participant, and its other calls stay with the leader.
 #[tokio::test]
-async fn after_an_accepted_call_only_a_second_refusal_leads_to_another_node() {
+async fn after_an_accepted_call_only_a_second_refusal_causes_failover() {
     let accepted = || Answer::Decide(Decision::Commit);
     let refused = || Answer::Fail(forbidden("this client may not use the participant"));
     let answers = [accepted(), refused(), accepted(), refused(), refused()];
@@ -738,7 +738,7 @@ async fn after_an_accepted_call_only_a_second_refusal_leads_to_another_node() {
 }
 
 #[tokio::test]
-async fn a_node_that_answers_a_call_accepts_the_certificate() {
+async fn an_answer_clears_a_recorded_tls_failure() {
     let refuse = || Answer::Fail(tls_required("TLS only"));
     let forbid = Answer::Fail(forbidden("this certificate has another name"));
     let (_coordinator, address) = ScriptedCoordinator::start([refuse(), refuse(), refuse(), forbid]).await;
@@ -768,8 +768,7 @@ async fn a_query_reports_the_refusal_of_its_retry() {
 async fn an_idempotency_key_returns_its_transaction_and_an_unknown_outcome_names_the_key() {
     let key = "order 4711".parse().unwrap();
     let branches = || vec![("a".parse().unwrap(), Operation::new("x"))];
-    let (coordinator, address) =
-        ScriptedCoordinator::start([no_leader(), Answer::OfAnotherTransaction]).await;
+    let (coordinator, address) = ScriptedCoordinator::start([no_leader(), Answer::WrongTransaction]).await;
     let received = client(&[&address])
         .submit_with_key(&key, branches(), TIMEOUT)
         .await;
