@@ -1,6 +1,6 @@
 //! Randomness behind the ids that a node generates.
 
-/// Source of the random bits of ids. A parameter of a node, so that a simulation can repeat a run.
+/// Source of the random bits of ids. A parameter of a node, so that simulations are reproducible.
 pub trait IdSource: Send + Sync + 'static {
     /// 128 random bits.
     fn random(&self) -> u128;

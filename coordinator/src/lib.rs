@@ -1,10 +1,10 @@
 //! The coordinator of Unanimo: runs transactions, and replicates every decision before it leaves the leader.
 //!
 //! * `service` translates between gRPC messages and the driver.
-//! * `driver` runs transactions on the leader; a new leader continues those of the old one.
+//! * `driver` runs transactions on the leader; a new leader takes over its predecessor's transactions.
 //! * `raft` replicates the decision table: openraft on our journal and tables. Only this folder names openraft.
-//! * `cluster` forms a cluster of new nodes, adds nodes to it, and refuses those that have lost their data.
-//! * `node` assembles these, starts them and shuts them down gracefully; `config` is the file that describes a node.
+//! * `cluster` forms a cluster of new nodes, adds nodes, and refuses nodes that have lost their data.
+//! * `node` assembles these parts, starts them and shuts them down gracefully; `config` is the file that describes a node.
 //! * `commands` has the commands of an operator, and `audit_log` writes them to the log.
 //! * `metrics` has the names and meanings of all metrics.
 //! * `page` shows a cluster in a browser.

@@ -13,7 +13,7 @@ use super::{Driver, DriverError};
 #[derive(Default)]
 pub(super) struct Newcomers(AtomicUsize);
 
-/// Counts one new participant until it is dropped.
+/// Drop guard: counts one new participant.
 struct Newcomer<'a>(&'a AtomicUsize);
 
 impl Newcomers {
@@ -108,7 +108,7 @@ impl Driver {
         }
         let limit = shared.usage.limits().participants;
         let (newcomer, newcomers) = self.requests.newcomers.admit();
-        // A no-op command as a barrier: it is applied after any in-flight registration whose caller has given up.
+        // A no-op command as a barrier: it is applied after any in-flight registration whose call was cancelled.
         shared.propose(Command::Advance(Horizon::default())).await?;
         // The table is read after this participant is counted, so every other new participant is in the count, in the table, or briefly in
         // both. The limit therefore holds. Close to the limit, a participant may be refused although there is room, and retries.

@@ -129,7 +129,7 @@ impl Sweep {
         let page = match shared.replica.unended_async(self.after, PAGE).await {
             Ok(page) => page,
             Err(error) => {
-                tracing::error!(%error, "cannot search the table for unfinished transactions");
+                tracing::error!(%error, "cannot scan the table for unfinished transactions");
                 return SWEEP_INTERVAL;
             }
         };

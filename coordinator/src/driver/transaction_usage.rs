@@ -18,7 +18,7 @@ pub(crate) struct TransactionUsage {
     /// Transactions in flight with overdue votes. They may last as long as a voting phase, so they take no slots from transactions of other
     /// members.
     stalled: Usage,
-    /// Calls that repeat an active request. Each keeps its operations in memory until the answer.
+    /// Duplicate calls for an active request. Each keeps its operations in memory until the answer.
     repeated: Usage,
 }
 
@@ -117,7 +117,7 @@ impl TransactionUsage {
         })
     }
 
-    /// Counts a call that repeats an active request. The in-flight limits are doubled for these calls, because up to twice as many
+    /// Counts a duplicate call for an active request. The in-flight limits are doubled for these calls, because up to twice as many
     /// transactions are in flight while votes are overdue.
     pub(super) fn admit_repeated(
         self: &Arc<Self>,
@@ -173,7 +173,7 @@ impl Drop for InFlightSlot {
     }
 }
 
-/// A call that repeats an active request, until it is dropped.
+/// Drop guard: counts a duplicate call for an active request.
 pub(crate) struct RepeatedCall {
     usage: Arc<TransactionUsage>,
     bytes: usize,

@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn the_manual_has_all_metrics_and_no_other() {
+    fn the_manual_lists_exactly_the_defined_metrics() {
         let defined: BTreeSet<&str> = ALL.iter().map(|metric| metric.name).collect();
         assert_eq!(defined.len(), ALL.len(), "names are unique");
         let page = include_str!("../../../docs/operations/metrics.md");

@@ -63,8 +63,8 @@ pub enum RunError {
     StorageFailed(String),
     /// A task that the node needs has panicked. The process stops, and recovers from what is on disk.
     #[error(
-        "this node stops, because {0}. Start it again: it recovers from its disk. This is a fault of the program: \
-         please report it with the lines of the log before this one"
+        "this node stops, because {0}. Start it again: it recovers from its disk. This is a bug: \
+         please report it with the preceding log lines"
     )]
     Panicked(String),
     /// The gRPC server stopped with a transport error.

@@ -36,7 +36,7 @@ pub use parts::Parts;
 pub use server::IncomingConnections;
 use server::Services;
 
-/// How long a node that stops waits for its tasks and for open connections.
+/// How long a stopping node waits for its tasks and for open connections.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The stop timeout of a node that has failed. Short, because its answers would be unreliable, and clients find the next leader sooner once
 /// their connection is closed.
@@ -222,7 +222,8 @@ fn warn_of_plain_text(config: &Config) {
         ),
         TlsConfig::On { .. } => tracing::warn!(
             listen,
-            "plain text is accepted, too, and its callers are not authenticated. Once all have certificates, remove tls = \"offered\""
+            "plain text is accepted, too, and its callers are not authenticated. Once all callers have certificates, \
+             remove tls = \"offered\""
         ),
     }
 }

@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_has_died_is_remembered_and_old_samples_are_not() {
+    fn samples_of_a_dead_node_are_kept_until_they_expire() {
         let mut history = DecisionHistory::default();
         history.add(1, &[sample(5_000, 7), sample(10_000, 8)]);
         // Another node leads, and repeats its samples in each status.

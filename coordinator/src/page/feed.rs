@@ -32,7 +32,7 @@ struct CollectedStatus {
     latest: Option<(Instant, Result<Bytes, String>)>,
     /// The nodes that answered last. Empty if none did.
     answering: Vec<String>,
-    /// Whether one of them led.
+    /// Whether one of the answering nodes was the leader.
     has_leader: bool,
     /// All nodes of the latest data.
     known: BTreeSet<String>,
@@ -63,7 +63,7 @@ impl Feed {
         }
         let latest = match timeout(COLLECT_TIMEOUT, self.collect(&mut collected)).await {
             Ok(latest) => latest,
-            Err(_) => Err(format!("the cluster has not answered within {COLLECT_TIMEOUT:?}")),
+            Err(_) => Err(format!("cluster status timed out after {COLLECT_TIMEOUT:?}")),
         };
         collected.latest = Some((Instant::now(), latest.clone()));
         latest

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tonic::transport::Channel;
 use unanimo_proto::transport::{BadAddress, Connector};
 
-/// A connector with one connection to each address, for many calls at a time.
+/// A connector with one connection to each address, shared by concurrent calls.
 pub(super) struct SharedChannels {
     connector: Arc<dyn Connector>,
     channels: Mutex<BTreeMap<String, Channel>>,

@@ -25,7 +25,7 @@ pub const LOG_FILTER: &str = "info,openraft=error";
 
 /// The capacity of the queue. Further lines are dropped.
 const QUEUED_LINES: usize = 8192;
-/// How long a process that ends waits for the queue to drain.
+/// How long an exiting process waits for the queue to drain.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Retry interval of the flush while the queue is full.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(10);
@@ -171,7 +171,7 @@ fn write_all(entries: &Receiver<QueueEntry>, lost: &AtomicU64, mut output: impl 
         if lost > 0 && !has_ended {
             let _ = writeln!(
                 output,
-                "{lost} lines of the log are lost: standard error was not read fast enough"
+                "{lost} log lines dropped: standard error was not read fast enough"
             );
         }
     }
@@ -234,11 +234,11 @@ mod tests {
         assert!(!written.starts_with("0\n") && !written.contains("\n0\n"));
         assert!(written.contains("\n100\n"));
         assert!(!written.contains(&format!("\n{}\n", QUEUED_LINES + 9)));
-        assert!(written.contains("lines of the log are lost"));
+        assert!(written.contains("log lines dropped"));
     }
 
     #[test]
-    fn the_reason_for_the_end_is_the_last_line() {
+    fn the_exit_reason_is_the_last_line() {
         let written = Arc::new(Mutex::new(Vec::new()));
         let (log, writer) = LogOutput::writing_to(BlockingWriter {
             results: mpsc::channel().1,

@@ -14,7 +14,7 @@ const ENDPOINTS: [&str; 2] = [
     "OTEL_EXPORTER_OTLP_ENDPOINT",
 ];
 
-/// How long a process that ends waits until its last spans are sent.
+/// How long an exiting process waits until its last spans are sent.
 #[cfg(feature = "otlp")]
 const FLUSH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 

@@ -115,7 +115,7 @@ pub(crate) enum ProposeError {
     /// This node does not lead.
     #[error("this node does not lead{}", leader.as_ref().map_or(String::new(), |leader| format!("; {} does", leader.node)))]
     NotLeader { leader: Option<Leader> },
-    /// This node leads, but a majority has not confirmed it recently. Worth a retry here.
+    /// This node leads, but a majority has not confirmed it recently. The caller may retry at this node.
     #[error("this node leads, but a majority has not confirmed it recently; retry")]
     Busy,
     #[error("{bytes} bytes of commands are too large for one entry, the limit is {limit}")]

@@ -36,7 +36,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Has all nodes accept a revoked certificate again.
+    /// Undoes a revocation, so that all nodes accept the certificate again.
     pub(crate) async fn undo_revocation(&self, serial: SerialNumber) -> Result<(), SettingError> {
         let shared = &self.shared;
         shared.leading()?;

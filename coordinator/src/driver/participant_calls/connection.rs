@@ -140,7 +140,7 @@ impl ParticipantConnection {
         called.await.unwrap_or_else(|| Err(connection_is_dead()))
     }
 
-    /// Has the participant describe a branch.
+    /// Queries the participant for the state of a branch.
     pub(super) async fn describe(&self, request: v1::GetBranchRequest) -> Result<v1::GetBranchReply, Status> {
         let request = to_request(request, MetadataMap::new());
         let described = self.client.clone().get_branch(request).await;

@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_unreachable_participant_costs_a_few_calls_however_many_deliveries_wait() {
+    async fn the_circuit_breaker_bounds_calls_to_an_unreachable_participant() {
         let windows = DeliveryWindows::default();
         let name = ParticipantId::new("a").unwrap();
         let participant = Arc::new(Participant::default());

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_marked_error_lets_the_call_be_repeated_at_another_address() {
+    fn only_a_marked_error_allows_failover() {
         let error = Status::unavailable("x");
         assert!(!can_fail_over(&error));
         assert!(can_fail_over(&mark_for_failover(error)));

@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn transactions_are_spread_and_change_their_address_only_with_its_process() {
+    fn rendezvous_hashing_is_balanced_and_stable() {
         let three: BTreeSet<String> = ["a:1", "b:1", "c:1"].map(str::to_owned).into();
         let mut two = three.clone();
         two.remove("b:1");
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_process_that_cannot_serve_loses_its_calls() {
+    fn only_a_process_out_of_service_triggers_failover() {
         let refused = |reason| unanimo_proto::refusal(reason, "x");
         for error in [
             Status::unavailable("connection refused"),

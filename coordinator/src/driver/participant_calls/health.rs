@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_failure_is_over_when_the_call_that_failed_succeeds() {
+    async fn a_failure_clears_when_the_failed_kind_of_call_succeeds() {
         let (registry, health, name) = health();
         let failure = || registry.report(&name).and_then(|report| report.failure);
         assert_eq!(registry.report(&name), None, "not called yet");
@@ -454,7 +454,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_missed_vote_is_forgiven_unless_others_are_missed_too() {
+    async fn a_missed_vote_expires_unless_more_votes_are_missed() {
         let (registry, health, name) = health();
         let is_failing = || {
             registry.forgive_missed_votes();
@@ -463,7 +463,7 @@ mod tests {
         let miss = || health.has_not_voted(ADDRESS, Duration::from_secs(1));
         miss();
         tokio::time::advance(MISSED_VOTE * 10).await;
-        assert!(is_failing(), "it has not answered since");
+        assert!(is_failing(), "no reply since the missed vote");
         health.add_overdue_vote();
         health.succeeded(Reply::Acknowledgement);
         assert!(is_failing(), "a transaction waits for its vote");
@@ -481,7 +481,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_refused_vote_is_forgiven_unless_the_errors_lasted() {
+    async fn a_vote_error_expires_only_if_it_was_brief() {
         let (registry, health, name) = health();
         let is_failing = || {
             registry.forgive_missed_votes();
@@ -511,7 +511,7 @@ mod tests {
     }
 
     #[test]
-    fn a_participant_that_is_removed_no_longer_counts_as_failing() {
+    fn removing_a_participant_clears_its_failing_gauge() {
         let recorder = DebuggingRecorder::new();
         let _here = ::metrics::set_default_local_recorder(&recorder);
         let (registry, health, name) = health();

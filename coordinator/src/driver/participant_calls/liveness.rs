@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_is_dead_two_seconds_after_a_call_that_nothing_answers() {
+    async fn a_connection_is_dead_two_seconds_after_an_unanswered_call() {
         let calls = calls();
         let watched = Arc::clone(&calls);
         let _watcher = AbortOnDropHandle::new(tokio::spawn(async move { watched.until_dead(pending).await }));
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_is_alive_while_replies_come_or_probes_are_answered() {
+    async fn a_connection_is_alive_while_calls_or_probes_are_answered() {
         let (calls, probes) = (calls(), Arc::new(AtomicUsize::new(0)));
         let (watched, probed) = (Arc::clone(&calls), Arc::clone(&probes));
         let probe = move || {
@@ -214,7 +214,7 @@ mod tests {
             sleep(Duration::from_millis(500)).await;
             calls.replies.fetch_add(1, Ordering::Relaxed);
         }
-        assert_eq!(probes.load(Ordering::Relaxed), 0, "replies come");
+        assert_eq!(probes.load(Ordering::Relaxed), 0, "no probe while replies arrive");
         sleep(Duration::from_secs(60)).await;
         let probes = probes.load(Ordering::Relaxed);
         assert!((50..=61).contains(&probes), "{probes} probes in a minute");

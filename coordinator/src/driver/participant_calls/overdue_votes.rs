@@ -1,4 +1,4 @@
-//! The overdue votes of one transaction, as the members' health counts them.
+//! The overdue votes of one transaction, counted in the members' health records.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use unanimo_core::ParticipantId;
 use super::client::Participants;
 use super::health::ParticipantHealth;
 
-/// Members whose votes are overdue, or to which calls fail. The health of each counts the transaction until this is dropped.
+/// Members whose votes are overdue, or to which calls fail. Their health records count the transaction until this guard is dropped.
 #[derive(Default)]
 pub(crate) struct OverdueVotes(Vec<Arc<ParticipantHealth>>);
 

@@ -29,7 +29,7 @@ impl Participants {
     }
 }
 
-/// Whether no process of the participant has replied: it is down, or gone.
+/// Whether no process of the participant has replied: the participant is down or permanently lost.
 pub(crate) fn is_without_reply(error: &Status) -> bool {
     reason_of(error).is_none() && Failure::of(error) == Failure::Unavailable
 }

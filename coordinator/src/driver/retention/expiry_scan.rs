@@ -140,7 +140,7 @@ mod tests {
             read += entries.tick(&mut scan).await;
         }
         assert!(!entries.has(7));
-        assert!(read <= KEPT as usize + 1, "{read} were read");
+        assert!(read <= KEPT as usize + 1, "{read} entries read");
     }
 
     #[tokio::test]

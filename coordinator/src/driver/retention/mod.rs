@@ -89,7 +89,7 @@ async fn advance(shared: &DriverState) -> Result<(), DriverError> {
         None => {
             tracing::debug!(
                 voters = clocks.voters,
-                "cluster time stands still: no majority reports its clock"
+                "cluster time not advanced: no clock readings from a majority"
             );
             Ok(())
         }

@@ -111,7 +111,6 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
-    /// Requests an abort.
     pub(crate) fn request_abort(&self) {
         self.abort.store(true, Ordering::Release);
         self.received.notify_one();

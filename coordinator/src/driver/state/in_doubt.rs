@@ -20,10 +20,10 @@ const MAX_DOUBTS: usize = 4096;
 pub(in crate::driver) const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
-pub(in crate::driver) struct InDoubtTransactions(Mutex<KnownDoubts>);
+pub(in crate::driver) struct InDoubtTransactions(Mutex<InDoubtMap>);
 
 #[derive(Default)]
-struct KnownDoubts {
+struct InDoubtMap {
     doubts: BTreeMap<TransactionId, InDoubtTransaction>,
     pruned_at: Option<Instant>,
 }
@@ -44,7 +44,7 @@ impl InDoubtTransaction {
     }
 }
 
-impl KnownDoubts {
+impl InDoubtMap {
     fn prune(&mut self, now: Instant) {
         self.doubts.retain(|_, doubt| doubt.is_current(now));
         self.pruned_at = Some(now);
@@ -109,7 +109,7 @@ impl InDoubtTransactions {
         self.lock().doubts.remove(&transaction);
     }
 
-    fn lock(&self) -> MutexGuard<'_, KnownDoubts> {
+    fn lock(&self) -> MutexGuard<'_, InDoubtMap> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_oldest_are_kept_until_their_participants_are_silent() {
+    async fn the_oldest_transactions_are_kept_until_their_ttl_expires() {
         let doubts = InDoubtTransactions::default();
         for number in (1..=MAX_DOUBTS as u64 + 7).rev() {
             doubts.add(&participant(), &inquiry(number), Instant::now());

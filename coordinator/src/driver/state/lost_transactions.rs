@@ -122,14 +122,14 @@ impl DriverState {
         {
             tracing::error!(
                 transaction = %tx, ?members, ?in_doubt,
-                "the lost cluster may have committed a transaction, and its members have not decided it: start those that are down. If all \
-                 run, get the outcome from the initiator or a member that is not in doubt, and run `unanimo resolve`"
+                "the lost cluster may have committed a transaction, and its members have not decided it: start any that are down. If all \
+                 members are up, get the outcome from the initiator or a member that is not in doubt, and run `unanimo resolve`"
             );
         }
         Ok(())
     }
 
-    /// Refuses a decision that could contradict one of the lost cluster.
+    /// Refuses a decision that could contradict the lost cluster's decision.
     pub(in crate::driver) fn check_decision(
         &self,
         proposal: &Proposal,
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn requests_under_one_id_are_kept_apart_and_an_operator_hears_of_each_once() {
+    async fn requests_under_one_id_are_tracked_separately_and_reported_once() {
         let (lost, [a, b]) = (LostTransactions::default(), participants());
         let (one, other) = (inquiry(1, 1), inquiry(1, 2));
         assert!(lost.add(&a, &one).is_none() && lost.add(&b, &other).is_none());
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn requests_make_room_once_their_members_are_silent() {
+    async fn expired_requests_are_evicted_from_a_full_map() {
         let (lost, [a, _]) = (LostTransactions::default(), participants());
         let last = inquiry(MAX_REQUESTS as u64 + 1, 1);
         let is_known = || !lost.requests(last.transaction).is_empty();

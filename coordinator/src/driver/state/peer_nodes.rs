@@ -88,7 +88,7 @@ impl PeerNodes {
         Some(reply.into_inner())
     }
 
-    /// Has the leader at this address record a command in the audit trail.
+    /// Asks the leader at this address to record a command in the audit trail.
     pub(in crate::driver) async fn record_command(&self, address: &str, entry: &AuditEntry) -> RecordOutcome {
         let Ok(channel) = self.connector.channel(address) else {
             return RecordOutcome::Unknown;
@@ -112,7 +112,7 @@ impl PeerNodes {
     }
 }
 
-/// Collects the clocks of the other nodes. Once they and this node are a majority, each further reply has the timeout `further`.
+/// Collects the clocks of the other nodes. Once a majority is reached, counting this node, each further reply has the timeout `further`.
 async fn replies(
     mut others: FuturesUnordered<impl Future<Output = Option<Timestamp>>>,
     voters: usize,

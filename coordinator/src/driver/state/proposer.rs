@@ -26,7 +26,7 @@ const ENOUGH_COMMANDS: usize = 8;
 const ENTRIES_IN_FLIGHT: usize = 4;
 /// Capacity of the queue. Callers wait while it is full; admission control bounds them.
 const QUEUE: usize = 16 * 1024;
-/// Linger: how long an acknowledgement waits to be batched. A lost one only costs a repeated delivery.
+/// Linger: how long an acknowledgement waits to be batched. Losing one only causes a redelivery.
 const ACKNOWLEDGEMENT_LINGER: Duration = Duration::from_millis(25);
 
 /// A cheap handle on the queue.
@@ -92,7 +92,7 @@ impl Proposer {
         &self,
         command: Command,
     ) -> impl Future<Output = ()> + Send + use<> {
-        // If the process stops, the command is lost, and the next leader repeats the delivery.
+        // If the process stops, the command is lost, and the next leader redelivers the decision.
         self.enqueue(command, ACKNOWLEDGEMENT_LINGER).map(drop)
     }
 
@@ -103,7 +103,7 @@ impl Proposer {
         linger: Duration,
     ) -> impl Future<Output = Result<CommandResult, ProposeError>> + Send + use<> {
         let (pending, answer) = QueuedCommand::new(command, linger);
-        let crowded = match self.queue.try_send(pending) {
+        let blocked = match self.queue.try_send(pending) {
             Err(TrySendError::Full(pending)) => {
                 let queue = self.queue.clone();
                 Some(Box::pin(async move { queue.send(pending).await }))
@@ -112,8 +112,8 @@ impl Proposer {
             Ok(()) | Err(TrySendError::Closed(_)) => None,
         };
         async move {
-            if let Some(crowded) = crowded {
-                drop(crowded.await);
+            if let Some(blocked) = blocked {
+                drop(blocked.await);
             }
             answer.await.unwrap_or(Err(ProposeError::Unknown))
         }
@@ -153,11 +153,11 @@ async fn group(replica: Replica, mut pending: mpsc::Receiver<QueuedCommand>) {
 /// Adds a command to the entry, merged into another one if possible.
 fn add(entry: &mut Vec<QueuedCommand>, next: QueuedCommand) {
     if matches!(next.command, Command::Acknowledge { .. })
-        && let Some(there) = entry
+        && let Some(existing) = entry
             .iter_mut()
-            .find_map(|there| there.command.absorb(&next.command).then_some(there))
+            .find_map(|existing| existing.command.absorb(&next.command).then_some(existing))
     {
-        there.waiting.extend(next.waiting);
+        existing.waiting.extend(next.waiting);
         return;
     }
     entry.push(next);
@@ -201,7 +201,7 @@ async fn propose<F: Future<Output = Result<Vec<CommandResult>, ProposeError>>>(
         let commands = Arc::new(commands);
         match applied_by(commands.clone()).await {
             Ok(applied) => {
-                assert_eq!(applied.len(), waiting.len(), "every command is answered");
+                assert_eq!(applied.len(), waiting.len(), "one result per command");
                 for (waiting, applied) in waiting.into_iter().zip(applied) {
                     reply(waiting, &Ok(applied));
                 }
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn acknowledgements_of_the_same_members_are_one_command_and_each_hears_of_it() {
+    async fn acknowledgements_of_the_same_members_merge_and_each_caller_gets_a_reply() {
         let mut entry = Vec::new();
         let mut answers = Vec::new();
         for (number, member) in [(1, "a"), (2, "b"), (3, "a"), (4, "a"), (5, "b")] {
@@ -299,13 +299,13 @@ mod tests {
     async fn the_outcome_of_commands_in_a_closed_queue_is_unknown() {
         let (queue, pending) = mpsc::channel(1);
         let proposer = Proposer { queue };
-        let (queued, crowded) = (
+        let (queued, blocked) = (
             proposer.propose(acknowledge(1, "a")),
             proposer.propose(acknowledge(2, "a")),
         );
         drop(pending);
         let late = proposer.propose(acknowledge(3, "a"));
-        for answer in [queued.await, crowded.await, late.await] {
+        for answer in [queued.await, blocked.await, late.await] {
             assert!(matches!(answer, Err(ProposeError::Unknown)));
         }
     }

@@ -14,7 +14,7 @@ const SAMPLES: usize = 60;
 /// Longest time to a decision that the histogram distinguishes: ten minutes.
 const LONGEST_US: u64 = 600 * 1_000_000;
 
-/// Counts decisions, and the time that they took.
+/// Counts decisions, and records their latencies.
 pub(in crate::driver) struct RecentDecisions {
     state: Mutex<DecisionSamples>,
 }
@@ -110,14 +110,17 @@ mod tests {
     }
 
     #[test]
-    fn a_sample_has_the_counts_and_times_of_its_seconds() {
+    fn a_sample_has_the_counts_and_latencies_of_its_interval() {
         let decisions = RecentDecisions::new();
         let abort = Decision::Abort(AbortReason::Requested);
         for second in 0..4 {
             decisions.record(at(second), &Decision::Commit, Duration::from_millis(2));
         }
         decisions.record(at(4), &abort, Duration::from_secs(1));
-        assert!(decisions.ended(at(4)).is_empty(), "it has not ended");
+        assert!(
+            decisions.ended(at(4)).is_empty(),
+            "the first interval is still open"
+        );
         decisions.record(at(5), &abort, Duration::from_secs(3600));
         let ended = decisions.ended(at(12));
         let counts = ended

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Starts tasks, and waits for their end.
+/// Spawns tasks, and joins them at shutdown.
 #[derive(Default)]
 pub(in crate::driver) struct DriverTasks {
     tracker: TaskTracker,

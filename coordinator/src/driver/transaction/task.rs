@@ -41,7 +41,7 @@ enum TaskEvent {
     Outcomes,
     Input(TransactionInput),
     /// There are requests in the inbox.
-    Requested,
+    InboxRequests,
     /// Votes are missing after [`VOTE_OVERDUE`].
     VotesOverdue,
     /// This node is no longer the leader, or does not know whether the decision was recorded.
@@ -177,7 +177,7 @@ impl TransactionTask {
                 }
                 () = &mut requested => {
                     requested.set(inbox.received());
-                    TaskEvent::Requested
+                    TaskEvent::InboxRequests
                 }
                 () = &mut voting_ends, if is_preparing => {
                     if voting_ends.deadline() < self.deadline {
@@ -193,7 +193,7 @@ impl TransactionTask {
             self.take_outcomes().await;
             match event {
                 TaskEvent::Input(input) => self.advance(input, self.shared.time.wall_clock()).await,
-                TaskEvent::Requested => self.answer_requests().await,
+                TaskEvent::InboxRequests => self.answer_requests().await,
                 TaskEvent::Lost => {
                     self.answer(TransactionResult::Lost);
                     return;
@@ -205,7 +205,7 @@ impl TransactionTask {
                 TaskEvent::VotesOverdue => self.mark_overdue_votes(),
                 TaskEvent::Outcomes => {}
             }
-            // Deliveries may have been left to the sweep, which should not repeat the acknowledged deliveries.
+            // Deliveries may have been left to the sweep, which should not redeliver to members that have acknowledged.
             if self.fan_out.is_done()
                 && matches!(self.transaction.phase(), TransactionPhase::Completing { .. })
             {
@@ -215,7 +215,7 @@ impl TransactionTask {
                 break;
             }
         }
-        // The transaction stays active until its acknowledgements are in the table, or the sweep would repeat its deliveries.
+        // The transaction stays active until its acknowledgements are in the table, or the sweep would redeliver its decision.
         while self.recording.is_some() {
             tokio::select! {
                 Some(()) = OptionFuture::from(self.recording.as_mut()) => self.recording = None,
@@ -432,7 +432,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_decision_lingers_only_where_others_are_likely_to_come() {
+    fn a_decision_lingers_only_if_batching_is_likely() {
         let ms = Duration::from_millis;
         for (votes_took, in_flight, voting, expected) in [
             (ms(12), 1, 1, ms(0)),

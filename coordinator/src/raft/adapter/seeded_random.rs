@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn draws_repeat_with_the_same_seed_only() {
+    fn only_the_same_seed_reproduces_the_draws() {
         let draw = |seed: Option<u64>| {
             SEED.set(seed);
             format!("{:?}", [generator(), generator()])

@@ -43,7 +43,7 @@ impl BackupContents {
     ///
     /// # Errors
     ///
-    /// `InvalidData` if the file is damaged or no backup.
+    /// `InvalidData` if the file is damaged or is not a backup.
     pub(crate) fn read(file: Arc<dyn DiskFile>) -> io::Result<Self> {
         let mut reader = SnapshotReader::open(file)?;
         let mut contents = Self::of(reader.cluster().clone(), reader.state());

@@ -24,7 +24,7 @@ use crate::raft::{NodeId, StartError};
 /// identify an entry.
 const SKIPPED_TERMS: u64 = 1_000_000;
 
-/// The first node of a cluster that continues with the state of a lost one.
+/// The first node of a cluster that is restored from a lost cluster's state.
 #[derive(Clone, Debug)]
 pub(crate) struct FirstNode {
     pub(crate) cluster: ClusterId,
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_restored_cluster_admits_participants_of_all_lost_ones_but_no_nodes_of_earlier_versions() {
+    fn a_restore_admits_all_predecessor_identities_and_raises_the_level() {
         let identity = ClusterIdentity::from_u128;
         let first = FirstNode {
             cluster: "test".parse().unwrap(),

@@ -1,4 +1,4 @@
-//! Backups of the replicated state, and new clusters that continue with it.
+//! Backups of the replicated state, and their restore into a new cluster.
 //!
 //! A backup is a [snapshot](super::snapshot) file. A cluster that is made from a backup has a new identity, and its first node has an
 //! unused id. So neither nodes nor participants confuse it with the lost cluster.
