@@ -1,6 +1,6 @@
 //! State machine of a transaction at the coordinator.
 //!
-//! The driver runs one [`Transaction`] for each id, on the leader only. That is an optimization: if two leaders run the same one,
+//! The driver runs one [`Transaction`] for each id, on the leader only. That is an optimization: if two leaders run the same id,
 //! the decision table accepts a single decision (R1), and members only get decisions from the table (R2). So a leader may crash,
 //! stall or be deposed at any step.
 
@@ -120,7 +120,7 @@ pub enum TransactionEffect {
         /// The outcome that the table has recorded.
         decision: Decision,
     },
-    /// Propose this record of the acknowledgements. Losing it costs a repeated delivery.
+    /// Propose this record of the acknowledgements. Losing it costs a redelivery.
     RecordAcknowledged(Command),
     /// The input had no effect, for this reason.
     Ignored(IgnoreReason),
@@ -381,7 +381,7 @@ impl Transaction {
         // A placeholder, which is replaced below.
         let (tally, deadline) = match std::mem::replace(&mut self.phase, ended) {
             TransactionPhase::Preparing { tally, deadline } => (tally, deadline),
-            phase => unreachable!("only a transaction that collects votes decides, not {phase:?}"),
+            phase => unreachable!("decide called outside the voting phase: {phase:?}"),
         };
         let unacknowledged = tally.bound();
         self.phase = TransactionPhase::Deciding {
@@ -522,7 +522,7 @@ impl Transaction {
         if !unacknowledged.is_empty() && !enough {
             return Vec::new();
         }
-        // Recorded once for all members. If the leader crashes before that, the next one repeats deliveries, which are idempotent.
+        // Recorded once for all members. If the leader crashes before that, the next one redelivers the decision, which is idempotent.
         self.phase = TransactionPhase::Ended {
             decision: decision.clone(),
         };

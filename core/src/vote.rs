@@ -205,7 +205,7 @@ mod tests {
                 vec![("c", no("x")), ("a", Vote::Yes), ("b", Vote::Yes)],
                 Verdict::Unanimous,
             ),
-            // A repeated vote counts once.
+            // A duplicate vote counts once.
             (vec![("a", Vote::Yes), ("a", Vote::Yes)], Verdict::Pending),
         ];
         for (votes, verdict) in cases {

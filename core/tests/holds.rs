@@ -33,7 +33,7 @@ fn only_the_decision_ends_a_hold_that_a_transaction_has_promised() {
 }
 
 #[test]
-fn a_refusal_tells_whether_the_hold_may_become_free() {
+fn a_taken_hold_is_busy_and_a_missing_one_is_not() {
     let hold = HoldId::new("cart-7").unwrap();
     let vote = |promised_by: Option<u64>| {
         let state = Hold {
@@ -69,7 +69,7 @@ fn only_an_operation_with_the_prefix_names_holds() {
 }
 
 #[test]
-fn each_hold_has_a_stand_in_for_the_id_of_a_transaction() {
+fn each_hold_has_a_stable_placeholder_transaction_id() {
     let [first, second] = ["a", "b"].map(|name| HoldId::new(name).unwrap().stand_in());
     assert_eq!(HoldId::new("a").unwrap().stand_in(), first);
     assert_ne!(first, second);

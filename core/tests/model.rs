@@ -1,11 +1,11 @@
 //! Exhaustive model checking of the protocol for two participants: every order of every step within each scope.
 //!
 //! The steps are those of `Branch::step`, `Transaction::step`, `table::apply` and `participant::Recovery` as they are shipped, with one or
-//! two transactions: late and repeated messages, lost records, processes that share a journal, deposed leaders that keep running, deadlines
+//! two transactions: late and duplicate messages, lost records, processes sharing a journal, deposed leaders that keep running, deadlines
 //! at any moment. In every state R1-R7, R9, R11 and atomicity hold, and a key has one transaction. In every final state no branch is in
 //! doubt, nothing is held, and every member knows each decision. A scope also fails if it never reaches its expected outcomes.
 //!
-//! The model leaves out interactive transactions, a request that is repeated under its key with a new id, Raft, and durations: cluster time
+//! The model leaves out interactive transactions, a request that is retried under its key with a new id, Raft, and durations: cluster time
 //! makes one step, and a branch in doubt may inquire at any moment.
 //!
 //! Without optimisation the scopes are narrower, so that they take seconds. `cargo test -p unanimo-core --release --test model` explores
@@ -113,7 +113,7 @@ fn scopes() -> Vec<Scope> {
             answers: ANY,
             retries: true,
             prompt: true,
-            ..leader_dies.renamed("leader dies, initiators repeat")
+            ..leader_dies.renamed("leader dies, initiators retry")
         },
         either(
             Scope {

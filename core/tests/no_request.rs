@@ -40,7 +40,7 @@ fn aborted(member: &str, table: &mut DecisionTable) -> DecisionRecord {
 }
 
 #[test]
-fn an_abort_without_a_request_is_the_outcome_of_every_request_and_a_commit_never_is() {
+fn a_record_without_a_request_matches_every_request_only_if_aborted() {
     let record = aborted("a", &mut DecisionTable::new());
     for asked in [RequestHash::NONE, RequestHash::from_bytes([9; 32])] {
         assert!(record.is_for(asked));
@@ -59,7 +59,7 @@ fn an_abort_without_a_request_is_the_outcome_of_every_request_and_a_commit_never
 
 /// A leader that was partitioned finds the abort when it proposes Commit. The abort need not name the members that promised.
 #[test]
-fn a_transaction_that_finds_such_an_abort_delivers_it_to_its_own_members() {
+fn an_abort_without_a_request_is_delivered_to_the_actual_members() {
     let operation = |name| (participant(name), Operation::default());
     let request = Request::new([operation("b"), operation("c")], Default::default()).unwrap();
     let (mut run, _) = Transaction::submitted(transaction(), &request, NOW);

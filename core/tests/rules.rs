@@ -1,5 +1,5 @@
 //! The rules under random faults: leaders crash, two nodes lead at the same time, participants crash at any step, messages are lost,
-//! repeated and reordered, ids are reused. Every invariant is checked after every step; then the faults stop, and all transactions must
+//! duplicated and reordered, ids are reused. Every invariant is checked after every step; then the faults stop, and all transactions must
 //! end.
 //!
 //! A failure prints a script, which can be kept in `transcripts/`. `UNANIMO_SEED` selects other runs.
@@ -69,6 +69,6 @@ fn explained(seed: u64, smallest: &Schedule) -> String {
             broken.script.join("\n"),
             broken.events.join("\n")
         ),
-        Ok(()) => format!("seed {seed}: a run fails only sometimes, so the world is not deterministic"),
+        Ok(()) => format!("seed {seed}: the failure does not reproduce, so the world is not deterministic"),
     }
 }

@@ -46,7 +46,7 @@ fn votes(effects: &[BranchEffect]) -> Vec<bool> {
 }
 
 #[test]
-fn a_shared_promise_is_kept_even_if_it_came_too_late() {
+fn a_shared_promise_is_kept_even_after_the_deadline() {
     let (branch, effects) = preparing().step(promised(HASH), LATE);
     assert_eq!(votes(&effects), [true]);
     assert!(branch.in_doubt().is_some());

@@ -113,7 +113,7 @@ fn slot(key: &str, client: Option<&str>) -> KeySlot {
     }
 }
 
-/// Tries to bind a key, and returns the binding that it has.
+/// Tries to bind a key, and returns its resulting binding.
 fn bound(table: &mut DecisionTable, asked: &Command) -> Binding {
     let applied = table.apply(asked);
     let CommandResult::Bound(binding) = applied else {
@@ -123,7 +123,7 @@ fn bound(table: &mut DecisionTable, asked: &Command) -> Binding {
     Binding { others, ..binding }
 }
 
-/// Whether the binding in a slot still counts.
+/// Whether the binding in a slot is still valid.
 fn is_bound(table: &DecisionTable, slot: &KeySlot) -> bool {
     let (Ok(binding), Ok(horizon)) = (table.binding(slot), table.horizon());
     binding.is_some_and(|Binding { transaction, .. }| {
@@ -133,7 +133,7 @@ fn is_bound(table: &DecisionTable, slot: &KeySlot) -> bool {
 
 fn held(table: &DecisionTable, number: u8) -> Registration {
     let Ok(registration) = table.registration(&participant(number));
-    registration.expect("it is registered")
+    registration.expect("the participant is registered")
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn the_first_applied_decision_wins_and_later_proposals_return_it() {
 }
 
 #[test]
-fn a_request_whose_id_belongs_to_another_is_aborted_and_never_committed() {
+fn a_different_request_under_a_committed_id_is_aborted() {
     let mut table = DecisionTable::new();
     table.apply(&Command::Decide(decide(1, Decision::Commit)));
     let record = &table.records()[&transaction(1)];
@@ -181,7 +181,7 @@ fn acknowledgements_only_remove_members() {
     assert_eq!(
         table.apply(&acknowledge(&[1])),
         CommandResult::Acknowledged,
-        "of nothing known"
+        "unknown transaction"
     );
     assert!(table.records().is_empty(), "an acknowledgement decides nothing");
     table.apply(&Command::Decide(decide(1, Decision::Commit)));
@@ -191,7 +191,7 @@ fn acknowledgements_only_remove_members() {
     assert_eq!(
         table.records()[&transaction(1)].unacknowledged,
         members(&[2]),
-        "not even by deciding again"
+        "a duplicate Decide restores no member"
     );
     table.apply(&acknowledge(&[2]));
     assert!(table.records()[&transaction(1)].is_ended());
@@ -238,7 +238,7 @@ fn a_registration_with_missing_records_or_from_a_copy_is_refused() {
 
 /// Processes that share a journal may change their addresses within a generation, unlike a participant with its own journal.
 #[test]
-fn processes_with_a_shared_journal_replace_their_addresses_in_the_order_of_its_positions() {
+fn addresses_of_a_shared_journal_are_replaced_in_position_order() {
     let one = |address, known| register(1, address, known);
     let shared = |addresses: &[&str], known| register_shared(1, addresses, known);
     let first = shared(&["a", "b"], witness(2, 20));
@@ -259,7 +259,7 @@ fn processes_with_a_shared_journal_replace_their_addresses_in_the_order_of_its_p
         let before = held(&table, 1);
         let result = table.apply(&next);
         let Command::Register { registration, .. } = next else {
-            unreachable!("all of them register")
+            unreachable!("every case is a Register")
         };
         let (expected, after) = match accepted {
             true => (CommandResult::Registered, registration),
@@ -328,7 +328,7 @@ fn an_abort_with_a_vote_of_an_earlier_generation_does_not_raise_the_registered_w
 }
 
 #[test]
-fn an_acknowledgement_raises_the_witnesses_of_its_members_unless_it_is_of_an_earlier_generation() {
+fn an_acknowledgement_raises_witnesses_unless_its_generation_is_stale() {
     let mut table = DecisionTable::new();
     table.apply(&register(1, "a", witness(2, 20)));
     table.apply(&Command::Decide(decide(1, Decision::Commit)));
@@ -347,7 +347,7 @@ fn an_acknowledgement_raises_the_witnesses_of_its_members_unless_it_is_of_an_ear
     // A copy from before the commit lacks its record.
     let refused = table.apply(&register(1, "a", witness(3, 24)));
     assert!(matches!(refused, CommandResult::Outdated { .. }), "{refused:?}");
-    // A repetition changes nothing.
+    // A duplicate changes nothing.
     table.apply(&acknowledge(witness(2, 99)));
     assert_eq!(held(&table, 1).witness, witness(2, 25));
     let Ok(unknown) = table.registration(&participant(2));
@@ -355,7 +355,7 @@ fn an_acknowledgement_raises_the_witnesses_of_its_members_unless_it_is_of_an_ear
 }
 
 #[test]
-fn closed_transactions_are_forgotten_once_no_member_needs_them_and_refused_from_then_on() {
+fn closed_transactions_are_forgotten_when_no_member_needs_them_and_then_refused() {
     let mut table = DecisionTable::new();
     for (number, decision) in [
         (1, Decision::Commit),
@@ -400,7 +400,7 @@ fn closed_transactions_are_forgotten_once_no_member_needs_them_and_refused_from_
 }
 
 #[test]
-fn a_key_is_bound_to_its_first_transaction_until_that_is_forgotten() {
+fn a_key_stays_bound_until_its_first_transaction_is_forgotten() {
     let mut table = DecisionTable::new();
     assert_eq!(table.apply(&bind("k", 1, 0)), CommandResult::Bound(binding(1, 0)));
     for other in [bind("k", 1, 0), bind("k", 2, 0), bind("k", 2, 1)] {
@@ -435,14 +435,14 @@ fn a_key_is_bound_to_its_first_transaction_until_that_is_forgotten() {
     assert_eq!(
         table.apply(&bind("k", 4, 5)),
         CommandResult::Bound(binding(4, 5)),
-        "it is free"
+        "the key is free"
     );
     table.apply(&keys());
     assert_eq!(table.binding(&slot("k", None)), Ok(Some(binding(4, 5))));
 }
 
 #[test]
-fn equal_keys_of_two_clients_are_two_keys() {
+fn keys_are_scoped_per_client() {
     let mut table = applied(&DecisionTable::new(), &[at_level(Level::OWNERSHIP)]);
     let mut is = |asked: Command, known: Binding| assert_eq!(bound(&mut table, &asked), known);
     is(bind_as("a", "k", 1, 0), owned("a", 1, 0));
@@ -469,7 +469,7 @@ fn equal_keys_of_two_clients_are_two_keys() {
 
 /// The caller may be any client, some of whose processes already have certificates.
 #[test]
-fn a_caller_in_plain_text_finds_its_request_whichever_client_had_the_key_first() {
+fn a_plaintext_caller_finds_its_binding_among_those_of_all_clients() {
     let mut table = applied(&DecisionTable::new(), &[at_level(Level::OWNERSHIP)]);
     let mut is = |asked: Command, known: Binding| assert_eq!(bound(&mut table, &asked), known);
     is(bind_as("a", "k", 1, 0), owned("a", 1, 0));
@@ -503,7 +503,7 @@ fn a_caller_in_plain_text_finds_its_request_whichever_client_had_the_key_first()
 }
 
 #[test]
-fn below_its_level_ownership_changes_nothing() {
+fn ownership_is_ignored_below_its_level() {
     let revoked_by = |by: Option<&str>| Command::Revoke {
         serial: "07".parse().unwrap(),
         revocation: Revocation {
@@ -606,7 +606,7 @@ fn the_retention_window_of_a_decision_counts_from_its_record_and_not_from_its_id
             table.apply(&advance(seconds, WINDOW));
             table.apply(&forget(id));
             let Ok(horizon) = table.horizon();
-            assert!(horizon.has_closed(id), "by its id it is old");
+            assert!(horizon.has_closed(id), "the id is closed");
             assert!(table.records().contains_key(&id), "at {seconds} s");
             assert_eq!(
                 table.apply(&again),
@@ -688,13 +688,13 @@ fn settings_start_with_their_level_and_change_individually() {
     assert_eq!(
         table.apply(&window),
         CommandResult::Configured(None),
-        "there are none yet"
+        "no settings yet"
     );
     let CommandResult::Configured(Some(begun)) = table.apply(&settings(Duration::from_secs(9))) else {
         panic!("a cluster at this level has settings");
     };
     assert_eq!(begun.window, Duration::from_secs(9));
-    // A repeated proposal of another leader changes neither the identity nor the window.
+    // A duplicate proposal of another leader changes neither the identity nor the window.
     let again = Command::Configure(Setting::Level {
         level: Level::SETTINGS,
         identity: ClusterIdentity::from_u128(8),
@@ -923,7 +923,7 @@ proptest! {
     }
 
     #[test]
-    fn decisions_never_change_and_registrations_only_rise(log in logs()) {
+    fn decisions_are_immutable_and_witnesses_monotonic(log in logs()) {
         let mut table = DecisionTable::new();
         for command in &log {
             let before = table.clone();

@@ -1,4 +1,4 @@
-//! Counting votes in any order, with repetitions.
+//! Counting votes in any order, with duplicates.
 
 #![allow(clippy::unwrap_used)]
 

@@ -38,7 +38,12 @@ fn check(name: &str) {
         return;
     }
     for (place, (found, expected)) in found.lines().zip(expected.lines()).enumerate() {
-        assert_eq!(found, expected, "{name}: event {} differs (left: now)", place + 1);
+        assert_eq!(
+            found,
+            expected,
+            "{name}: event {} differs (left: actual)",
+            place + 1
+        );
     }
     assert_eq!(found, expected, "{name}: the transcripts differ in length");
 }
@@ -50,7 +55,11 @@ fn carry_out(script: &str) -> String {
             continue;
         }
         let action = Action::parse(line).unwrap();
-        assert_eq!(action.to_string(), line, "a command prints as it is read");
+        assert_eq!(
+            action.to_string(),
+            line,
+            "a command round-trips through parse and print"
+        );
         world.perform(&action).unwrap();
     }
     let mut found = String::new();

@@ -45,7 +45,7 @@ enum Problem {
     BadHost(String),
     #[error("an IPv6 address must be in brackets, as in [::1]:7101")]
     NoBrackets,
-    #[error("certificates switch on TLS, not https")]
+    #[error("TLS is enabled by certificates, not https")]
     Https,
     #[error("{0}:// is not a supported scheme")]
     Scheme(String),
@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_people_type_is_understood() {
+    fn addresses_are_normalized() {
         let cases = [
             ("127.0.0.1:7101", "127.0.0.1:7101"),
             ("stock:7200", "stock:7200"),

@@ -10,7 +10,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_editors_add_is_removed() {
+    fn only_bom_and_trailing_space_are_trimmed() {
         for text in [" pä ss", " pä ss\n", " pä ss \r\n\r\n", "\u{feff} pä ss\r\n"] {
             assert_eq!(trim_secret(text), " pä ss", "{text:?}");
         }

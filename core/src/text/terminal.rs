@@ -3,9 +3,9 @@
 /// Whether a terminal may interpret the character instead of showing it: control characters, line separators, and bidirectional formatting
 /// characters.
 pub fn is_interpreted(character: char) -> bool {
-    let turns = ['\u{61c}', '\u{200e}', '\u{200f}'];
+    let bidi_marks = ['\u{61c}', '\u{200e}', '\u{200f}'];
     character.is_control()
-        || turns.contains(&character)
+        || bidi_marks.contains(&character)
         || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_terminal_shows_texts_and_interprets_none() {
+    fn control_characters_are_blanked_or_escaped() {
         let text = "Zoë\r\n\t\u{1b}[31m\u{9b}2J\u{202e}";
         assert_eq!(in_one_line(text), "Zoë    [31m 2J ");
         assert_eq!(printable(text), "Zoë\\u000d\n\t\\u001b[31m\\u009b2J\\u202e");

@@ -285,7 +285,7 @@ pub enum IdError {
         text: String,
     },
     /// A UUID, but not one of version 7.
-    #[error("transaction id {bits:032x} is not a UUID of version 7; make it with a version 7 generator")]
+    #[error("transaction id {bits:032x} is not a UUID of version 7; use a version 7 generator")]
     NotVersion7 {
         /// The rejected UUID as one integer.
         bits: u128,
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn every_digit_of_an_id_counts() {
+    fn every_digit_of_an_id_is_parsed() {
         let text = "01234567-89ab-7def-8123-456789abcdef";
         let id: TransactionId = text.parse().unwrap();
         assert_eq!(id.as_u128(), 0x0123_4567_89ab_7def_8123_4567_89ab_cdef);
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn generations_rise_and_differ_between_copies() {
+    fn generations_increase_and_differ_between_copies() {
         let first = Generation::default().next(u32::MAX);
         assert_eq!((first.starts(), first.to_string()), (1, "g1.ffffffff".to_owned()));
         assert!(first < first.next(0));

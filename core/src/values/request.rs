@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn the_order_of_branches_does_not_matter_and_everything_else_does() {
+    fn the_hash_depends_on_branches_but_not_on_their_order() {
         let limits = Limits::default();
         let hash = |branches: Vec<_>| Request::new(branches, limits).unwrap().hash();
         let first = hash(vec![branch("a", "1"), branch("b", "2")]);

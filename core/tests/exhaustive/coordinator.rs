@@ -39,7 +39,7 @@ pub(crate) struct Node {
     pub(crate) running: BTreeMap<u8, RunningTransaction>,
 }
 
-/// The state of a node for the rules. The node has applied every entry, and ids are never too far ahead.
+/// A node as the `coordinator` rules see it. The node has applied every entry, and ids are never too far ahead.
 struct Rules<'a> {
     model: &'a Protocol,
     state: &'a State,
@@ -109,7 +109,7 @@ impl State {
         );
         match resolve_key(&self.rules(model, node), binding, id, asked) {
             Ok(None) => self.join_or_start(model, node, request),
-            Err(Refusal::Mismatch { .. }) => model.tally.met(StepKind::KeyOfAnother),
+            Err(Refusal::Mismatch { .. }) => model.tally.met(StepKind::KeyMismatch),
             other => unreachable!("scopes with a key forget nothing: {other:?}"),
         }
     }
@@ -132,7 +132,7 @@ impl State {
     }
 
     /// An initiator requests an abort.
-    pub(crate) fn ask_for_abort(&mut self, model: &Protocol, node: u8, transaction: u8) {
+    pub(crate) fn request_abort(&mut self, model: &Protocol, node: u8, transaction: u8) {
         let (id, members) = (model.names.id(transaction), model.names.members(0b11));
         match coordinator::abort(&self.rules(model, node), id, &members, NOW, Freshness::Confirmed) {
             Ok(AbortStep::AbortActive) => {
@@ -322,7 +322,7 @@ impl State {
                     self.step_transaction(model, proposed.by, transaction, input);
                 }
             }
-            // The run is over without a decision.
+            // The run ends without a decision.
             (Command::Decide(proposal), CommandResult::Expired { .. }) => {
                 if let Some(transaction) = model.names.transaction(proposal.transaction) {
                     self.node_mut(proposed.by).running.remove(&transaction);
@@ -372,8 +372,8 @@ impl State {
         facts.decided.insert(transaction, outcome);
         let agreed = |member: u8| {
             request.is_some_and(|request| {
-                self.has_said(member, request, MemberVote::Yes)
-                    || self.has_said(member, request, MemberVote::ReadOnly)
+                self.has_voted(member, request, MemberVote::Yes)
+                    || self.has_voted(member, request, MemberVote::ReadOnly)
             })
         };
         let members = record.members.iter().map(|member| model.names.number_of(member));
@@ -384,7 +384,7 @@ impl State {
             Decision::Commit => true,
             Decision::Abort(AbortReason::VotedNo { participant, .. }) => {
                 let member = model.names.number_of(participant);
-                request.is_some_and(|request| self.has_said(member, request, MemberVote::No))
+                request.is_some_and(|request| self.has_voted(member, request, MemberVote::No))
             }
             Decision::Abort(AbortReason::DeadlinePassed { .. }) => model.scope.deadlines,
             Decision::Abort(AbortReason::Requested) => model.scope.abort_requests,
@@ -449,7 +449,7 @@ impl State {
     ) {
         let late = matches!(input, TransactionInput::Acknowledged { .. });
         let running = self.node_mut(node).running.get_mut(&number);
-        let running = running.expect("the transaction is run");
+        let running = running.expect("the transaction is running");
         let effects = running.transaction.step(input, NOW);
         if late
             && effects
@@ -488,7 +488,7 @@ impl State {
                     let member = model.names.number_of(&participant);
                     let with_operation = with_operation & (1 << member) != 0;
                     if node > 0 && !with_operation {
-                        model.tally.met(StepKind::AskedAgainByNewLeader);
+                        model.tally.met(StepKind::PrepareByNewLeader);
                     }
                     let message = Message::Prepare {
                         request: asked(),

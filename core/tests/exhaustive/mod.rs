@@ -1,7 +1,7 @@
 //! A model of the protocol for exhaustive exploration: every order of every step that a scope allows.
 //!
 //! [`State`] contains the real state machines of `unanimo-core`, and a driver without time and IO. A sent message stays in flight, so it
-//! may be late, lost or repeated. Records are durable only after a sync, and a crash loses any suffix of the unsynced records. Two nodes
+//! may be late, lost or duplicated. Records are durable only after a sync, and a crash loses any suffix of the unsynced records. Two nodes
 //! may believe that they lead.
 //!
 //! Violations that no single state shows, such as a duplicate effect, are recorded in [`rule::Facts`] by the step that causes them.
@@ -24,7 +24,7 @@ use unanimo_core::{Generation, Position, TransactionInput, TransactionPhase};
 
 use message::Envelope;
 use names::{MEMBERS, Names, WINDOW};
-use participant::{End, Member, Work};
+use participant::{Member, Work, WorkResult};
 use rule::Tally;
 use state::{Faults, Raft, State};
 
@@ -46,7 +46,7 @@ pub(crate) enum Action {
         node: u8,
         request: u8,
     },
-    AskForAbort {
+    RequestAbort {
         node: u8,
         transaction: u8,
     },
@@ -64,9 +64,9 @@ pub(crate) enum Action {
         member: u8,
         transaction: u8,
         work: Work,
-        end: End,
+        end: WorkResult,
     },
-    Ask {
+    FireInquiryTimer {
         member: u8,
         transaction: u8,
         node: u8,
@@ -79,7 +79,7 @@ pub(crate) enum Action {
         member: u8,
         keep: usize,
     },
-    FallBack {
+    RestoreOldCopy {
         member: u8,
         records: usize,
     },
@@ -104,7 +104,7 @@ pub(crate) enum Action {
     ForgetAll {
         node: u8,
     },
-    HearHorizon {
+    LearnWatermark {
         member: u8,
     },
     Forget {
@@ -178,7 +178,7 @@ impl Protocol {
             }
             for transaction in self.names.transactions() {
                 if self.scope.abort_requests {
-                    actions.push(Action::AskForAbort { node, transaction });
+                    actions.push(Action::RequestAbort { node, transaction });
                 }
                 let running = state.node(node).running.get(&transaction);
                 let preparing = running
@@ -217,12 +217,12 @@ impl Protocol {
             actions.extend((0..=at.tail.len()).map(|keep| Action::Crash { member, keep }));
             if state.faults.old_copies > 0 {
                 // Every copy has the two records of the first start.
-                actions.extend((2..at.disk.len()).map(|records| Action::FallBack { member, records }));
+                actions.extend((2..at.disk.len()).map(|records| Action::RestoreOldCopy { member, records }));
             }
         }
     }
 
-    /// Steps that happen sooner or later without faults. [`properties`] checks whether any is left.
+    /// Steps that happen eventually without faults. [`properties`] checks whether any is left.
     fn progress(&self, state: &State, actions: &mut Vec<Action>) {
         actions.extend((0..state.raft.pending.len()).map(Action::Apply));
         for member in (0..MEMBERS as u8).filter(|member| !state.member(*member).refused) {
@@ -264,24 +264,29 @@ impl Protocol {
                 end,
             };
             match work {
-                Work::Commit(_) | Work::Abort => actions.push(finish(End::Applied)),
+                Work::Commit(_) | Work::Abort => actions.push(finish(WorkResult::Applied)),
                 Work::Prepare(_)
                     if self.scope.contended && at.holds.iter().any(|other| *other != transaction) =>
                 {
                     self.tally.met(StepKind::HoldRefused);
-                    actions.push(finish(End::Answered(MemberVote::No)));
+                    actions.push(finish(WorkResult::Answered(MemberVote::No)));
                 }
                 Work::Prepare(_) => {
-                    actions.extend(self.scope.answers.iter().map(|vote| finish(End::Answered(*vote))));
+                    actions.extend(
+                        self.scope
+                            .answers
+                            .iter()
+                            .map(|vote| finish(WorkResult::Answered(*vote))),
+                    );
                     if self.scope.tardy {
-                        actions.push(finish(End::Tardy));
+                        actions.push(finish(WorkResult::Tardy));
                     }
                 }
             }
         }
         for transaction in self.names.transactions().filter(|one| at.in_doubt(*one)) {
             for node in (0..2).filter(|node| state.node(*node).leads) {
-                actions.push(Action::Ask {
+                actions.push(Action::FireInquiryTimer {
                     member,
                     transaction,
                     node,
@@ -299,7 +304,7 @@ impl Protocol {
         }
         if self.scope.forgetting && state.has_closed(self, 0) {
             if !at.knows_watermark {
-                actions.push(Action::HearHorizon { member });
+                actions.push(Action::LearnWatermark { member });
             }
             if at.has_closed() {
                 actions.push(Action::Forget { member });
@@ -319,7 +324,7 @@ impl Protocol {
                 let Some(work) = state.member(member).work.iter().find(decided).copied() else {
                     break;
                 };
-                state.finish(self, member, work, End::Applied);
+                state.finish(self, member, work, WorkResult::Applied);
             }
         }
     }
@@ -367,7 +372,7 @@ impl Model for Protocol {
         let mut state = before.clone();
         match action {
             Action::Submit { node, request } => state.submit(self, node, request),
-            Action::AskForAbort { node, transaction } => state.ask_for_abort(self, node, transaction),
+            Action::RequestAbort { node, transaction } => state.request_abort(self, node, transaction),
             Action::Deadline { node, transaction } => {
                 state.step_transaction(self, node, transaction, TransactionInput::TimerFired);
             }
@@ -381,7 +386,7 @@ impl Model for Protocol {
                 work,
                 end,
             } => state.finish(self, member, (transaction, work), end),
-            Action::Ask {
+            Action::FireInquiryTimer {
                 member,
                 transaction,
                 node,
@@ -394,7 +399,7 @@ impl Model for Protocol {
                 state.faults.lost_processes -= 1;
                 state.lose_process(self, member, keep);
             }
-            Action::FallBack { member, records } => {
+            Action::RestoreOldCopy { member, records } => {
                 state.faults.crashes -= 1;
                 state.faults.old_copies -= 1;
                 state.restore_old_copy(self, member, records);
@@ -405,7 +410,7 @@ impl Model for Protocol {
             Action::Sweep { node } => state.take_over(self, node),
             Action::CloseAll { node } => state.close_all(node),
             Action::ForgetAll { node } => state.forget_all(node),
-            Action::HearHorizon { member } => state.learn_watermark(self, member),
+            Action::LearnWatermark { member } => state.learn_watermark(self, member),
             Action::Forget { member } => state.forget(self, member),
         }
         if self.scope.prompt {

@@ -28,7 +28,7 @@ pub(crate) enum Work {
 
 /// The result of a piece of work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum End {
+pub(crate) enum WorkResult {
     /// The answer to the operation.
     Answered(MemberVote),
     /// The resource manager could commit, but the deadline has passed.
@@ -75,7 +75,7 @@ pub(crate) struct Member {
     /// Whether the participant knows the watermark.
     pub(crate) knows_watermark: bool,
     pub(crate) generation: Generation,
-    came_up_with: Position,
+    start_position: Position,
     /// The number of its processes that died.
     lost_processes: u8,
     /// The cluster has yet to confirm the addresses of the remaining processes.
@@ -116,7 +116,7 @@ impl Member {
         }
     }
 
-    /// An address that no dead process has had.
+    /// A fresh address after each lost process.
     pub(crate) fn addresses(&self, model: &Protocol) -> Addresses {
         let address = format!("p:{}", 1 + self.lost_processes);
         match model.scope.lost_processes {
@@ -192,12 +192,12 @@ impl State {
                 BranchInput::Prepare(prepare)
             }
             Message::Commit { request } => {
-                self.teller(member, transaction, node);
+                self.add_pending_delivery(member, transaction, node);
                 let request_hash = model.names.hash(Some(request));
                 BranchInput::Commit { request_hash }
             }
             Message::Abort { .. } => {
-                self.teller(member, transaction, node);
+                self.add_pending_delivery(member, transaction, node);
                 BranchInput::Abort
             }
             Message::Answered { request, answer } => BranchInput::Answered {
@@ -230,7 +230,7 @@ impl State {
         self.step_branch(model, member, transaction, input, Some(node));
     }
 
-    fn teller(&mut self, member: u8, transaction: u8, node: u8) {
+    fn add_pending_delivery(&mut self, member: u8, transaction: u8, node: u8) {
         let pending_deliveries = self
             .member_mut(member)
             .pending_deliveries
@@ -295,28 +295,34 @@ impl State {
     }
 
     /// The resource manager finishes a piece of work.
-    pub(crate) fn finish(&mut self, model: &Protocol, member: u8, (transaction, work): (u8, Work), end: End) {
+    pub(crate) fn finish(
+        &mut self,
+        model: &Protocol,
+        member: u8,
+        (transaction, work): (u8, Work),
+        end: WorkResult,
+    ) {
         let changed = self.member_mut(member);
         changed.work.remove(&(transaction, work));
         let input = match (work, end) {
-            (Work::Prepare(request), End::Answered(MemberVote::Yes) | End::Tardy) => {
+            (Work::Prepare(request), WorkResult::Answered(MemberVote::Yes) | WorkResult::Tardy) => {
                 changed.holds.insert(transaction);
                 let redo = Bytes::from(vec![request]);
                 BranchInput::Resolved(Resolution::Yes { redo })
             }
-            (Work::Prepare(_), End::Answered(MemberVote::ReadOnly)) => {
+            (Work::Prepare(_), WorkResult::Answered(MemberVote::ReadOnly)) => {
                 BranchInput::Resolved(Resolution::ReadOnly)
             }
-            (Work::Prepare(_), End::Answered(MemberVote::No)) => {
+            (Work::Prepare(_), WorkResult::Answered(MemberVote::No)) => {
                 changed.known_aborts.insert(transaction);
                 let reason = String::new();
                 BranchInput::Resolved(Resolution::No { reason })
             }
-            (Work::Commit(request), End::Applied) => {
+            (Work::Commit(request), WorkResult::Applied) => {
                 self.commit(model, member, transaction, request);
                 BranchInput::Applied
             }
-            (Work::Abort, End::Applied) => {
+            (Work::Abort, WorkResult::Applied) => {
                 changed.holds.remove(&transaction);
                 BranchInput::Applied
             }
@@ -324,11 +330,11 @@ impl State {
                 unreachable!("{work:?} does not end with {end:?}")
             }
         };
-        let now = if end == End::Tardy { DEADLINE } else { NOW };
+        let now = if end == WorkResult::Tardy { DEADLINE } else { NOW };
         self.step_branch_at(model, member, transaction, input, None, now);
     }
 
-    /// Applies the effect, once.
+    /// Applies the effect idempotently.
     fn commit(&mut self, model: &Protocol, member: u8, transaction: u8, request: u8) {
         let changed = self.member_mut(member);
         changed.holds.remove(&transaction);
@@ -346,10 +352,7 @@ impl State {
         match self.facts.decided.get(&transaction).copied() {
             Some(outcome) if outcome.commits(request) => {
                 if model.members_of(request) & (1 << member) == 0 {
-                    self.breaks(
-                        Rule::Atomicity,
-                        "the effect happens at a participant that is no member",
-                    );
+                    self.breaks(Rule::Atomicity, "effect applied at a non-member");
                 }
             }
             Some(_) => self.breaks(Rule::Atomicity, "a transaction without a Commit takes effect"),
@@ -442,7 +445,7 @@ impl State {
         };
         let mut after = Member {
             generation: before.generation,
-            came_up_with: before.came_up_with,
+            start_position: before.start_position,
             lost_processes: before.lost_processes,
             is_unlisted: before.is_unlisted,
             knows_watermark: before.has_closed(),
@@ -471,7 +474,7 @@ impl State {
         let from = self.member(member);
         let position = match from.is_unlisted {
             true => Position(from.disk.len() as u64),
-            false => from.came_up_with,
+            false => from.start_position,
         };
         let generation = from.generation;
         let registration = Registration {
@@ -619,7 +622,7 @@ impl State {
         if let Some(request) = committed.and_then(|outcome| outcome.request)
             && aborts
             && !self.member(member).has_old_copy
-            && self.has_said(member, request, MemberVote::Yes)
+            && self.has_voted(member, request, MemberVote::Yes)
         {
             self.breaks(
                 Rule::Atomicity,
@@ -653,7 +656,7 @@ impl State {
                     changed.work.insert((transaction, Work::Commit(request)));
                     let first = changed.asked_to_commit.insert(transaction);
                     if !first || changed.has_committed(model.names.id(transaction)) {
-                        self.breaks(Rule::Once, "the resource manager is asked to commit twice");
+                        self.breaks(Rule::Once, "duplicate commit call to the resource manager");
                     }
                 }
                 BranchEffect::Abort { .. } => _ = changed.work.insert((transaction, Work::Abort)),
@@ -723,7 +726,7 @@ impl State {
 
     fn inquire(&mut self, model: &Protocol, member: u8, transaction: u8, node: u8) {
         let branch = &self.member(member).branches[&transaction];
-        let promise = branch.in_doubt().expect("only a branch in doubt asks");
+        let promise = branch.in_doubt().expect("only a branch in doubt inquires");
         let request = model.names.number_of_request(promise.request_hash);
         let message = Message::Inquire {
             request: request.expect("a prepared branch has had a Prepare"),
@@ -767,17 +770,17 @@ impl State {
         });
     }
 
-    /// A Yes has a durable record (R3), and a repeated call gets the same answer (R9).
+    /// A Yes has a durable record (R3), and a duplicate Prepare gets the same vote (R9).
     fn check_vote(&mut self, model: &Protocol, member: u8, transaction: u8, request: u8, vote: MemberVote) {
         if vote == MemberVote::Yes && !self.member(member).remembers(model, request) {
             self.breaks(Rule::Promise, "a Yes without a durable promise");
         }
         let aborted = self.commits(model, transaction, request) == Some(false);
-        let promised = self.has_said(member, request, MemberVote::Yes);
+        let promised = self.has_voted(member, request, MemberVote::Yes);
         if promised && vote != MemberVote::Yes && !aborted && !self.member(member).has_old_copy {
             self.breaks(Rule::Once, "member retracted its Yes without an Abort decision");
         }
-        if self.has_said(member, request, MemberVote::ReadOnly) && vote == MemberVote::Yes {
+        if self.has_voted(member, request, MemberVote::ReadOnly) && vote == MemberVote::Yes {
             model.tally.met(StepKind::ReadOnlyThenPromised);
         }
         let before = self.member_mut(member).votes.insert(request, vote);
@@ -788,11 +791,11 @@ impl State {
             (Some(before), vote) => before == vote,
         };
         if !same {
-            self.breaks(Rule::Once, "the same Prepare has two answers");
+            self.breaks(Rule::Once, "a duplicate Prepare got a different vote");
         }
         let of_another = self.member(member).votes.len() > 1 && vote == MemberVote::No;
         if of_another && model.names.requests().any(|other| other != request) {
-            model.tally.met(StepKind::PrepareOfAnother);
+            model.tally.met(StepKind::PrepareMismatch);
         }
     }
 
@@ -803,7 +806,7 @@ impl State {
             None => return self.breaks(Rule::DecideBeforeSpeak, "a Commit or Abort without a decision"),
         };
         let durable = from.has_committed(model.names.id(transaction));
-        let promised = committed.is_some_and(|request| self.has_said(member, request, MemberVote::Yes));
+        let promised = committed.is_some_and(|request| self.has_voted(member, request, MemberVote::Yes));
         if promised && !durable && !from.has_old_copy {
             self.breaks(Rule::Once, "commit acknowledged before sync");
         }
@@ -821,7 +824,7 @@ impl State {
             message: Message::Acknowledged { witness },
         };
         if self.network.contains(&envelope) {
-            model.tally.met(StepKind::AcknowledgedAgain);
+            model.tally.met(StepKind::DuplicateAcknowledgement);
         }
         self.send(envelope);
     }
@@ -832,7 +835,7 @@ impl Member {
     fn start(&self) -> Witness {
         Witness {
             generation: self.generation,
-            position: self.came_up_with,
+            position: self.start_position,
         }
     }
 
@@ -849,7 +852,7 @@ impl Member {
         for (position, record) in (1..).map(Position).zip(&self.disk) {
             state.apply(position, record);
         }
-        self.came_up_with = state.registered_position(Position(self.disk.len() as u64));
+        self.start_position = state.registered_position(Position(self.disk.len() as u64));
         // The random half differs in each generation, also after a start on an old copy.
         let random = before.0 as u32 + 1;
         self.generation = state.generation.next(random);

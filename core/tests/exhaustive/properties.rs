@@ -127,7 +127,7 @@ fn promises_are_held(model: &Protocol, state: &State) -> bool {
         let doubts = model.names.transactions().filter(|one| member.in_doubt(*one));
         let mut said = model.names.requests().filter(|request| {
             let transaction = model.names.transaction_of(*request);
-            state.has_said(number, *request, MemberVote::Yes)
+            state.has_voted(number, *request, MemberVote::Yes)
                 && state.commits(model, transaction, *request) != Some(false)
         });
         let kept = member.has_old_copy || said.all(|request| holds(model.names.transaction_of(request)));

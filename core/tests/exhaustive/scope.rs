@@ -34,7 +34,7 @@ pub(crate) struct Scope {
     /// The number of processes that crash. Another process with the same durable state takes over.
     pub(crate) lost_processes: u8,
     pub(crate) leader: LeaderChange,
-    /// Whether initiators submit requests at any time, also repeatedly.
+    /// Whether initiators submit and retry requests at any time.
     pub(crate) retries: bool,
     /// Whether all requests have the same idempotency key.
     pub(crate) one_key: bool,

@@ -107,7 +107,7 @@ impl State {
     }
 
     /// Whether this member has ever sent such a vote.
-    pub(crate) fn has_said(&self, member: u8, request: u8, wanted: MemberVote) -> bool {
+    pub(crate) fn has_voted(&self, member: u8, request: u8, wanted: MemberVote) -> bool {
         self.network.iter().any(|envelope| {
             let said = matches!(envelope.message, Message::Voted { request: asked, vote, .. }
                 if asked == request && vote == wanted);

@@ -47,7 +47,7 @@ impl Checker {
                 Box::new(tombstone::Tombstone::default()),
                 Box::new(presumed_abort::PresumedAbort),
                 Box::new(takeover::Takeover::default()),
-                Box::new(repetition::Repetition::default()),
+                Box::new(repetition::Idempotence::default()),
                 Box::new(atomicity::Atomicity),
                 Box::new(alarm::Alarm),
             ],

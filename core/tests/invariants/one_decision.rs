@@ -48,7 +48,7 @@ impl Invariant for OneDecision {
                 return Err(format!("record of {name} changed from {before:?} to {record:?}"));
             }
             if !record.unacknowledged.is_subset(&before.unacknowledged) {
-                return Err(format!("an acknowledgement of {name} was taken back"));
+                return Err(format!("an acknowledgement of {name} was lost"));
             }
         }
         if self.last != *now {

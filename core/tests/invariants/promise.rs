@@ -39,7 +39,7 @@ impl Invariant for Promise {
                     (BranchPhase::Committing(_), Some(true))
                     | (BranchPhase::Aborting { .. }, Some(false)) => Ok(()),
                     _ => Err(format!(
-                        "the decision on its request is {commits:?} (Some(true) is Commit)"
+                        "promise ended without the matching decision: committed={commits:?}"
                     )),
                 }
             }

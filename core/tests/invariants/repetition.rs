@@ -9,7 +9,7 @@ use super::{History, Invariant};
 use crate::world::{Address, Envelope, Event, Message, Work, WorkResult};
 
 #[derive(Default)]
-pub(super) struct Repetition {
+pub(super) struct Idempotence {
     /// The vote in this generation of the participant.
     votes: BTreeMap<RequestBranch, Vote>,
     /// Commits requested from the resource manager in this generation of the participant.
@@ -18,7 +18,7 @@ pub(super) struct Repetition {
     committed: BTreeSet<(ParticipantId, TransactionId)>,
 }
 
-impl Invariant for Repetition {
+impl Invariant for Idempotence {
     fn name(&self) -> &'static str {
         "R9 once"
     }
@@ -39,7 +39,7 @@ impl Invariant for Repetition {
                 if first && !history.has_record(at, *id, done) {
                     Ok(())
                 } else {
-                    Err("the resource manager is asked to commit twice".to_owned())
+                    Err("duplicate commit call to the resource manager".to_owned())
                 }
             }
             Event::ResourceFinished {
@@ -70,7 +70,7 @@ impl Invariant for Repetition {
     }
 }
 
-impl Repetition {
+impl Idempotence {
     fn voted(&mut self, history: &History, asked: RequestBranch, vote: &Vote) -> Result<(), String> {
         let aborted = history.commits(asked.1, asked.2) == Some(false);
         let promised = history.said_yes.contains(&asked);
@@ -89,7 +89,9 @@ impl Repetition {
         if same {
             Ok(())
         } else {
-            Err(format!("the same Prepare was answered {before:?} before"))
+            Err(format!(
+                "a duplicate Prepare got a different vote: previous={before:?}"
+            ))
         }
     }
 }
@@ -98,7 +100,7 @@ impl Repetition {
 fn acknowledged(history: &History, at: &ParticipantId, envelope: &Envelope) -> Result<(), String> {
     let id = envelope.transaction;
     let Some(record) = history.decided.get(&id) else {
-        return Err("nothing is decided".to_owned());
+        return Err("acknowledgement without a decision".to_owned());
     };
     let promised = history.said_yes.contains(&(at.clone(), id, record.request_hash));
     let durable = history.has_record(at, id, |record| matches!(record, Record::Committed { .. }));

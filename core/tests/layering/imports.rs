@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cycle_is_found_and_a_line_is_not() {
+    fn a_cycle_is_reported_and_a_chain_is_not() {
         let a = ("log/a.rs", "use super::b::B; pub struct A(B);");
         let c = ("log/c.rs", "pub struct C;");
         let line = ("log/b.rs", "use crate::log::c::C; pub struct B(C);");
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subfolder_that_reaches_upwards_is_found_if_its_container_uses_it() {
+    fn mutual_imports_of_a_subfolder_and_its_parent_are_a_cycle() {
         let lends = ("log/mod.rs", "mod a; pub use a::A; pub const LIMIT: u8 = 1;");
         let uses = (
             "log/mod.rs",
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn tests_may_use_everything() {
+    fn test_modules_are_exempt() {
         let a = (
             "a.rs",
             "pub struct A; #[cfg(test)] mod tests { use super::*; use crate::b::B; }",

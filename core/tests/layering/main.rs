@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The crates of the workspace, each with its allowed dependencies in the workspace.
-const PLACES: [(&str, &[&str]); 25] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 25] = [
     ("unanimo-core", &[]),
     // No dependency on drivers, wire format or disk, so that it compiles in seconds.
     ("unanimo-simulation", &["unanimo-core"]),
@@ -148,16 +148,16 @@ const ADAPTER: &[&str] = &[
 const BROKER: &[&str] = &["local-processes", "unanimo-messages"];
 
 /// Folders of top-level crates, which may use all others.
-const ON_TOP: [&str; 4] = ["examples", "full-stack", "jepsen-style-tests", "bench"];
+const TOP_LEVEL_FOLDERS: [&str; 4] = ["examples", "full-stack", "jepsen-style-tests", "bench"];
 
 /// The external dependencies of `core`. None of them has a clock, IO or randomness.
-const CORE_BUILDS_ON: [&str; 4] = ["bytes", "sha2", "smallvec", "thiserror"];
+const CORE_DEPENDENCIES: [&str; 4] = ["bytes", "sha2", "smallvec", "thiserror"];
 
 /// Types of `std::net` without IO, which addresses use.
 const ADDRESS_TYPES: &str = "use std::net::{IpAddr, Ipv6Addr};";
 
 /// Names that are forbidden in `core`: IO, clocks, and maps without a deterministic order.
-const CORE_NEVER_NAMES: [&str; 17] = [
+const FORBIDDEN_IN_CORE: [&str; 17] = [
     "HashMap",
     "HashSet",
     "Instant",
@@ -178,7 +178,7 @@ const CORE_NEVER_NAMES: [&str; 17] = [
 ];
 
 /// Names that do not describe the content.
-const EMPTY_NAMES: [&str; 7] = ["common", "helper", "helpers", "misc", "shared", "util", "utils"];
+const VAGUE_NAMES: [&str; 7] = ["common", "helper", "helpers", "misc", "shared", "util", "utils"];
 
 /// The only folder that uses openraft.
 const RAFT_FOLDER: &str = "coordinator/src/raft/";
@@ -216,17 +216,17 @@ fn violations(crates: &[Crate]) -> Vec<String> {
 fn wrong_name(one: &Crate) -> Option<String> {
     let last = one.name.rsplit('-').next().unwrap_or(&one.name);
     let folder = one.folder.rsplit('/').next().unwrap_or(&one.folder);
-    let empty = EMPTY_NAMES.contains(&last) || EMPTY_NAMES.contains(&folder);
-    empty.then(|| format!("{}: a crate is named after its purpose", one.name))
+    let empty = VAGUE_NAMES.contains(&last) || VAGUE_NAMES.contains(&folder);
+    empty.then(|| format!("{}: name the crate after its purpose", one.name))
 }
 
 fn wrong_edges(one: &Crate, crates: &[Crate]) -> Vec<String> {
     let top = one.folder.split('/').next().unwrap_or(&one.folder);
-    if ON_TOP.contains(&top) {
+    if TOP_LEVEL_FOLDERS.contains(&top) {
         return Vec::new();
     }
-    let Some((_, allowed)) = PLACES.iter().find(|(name, _)| *name == one.name) else {
-        return vec![format!("{}: give it its place in the layering first", one.name)];
+    let Some((_, allowed)) = ALLOWED_DEPENDENCIES.iter().find(|(name, _)| *name == one.name) else {
+        return vec![format!("{}: add the crate to ALLOWED_DEPENDENCIES", one.name)];
     };
     let ours = |name: &&String| crates.iter().any(|other| other.name == **name);
     let all = one.dependencies.iter().chain(&one.test_dependencies);
@@ -240,7 +240,7 @@ fn impure(core: &Crate) -> Vec<String> {
     let strange = core
         .dependencies
         .iter()
-        .filter(|name| !CORE_BUILDS_ON.contains(&name.as_str()));
+        .filter(|name| !CORE_DEPENDENCIES.contains(&name.as_str()));
     let mut found: Vec<String> = strange
         .map(|name| format!("unanimo-core must not depend on {name}"))
         .collect();
@@ -250,7 +250,7 @@ fn impure(core: &Crate) -> Vec<String> {
         .filter(|(path, _)| path.starts_with("core/src/"))
     {
         let text = text.replace(ADDRESS_TYPES, "");
-        for word in CORE_NEVER_NAMES.iter().filter(|word| names(&text, word)) {
+        for word in FORBIDDEN_IN_CORE.iter().filter(|word| names(&text, word)) {
             found.push(format!("{path} names {word}"));
         }
     }
@@ -399,7 +399,10 @@ fn collect_sources(folder: &Path, into: &mut Vec<PathBuf>) {
 #[test]
 fn the_workspace_is_layered() {
     let crates = workspace();
-    assert!(crates.len() >= PLACES.len(), "the manifests were found");
+    assert!(
+        crates.len() >= ALLOWED_DEPENDENCIES.len(),
+        "the manifests were found"
+    );
     assert!(
         crates.iter().all(|one| !one.sources.is_empty()),
         "the sources were found"
@@ -429,7 +432,7 @@ fn cycles(crates: &[Crate]) -> Vec<(String, String)> {
 }
 
 #[test]
-fn the_modules_of_a_crate_import_each_other_one_way() {
+fn no_crate_has_an_import_cycle() {
     let found = cycles(&workspace());
     assert!(found.is_empty(), "{found:#?}");
 }
@@ -438,7 +441,7 @@ fn the_modules_of_a_crate_import_each_other_one_way() {
 fn a_cycle_is_found() {
     let a = ("journal/src/a.rs", "use crate::b::B; pub struct A(B);");
     let b = ("journal/src/b.rs", "use crate::a::A; pub struct B(A);");
-    let mut journal = made_up("journal", "unanimo-journal", &[], a);
+    let mut journal = fake_crate("journal", "unanimo-journal", &[], a);
     journal.sources.push((b.0.to_owned(), b.1.to_owned()));
     assert_eq!(
         cycles(&[journal]),
@@ -446,7 +449,7 @@ fn a_cycle_is_found() {
     );
 }
 
-fn made_up(folder: &str, name: &str, dependencies: &[&str], source: (&str, &str)) -> Crate {
+fn fake_crate(folder: &str, name: &str, dependencies: &[&str], source: (&str, &str)) -> Crate {
     Crate {
         folder: folder.to_owned(),
         name: name.to_owned(),
@@ -464,17 +467,17 @@ fn every_violation_is_found() {
         "use std::collections::BTreeMap; // a HashMap would not replay",
     );
     let cases = [
-        (made_up("core", "unanimo-core", &["bytes"], fine), None),
+        (fake_crate("core", "unanimo-core", &["bytes"], fine), None),
         (
-            made_up("core", "unanimo-core", &["tokio"], fine),
+            fake_crate("core", "unanimo-core", &["tokio"], fine),
             Some("unanimo-core must not depend on tokio"),
         ),
         (
-            made_up("core", "unanimo-core", &["unanimo-participant"], fine),
+            fake_crate("core", "unanimo-core", &["unanimo-participant"], fine),
             Some("unanimo-core must not depend on unanimo-participant"),
         ),
         (
-            made_up(
+            fake_crate(
                 "core",
                 "unanimo-core",
                 &[],
@@ -483,7 +486,7 @@ fn every_violation_is_found() {
             Some("core/src/values/id.rs names fs"),
         ),
         (
-            made_up(
+            fake_crate(
                 "core",
                 "unanimo-core",
                 &[],
@@ -492,7 +495,7 @@ fn every_violation_is_found() {
             Some("core/src/values/id.rs names Instant"),
         ),
         (
-            made_up(
+            fake_crate(
                 "core",
                 "unanimo-core",
                 &[],
@@ -501,7 +504,7 @@ fn every_violation_is_found() {
             Some("core/src/values/id.rs names HashMap"),
         ),
         (
-            made_up(
+            fake_crate(
                 "coordinator",
                 "unanimo-coordinator",
                 &["unanimo-participant"],
@@ -510,7 +513,7 @@ fn every_violation_is_found() {
             Some("unanimo-coordinator must not depend on unanimo-participant"),
         ),
         (
-            made_up(
+            fake_crate(
                 "participant",
                 "unanimo-participant",
                 &["unanimo-coordinator"],
@@ -519,7 +522,7 @@ fn every_violation_is_found() {
             Some("unanimo-participant must not depend on unanimo-coordinator"),
         ),
         (
-            made_up(
+            fake_crate(
                 "coordinator",
                 "unanimo-coordinator",
                 &[],
@@ -528,7 +531,7 @@ fn every_violation_is_found() {
             None,
         ),
         (
-            made_up(
+            fake_crate(
                 "coordinator",
                 "unanimo-coordinator",
                 &[],
@@ -537,7 +540,7 @@ fn every_violation_is_found() {
             Some("coordinator/src/driver.rs names openraft, which only coordinator/src/raft/ may"),
         ),
         (
-            made_up(
+            fake_crate(
                 "coordinator",
                 "unanimo-coordinator",
                 &[],
@@ -549,11 +552,11 @@ fn every_violation_is_found() {
             None,
         ),
         (
-            made_up("journal", "unanimo-journal", &["openraft"], ("x.rs", "")),
+            fake_crate("journal", "unanimo-journal", &["openraft"], ("x.rs", "")),
             Some("unanimo-journal must not depend on openraft"),
         ),
         (
-            made_up(
+            fake_crate(
                 "examples/a",
                 "a",
                 &["unanimo-coordinator", "unanimo-participant"],
@@ -562,17 +565,17 @@ fn every_violation_is_found() {
             None,
         ),
         (
-            made_up("extra", "unanimo-extra", &[], ("x.rs", "")),
-            Some("unanimo-extra: give it its place in the layering first"),
+            fake_crate("extra", "unanimo-extra", &[], ("x.rs", "")),
+            Some("unanimo-extra: add the crate to ALLOWED_DEPENDENCIES"),
         ),
         (
-            made_up("examples/utils", "bank-utils", &[], ("x.rs", "")),
-            Some("bank-utils: a crate is named after its purpose"),
+            fake_crate("examples/utils", "bank-utils", &[], ("x.rs", "")),
+            Some("bank-utils: name the crate after its purpose"),
         ),
         (
             Crate {
                 untested: vec!["bench/src/main.rs".to_owned()],
-                ..made_up(
+                ..fake_crate(
                     "bench",
                     "bench",
                     &[],
@@ -594,7 +597,7 @@ fn every_violation_is_found() {
                         "#[path = \"../src/a.rs\"]\nmod a;".to_owned(),
                     ),
                 ],
-                ..made_up("bench", "bench", &[], ("x.rs", ""))
+                ..fake_crate("bench", "bench", &[], ("x.rs", ""))
             },
             None,
         ),
@@ -602,8 +605,8 @@ fn every_violation_is_found() {
     for (one, expected) in cases {
         let name = one.name.clone();
         let mut crates = vec![one];
-        for (other, _) in PLACES.iter().filter(|(other, _)| *other != name) {
-            crates.push(made_up(other, other, &[], ("x.rs", "")));
+        for (other, _) in ALLOWED_DEPENDENCIES.iter().filter(|(other, _)| *other != name) {
+            crates.push(fake_crate(other, other, &[], ("x.rs", "")));
         }
         let found = violations(&crates);
         match expected {

@@ -17,7 +17,7 @@ impl Run<'_> {
             if self.unfinished().is_none() {
                 return self.answer_all();
             }
-            self.repeat_unfinished_requests()?;
+            self.retry_unfinished_requests()?;
         }
         Err(format!(
             "no progress after the faults stopped: {}",
@@ -36,7 +36,7 @@ impl Run<'_> {
     }
 
     /// Does the work of the drivers' timers, with `c1` as the leader.
-    fn repeat_unfinished_requests(&mut self) -> Result<(), String> {
+    fn retry_unfinished_requests(&mut self) -> Result<(), String> {
         self.perform(&Action::TakeOver { node: 1 })?;
         for transaction in 1..=self.schedule.transactions.len() as u64 {
             let id = crate::world::transaction(transaction);
@@ -78,7 +78,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// The first part that has not ended.
+    /// Describes the first unfinished participant, branch or transaction.
     fn unfinished(&self) -> Option<String> {
         for (at, participant) in self.world.participants() {
             if participant.presence != Presence::Serving {

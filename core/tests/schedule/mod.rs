@@ -31,9 +31,9 @@ enum Choice {
     Join { which: u8, operation: u8 },
     Commit { which: u8, node: u8 },
     Expire { which: u8, transaction: u8 },
-    Go { which: u16 },
-    Repeat { which: u16 },
-    Lose { which: u16 },
+    Step { which: u16 },
+    Duplicate { which: u16 },
+    Drop { which: u16 },
     CrashParticipant { which: u8, keep: u8 },
     RestartParticipant { which: u8 },
     CrashCoordinator { which: u8 },
@@ -94,9 +94,9 @@ fn choices() -> impl Strategy<Value = Choice> {
         6 => any::<(u8, u8)>().prop_map(|(which, operation)| C::Join { which, operation }),
         3 => any::<(u8, u8)>().prop_map(|(which, node)| C::Commit { which, node }),
         1 => any::<(u8, u8)>().prop_map(|(which, transaction)| C::Expire { which, transaction }),
-        60 => any::<u16>().prop_map(|which| C::Go { which }),
-        5 => any::<u16>().prop_map(|which| C::Repeat { which }),
-        4 => any::<u16>().prop_map(|which| C::Lose { which }),
+        60 => any::<u16>().prop_map(|which| C::Step { which }),
+        5 => any::<u16>().prop_map(|which| C::Duplicate { which }),
+        4 => any::<u16>().prop_map(|which| C::Drop { which }),
         4 => any::<(u8, u8)>().prop_map(|(which, keep)| C::CrashParticipant { which, keep: keep % 3 }),
         6 => any::<u8>().prop_map(|which| C::RestartParticipant { which }),
         3 => any::<u8>().prop_map(|which| C::CrashCoordinator { which }),
@@ -116,7 +116,7 @@ fn choices() -> impl Strategy<Value = Choice> {
 /// A run that broke a rule, or did not end.
 pub(crate) struct FailedRun {
     pub(crate) what: String,
-    /// The actions, as a script that repeats the run.
+    /// The actions, as a script that replays the run.
     pub(crate) script: Vec<String>,
     /// The events.
     pub(crate) events: Vec<String>,
@@ -223,9 +223,9 @@ impl Run<'_> {
                 participant: self.participant(which),
                 transaction: self.transaction(transaction),
             },
-            Choice::Go { which } => Action::Do(Self::pick(&self.world.pending(), which)?),
-            Choice::Repeat { which } => Action::Repeat(Self::pick(&self.messages(), which)?),
-            Choice::Lose { which } => Action::Lose(Self::pick(&self.losable(which), which)?),
+            Choice::Step { which } => Action::Do(Self::pick(&self.world.pending(), which)?),
+            Choice::Duplicate { which } => Action::Repeat(Self::pick(&self.messages(), which)?),
+            Choice::Drop { which } => Action::Lose(Self::pick(&self.losable(which), which)?),
             Choice::CrashParticipant { which, keep } => Action::CrashParticipant {
                 participant: self.writing(which).unwrap_or_else(|| self.participant(which)),
                 keep: keep.into(),

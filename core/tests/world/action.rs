@@ -1,4 +1,4 @@
-//! Actions of scripts and random schedules. Each prints as the command that repeats it, so that the actions of a failing run are a
+//! Actions of scripts and random schedules. Each prints as the command that replays it, so that the actions of a failing run are a
 //! script.
 
 use std::fmt;

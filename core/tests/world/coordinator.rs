@@ -67,7 +67,7 @@ impl Coordinator {
     }
 }
 
-/// The state of a node for the rules. Ids are never too far ahead.
+/// A node as the `coordinator` rules see it. Ids are never too far ahead.
 pub(super) struct Rules<'a> {
     table: &'a DecisionTable,
     running: &'a BTreeMap<TransactionId, RunningTransaction>,
@@ -331,7 +331,7 @@ impl World {
     pub(crate) fn deliver_to_coordinator(&mut self, node: usize, envelope: Envelope) {
         let id = envelope.transaction;
         let Address::Participant(participant) = envelope.from.clone() else {
-            unreachable!("coordinators do not write to each other")
+            unreachable!("coordinators exchange no messages")
         };
         match envelope.message {
             Message::Voted { vote, witness, .. } => {
@@ -515,7 +515,7 @@ impl World {
         let coordinator = self.coordinator(node);
         let running = &coordinator.running[&id];
         let TransactionPhase::Preparing { deadline, .. } = running.transaction.phase() else {
-            unreachable!("only a transaction that collects votes asks for them")
+            unreachable!("Prepare sent outside the voting phase")
         };
         let message = Message::Prepare {
             members: running.transaction.members().clone(),
