@@ -2,7 +2,7 @@
 //!
 //! Any coordinator node may act as leader at any time, even two at the same time. One decision table models Raft: a proposal is applied
 //! later, or lost with its leader. A crash of a participant may lose the end of its journal, and the holds of its resource manager. The
-//! network is a multiset of messages, which may be delivered in any order, repeated, lost or delayed. Each step needs an [`Action`].
+//! network is a multiset of messages, which may be delivered in any order, duplicated, lost or delayed. Each step needs an [`Action`].
 //! [`World::pending`] lists the steps that [`Action::Do`] can select.
 //!
 //! [`World::events`] has all events, for transcripts and invariants.
@@ -50,7 +50,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// A world in which every node runs, without events.
+    /// A world with every node running and no events.
     pub(crate) fn new(coordinators: usize, participants: usize) -> Self {
         #[cfg(feature = "mutants")]
         plant_selected();
@@ -92,7 +92,7 @@ impl World {
         &self.participants
     }
 
-    /// Does one action. An error says why it is impossible; then no node, message or proposal has changed.
+    /// Performs one action. An impossible action returns the reason, and changes no node, message or proposal.
     pub(crate) fn perform(&mut self, action: &Action) -> Result<(), String> {
         self.check(action)?;
         self.happened(Event::Performed(action.to_string()));
@@ -225,7 +225,9 @@ impl World {
             | Action::Read { node, .. }
             | Action::TakeOver { node }
             | Action::CrashCoordinator { node } => (self.coordinator(*node).up, "the node is down"),
-            Action::RestartCoordinator { node } => (!self.coordinator(*node).up, "the node runs"),
+            Action::RestartCoordinator { node } => {
+                (!self.coordinator(*node).up, "the node is already running")
+            }
             Action::Ask { participant, .. }
             | Action::TickParticipant { participant, .. }
             | Action::SendWatermark { participant }
@@ -233,14 +235,15 @@ impl World {
             | Action::Expire { participant, .. }
             | Action::Register { participant, .. } => (
                 presence(participant) == Presence::Serving,
-                "the participant does not serve",
+                "the participant is not serving",
             ),
             Action::CrashParticipant { participant, .. } => {
                 (presence(participant) != Presence::Down, "the participant is down")
             }
-            Action::RestartParticipant { participant } | Action::FallBack { participant, .. } => {
-                (presence(participant) == Presence::Down, "the participant runs")
-            }
+            Action::RestartParticipant { participant } | Action::FallBack { participant, .. } => (
+                presence(participant) == Presence::Down,
+                "the participant is already running",
+            ),
             Action::Do(_)
             | Action::Repeat(_)
             | Action::Lose(_)

@@ -21,13 +21,13 @@ use super::resource::{Resource, Work, WorkResult};
 use super::time::INQUIRY_AFTER;
 
 /// How long joined work is held without a promise.
-const JOINED_TIME: Duration = Duration::from_millis(1000);
+const JOIN_TIMEOUT: Duration = Duration::from_millis(1000);
 
 /// Whether a participant accepts messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Presence {
     Down,
-    /// It has restarted, but the record of its start is not durable, so it sends no messages.
+    /// The participant has restarted, and sends no messages until its start record is durable.
     Recovering,
     Serving,
 }
@@ -171,7 +171,7 @@ impl World {
         let request = JoinRequest {
             cluster: cluster(),
             operation: Operation::new(operation.to_owned().into_bytes()),
-            deadline: self.participant(at).now.after(JOINED_TIME),
+            deadline: self.participant(at).now.after(JOIN_TIMEOUT),
         };
         self.step_branch(at, id, BranchInput::Join(request), None, None);
     }
@@ -183,7 +183,7 @@ impl World {
         }
     }
 
-    /// The in-doubt timer of the branch fires, and it inquires at this node.
+    /// The in-doubt timer fires, and the branch inquires at this node.
     pub(crate) fn ask(&mut self, at: &ParticipantId, id: TransactionId, node: usize) {
         let node_run = self.coordinator(node).node_run;
         self.step_branch(at, id, BranchInput::TimerFired, None, Some(node_run));
@@ -200,7 +200,9 @@ impl World {
         });
         let input = match finished {
             WorkResult::Resolved(resolution) => BranchInput::Resolved(resolution),
-            WorkResult::Committed | WorkResult::CommittedBefore | WorkResult::LetGo => BranchInput::Applied,
+            WorkResult::Committed | WorkResult::CommittedBefore | WorkResult::Released => {
+                BranchInput::Applied
+            }
         };
         self.step_branch(at, id, input, None, None);
     }
@@ -239,7 +241,7 @@ impl World {
         });
     }
 
-    /// The disk is replaced by an old copy.
+    /// Restores the journal from a stale backup.
     pub(crate) fn restore_old_copy(&mut self, at: &ParticipantId, records: usize) {
         self.participant_mut(at).journal.restore_old_copy(records);
         let records = self.participant(at).journal.durable().to_vec();
@@ -423,9 +425,9 @@ impl World {
                     self.reply_vote(at, id, caller, vote);
                 }
                 BranchEffect::Acknowledge => {
-                    let witness = self.reaches(at);
-                    for teller in std::mem::take(&mut self.entry(at, id).waiting_decisions) {
-                        self.reply(at, teller.address, id, Message::Acknowledged { witness });
+                    let witness = self.acknowledgement_witness(at);
+                    for caller in std::mem::take(&mut self.entry(at, id).waiting_decisions) {
+                        self.reply(at, caller.address, id, Message::Acknowledged { witness });
                     }
                 }
                 BranchEffect::Inquire => self.inquire(at, id, inquire_at),
@@ -452,9 +454,9 @@ impl World {
     }
 
     fn inquire(&mut self, at: &ParticipantId, id: TransactionId, inquire_at: Option<NodeRun>) {
-        let node_run = inquire_at.expect("only the timer makes a branch ask");
+        let node_run = inquire_at.expect("only the timer triggers an inquiry");
         let promise = self.entry(at, id).branch.in_doubt().cloned();
-        let promise = promise.expect("only a branch in doubt asks");
+        let promise = promise.expect("only a branch in doubt inquires");
         let message = Message::Inquire {
             members: promise.members,
             request_hash: promise.request_hash,
@@ -476,8 +478,8 @@ impl World {
         self.reply(at, caller.address, id, message);
     }
 
-    /// The witness of an acknowledgement. An unregistered participant acknowledges without a witness, so that scripts need not register it.
-    fn reaches(&self, at: &ParticipantId) -> Option<Witness> {
+    /// An unregistered participant acknowledges without a witness, so that scripts need not register it.
+    fn acknowledgement_witness(&self, at: &ParticipantId) -> Option<Witness> {
         let participant = self.participant(at);
         let (generation, durable) = (participant.start.generation, participant.journal.durable());
         let is_registered = durable.contains(&Record::Registered {

@@ -8,8 +8,8 @@ use super::event::{Event, command_line};
 use super::message::{Address, Envelope};
 use super::participant::Presence;
 
-/// A pending step, in the order in which `run` prefers them: messages first, the table last. Messages and proposals are in the
-/// order of their age, and so is the work of one participant.
+/// A pending step, in the order in which `run` prefers them: messages first, the table last. Messages, proposals and the work
+/// of one participant are each ordered oldest first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Place {
     Message(usize),
@@ -40,7 +40,7 @@ impl World {
             !world.held.iter().any(|words| text.contains(words))
         };
         while let Some(place) = self.places().into_iter().find(|place| free(self, place)) {
-            self.happen(place);
+            self.run_step(place);
         }
     }
 
@@ -75,7 +75,7 @@ impl World {
         }
     }
 
-    fn happen(&mut self, place: Place) {
+    fn run_step(&mut self, place: Place) {
         match place {
             Place::Message(place) => {
                 let envelope = self.network.remove(place);
@@ -108,14 +108,14 @@ impl World {
         })
     }
 
-    /// The oldest pending step that contains these words happens.
+    /// Runs the oldest pending step that contains these words.
     pub(super) fn do_oldest(&mut self, words: &str) -> Result<(), String> {
         let place = self.find(words)?;
-        self.happen(place);
+        self.run_step(place);
         Ok(())
     }
 
-    /// The message is delivered, and stays in flight.
+    /// Delivers a duplicate: the message stays in flight.
     pub(super) fn repeat(&mut self, words: &str) -> Result<(), String> {
         match self.find(words)? {
             Place::Message(place) => {

@@ -57,7 +57,7 @@ pub(crate) enum WorkResult {
     Committed,
     /// The effect had been applied before; nothing was changed.
     CommittedBefore,
-    LetGo,
+    Released,
 }
 
 impl fmt::Display for WorkResult {
@@ -72,7 +72,7 @@ impl fmt::Display for WorkResult {
             }
             Self::Committed => f.write_str("done"),
             Self::CommittedBefore => f.write_str("was done before"),
-            Self::LetGo => f.write_str("holds nothing"),
+            Self::Released => f.write_str("holds nothing"),
         }
     }
 }
@@ -141,7 +141,7 @@ impl Resource {
             }
             Work::Abort(transaction) => {
                 self.holds.remove(transaction);
-                WorkResult::LetGo
+                WorkResult::Released
             }
         };
         (work, finished)

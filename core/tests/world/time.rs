@@ -18,7 +18,7 @@ const WINDOW: Duration = Duration::from_secs(1);
 pub(super) const INQUIRY_AFTER: Duration = Duration::from_millis(500);
 
 impl World {
-    /// Time passes by the monotonic clock of a leader. It reads the wall clocks of the nodes that are up, and advances the cluster time.
+    /// Advances a leader's monotonic clock. The leader reads the wall clocks of the nodes that are up, and advances the cluster time.
     pub(crate) fn tick_coordinator(&mut self, node: usize, elapsed: Duration) {
         let others = self
             .coordinators
@@ -42,7 +42,7 @@ impl World {
         }
     }
 
-    /// Time passes by the monotonic clock of a participant, and the branches that are due inquire at this node.
+    /// Advances a participant's monotonic clock. The branches that are due inquire at this node.
     pub(crate) fn tick_participant(&mut self, at: &ParticipantId, elapsed: Duration, node: usize) {
         let participant = self.participant_mut(at);
         participant.uptime += elapsed;
