@@ -1,7 +1,7 @@
 """Containers without an engine: Linux namespaces, and overlays over this machine's own file system.
 
 They need root, and namespaces of their own: `unshare --mount --net --pid --fork --mount-proc`. All processes, mounts and
-networks end with these. The folders of containers are in memory.
+networks end with these namespaces. The folders of containers are in memory.
 """
 
 import os
@@ -102,11 +102,11 @@ class Node:
 
     def until(self, what, condition):
         """Polls until the condition holds. Fails if the main process exits or the deadline passes."""
-        # A cluster forms in a second. A disk may stall, and other tests run beside this one.
+        # A cluster forms in a second. A disk may stall, and other tests run concurrently.
         deadline = time.monotonic() + 120
         while not condition():
-            assert self.main.poll() is None, f"{self.host.names}: the main process has ended"
-            assert time.monotonic() < deadline, f"{self.host.names}: {what} did not happen in time"
+            assert self.main.poll() is None, f"{self.host.names}: the main process exited"
+            assert time.monotonic() < deadline, f"{self.host.names}: timed out waiting for {what}"
             time.sleep(0.1)
 
 
@@ -125,7 +125,7 @@ class Container(Node):
         return super().inside(["setpriv", *user, "--", *words], folder)
 
     def start(self, words):
-        """Starts the main process. Its output is that of this process."""
+        """Starts the main process. It inherits stdout and stderr."""
         self.main = subprocess.Popen(self.inside(words), env=self.environment, stdin=subprocess.DEVNULL)
 
 

@@ -76,7 +76,7 @@ def compose(programs):
     operator, _ = project.container("operator")
     status = [*project.services["operator"]["entrypoint"], "status", "node-1:7101"]
     container.until("the cluster", lambda: is_formed(operator, status))
-    # As editors save a file.
+    # Saves by rename, as editors do.
     (folder / "new.toml").write_text((folder / "node.toml").read_text() + "# changed\n")
     (folder / "new.toml").rename(folder / "node.toml")
     for node, _ in nodes.values():
@@ -85,7 +85,7 @@ def compose(programs):
 
 
 def restore_compose(project, nodes, status):
-    """The steps in README.md: all volumes of nodes are lost, and node-1 becomes the first one of another cluster."""
+    """The steps in README.md: all volumes of nodes are lost, and node-1 becomes the first node of another cluster."""
     operator, _ = project.container("operator", ["backups:/var/lib/unanimo"])
     backup = [*project.services["operator"]["entrypoint"], "backup", "/var/lib/unanimo/demo.backup"]
     nodes[0].until("a backup", lambda: operator.run([*backup, "--node", "node-1:7101"])[0] == 0)
@@ -211,7 +211,7 @@ def debian(programs):
             machine = Machine(Layers(installed.changes), host, hosts.values())
             machine.boot("unanimo.service")
             machines.append(machine)
-            machine.until("the wait for a configuration", lambda: "ConditionPathExists" in machine.log())
+            machine.until("the unit's condition check", lambda: "ConditionPathExists" in machine.log())
             configure(machine, node, certificates / f"node-{node}")
         probe = ["bash", "-c", (DEPLOY / "image/probe").read_text(), "probe", "readyz"]
         status = ["unanimo", "--certificates", "/etc/unanimo/certificates", "status"]

@@ -1,4 +1,4 @@
-"""The image that a Dockerfile makes, with this machine's own system in the place of the base image."""
+"""The image that a Dockerfile makes, with this machine's root file system as the base image."""
 
 import json
 import pathlib
@@ -9,7 +9,7 @@ from containers import Layers
 
 
 class Image:
-    """Carries out the last stage. The first one has left its files in the folder `built`, or in this machine's system."""
+    """Runs the last stage. The build stage's files are in the folder `built`, or in this machine's system."""
 
     def __init__(self, dockerfile, context, built):
         self.user, self.entrypoint, self.command, self.health = "0:0", [], [], []
@@ -31,7 +31,7 @@ class Image:
                 case "EXPOSE":
                     pass
                 case _:
-                    raise ValueError(f"{dockerfile}: this test does not know {instruction}")
+                    raise ValueError(f"{dockerfile}: unsupported instruction {instruction}")
         self.changes = layers.changes
 
     @staticmethod
@@ -47,7 +47,7 @@ class Image:
 
 
 def last_stage(text):
-    """Its instructions after FROM, each with the rest of its line."""
+    """The instructions after the last FROM, each with the rest of its line."""
     lines = [line for line in text.splitlines() if line and not line.startswith("#")]
     instructions = [line.split(None, 1) for line in "\n".join(lines).replace("\\\n", "").splitlines()]
     start = max(place for place, (name, _) in enumerate(instructions) if name == "FROM")

@@ -7,7 +7,7 @@ from containers import WORK, Container, Host, Layers, own
 
 
 class Pods:
-    """`objects` are those of the manifests. `secrets` has the folder of each Secret."""
+    """`objects` are the parsed manifests. `secrets` has the folder of each Secret."""
 
     def __init__(self, objects, secrets, image):
         (stateful_set,) = [found for found in objects if found["kind"] == "StatefulSet"]

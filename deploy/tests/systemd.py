@@ -47,7 +47,7 @@ class Machine(Node):
     environment = Node.environment | {"SYSTEMD_IGNORE_CHROOT": "1"}
 
     def inside(self, words, folder="/"):
-        # systemd obeys only processes that it sees.
+        # systemd accepts commands only from processes visible in its PID namespace.
         processes = f"--pid=/proc/{self.main.pid}/ns/pid_for_children"
         return [NSENTER, processes, *super().inside(words, folder)]
 
