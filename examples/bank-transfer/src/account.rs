@@ -33,7 +33,7 @@ impl BankName {
     pub fn participant(self) -> ParticipantId {
         match ParticipantId::new(&format!("bank-{}", self.as_str())) {
             Ok(participant) => participant,
-            Err(error) => unreachable!("both names are allowed: {error}"),
+            Err(error) => unreachable!("both bank names are valid: {error}"),
         }
     }
 }

@@ -26,7 +26,7 @@ pub(crate) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One bank. A clone is another handle.
 ///
-/// A commit writes the balances and the ledger entry in one batch: a repeated commit finds the entry and changes nothing, and a
+/// A commit writes the balances and the ledger entry in one batch: a duplicate commit finds the entry and changes nothing, and a
 /// crash leaves both or neither.
 ///
 /// Holds of prepared transactions and locks of prepared audits are in memory only; at recovery they are restored from the
@@ -53,7 +53,7 @@ struct Promises {
 }
 
 /// The result of an attempt to take holds.
-enum Promise {
+enum HoldAttempt {
     Answered(Preparation),
     /// An audit holds the lock, or has announced a cut before the start of this transaction.
     BlockedByAudit,
@@ -163,14 +163,14 @@ impl Bank {
             // Subscribed before the check, so that no release is missed.
             let audit_ended = self.audit_ended.notified();
             match self.promise(transaction, operation)? {
-                Promise::Answered(answer) => return Ok(answer),
-                Promise::Unsettled(refusal) if waited_for_disk => return Ok(refused(&refusal)),
-                Promise::Unsettled(_) => {
+                HoldAttempt::Answered(answer) => return Ok(answer),
+                HoldAttempt::Unsettled(refusal) if waited_for_disk => return Ok(refused(&refusal)),
+                HoldAttempt::Unsettled(_) => {
                     self.checkpointer.wait_durable().await?;
                     waited_for_disk = true;
                     continue;
                 }
-                Promise::BlockedByAudit => {}
+                HoldAttempt::BlockedByAudit => {}
             }
             let until = *deadline.get_or_insert_with(|| Instant::now() + TRANSFER_TIMEOUT);
             if timeout_at(until, audit_ended).await.is_err() {
@@ -180,21 +180,21 @@ impl Bank {
     }
 
     /// Checks an operation, and takes its holds if it can be applied.
-    fn promise(&self, transaction: TransactionId, operation: Operation) -> Result<Promise, BankError> {
+    fn promise(&self, transaction: TransactionId, operation: Operation) -> Result<HoldAttempt, BankError> {
         let mut promises = self.promises();
         self.check_new(transaction)?;
         if promises.audits.has_to_wait(transaction) {
-            return Ok(Promise::BlockedByAudit);
+            return Ok(HoldAttempt::BlockedByAudit);
         }
         let promised = promises
             .holds
             .promise(transaction, operation, |account| self.own_balance(account))?;
         Ok(match promised {
-            Ok(()) => Promise::Answered(Preparation::Yes {
+            Ok(()) => HoldAttempt::Answered(Preparation::Yes {
                 redo: Redo::Move(operation).encode(),
             }),
-            Err(refusal) if promises.holds.are_settled(operation) => Promise::Answered(refused(&refusal)),
-            Err(refusal) => Promise::Unsettled(refusal),
+            Err(refusal) if promises.holds.are_settled(operation) => HoldAttempt::Answered(refused(&refusal)),
+            Err(refusal) => HoldAttempt::Unsettled(refusal),
         })
     }
 

@@ -46,7 +46,7 @@ pub enum BankFilesError {
     #[error("cannot read the journal: {0}")]
     Record(#[from] UnreadableRecord),
     /// The journal was truncated, so prepared branches may be missing.
-    #[error("the journal does not go back to the first start of the bank")]
+    #[error("the journal is truncated: the bank's first start is missing")]
     Shortened,
 }
 

@@ -69,7 +69,7 @@ impl Holds {
         operation: Operation,
         balance: impl Fn(AccountId) -> Result<Option<Cents>, E>,
     ) -> Result<Result<(), Refusal>, E> {
-        // A repeated prepare replaces its earlier holds.
+        // A retried prepare replaces its earlier holds.
         self.release(transaction);
         let needed = operation.amount();
         for account in operation.accounts() {
@@ -263,7 +263,7 @@ mod tests {
         assert_eq!(promise(&mut holds, 2, debit(40), cents(100)), Ok(()));
         holds.release(tx(1));
         assert_eq!(promise(&mut holds, 3, debit(60), cents(100)), Ok(()));
-        // A repeated prepare takes no second hold.
+        // A retried prepare takes no second hold.
         assert_eq!(promise(&mut holds, 3, debit(60), cents(100)), Ok(()));
     }
 
