@@ -60,7 +60,7 @@ async fn called_at(cluster: &TestCluster, name: &str) -> Option<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unspecified_host_is_the_one_that_the_registration_comes_from() {
+async fn an_unspecified_host_defaults_to_the_source_address() {
     let cluster = TestCluster::start(3).await;
     for place in 0..3 {
         let name = format!("at-{place}");
@@ -80,7 +80,7 @@ async fn an_unspecified_host_is_the_one_that_the_registration_comes_from() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_addresses_are_registered_and_added() {
+async fn malformed_participant_and_node_addresses_are_refused() {
     let cluster = TestCluster::start(1).await;
     for address in ["127.0.0.1", "127.0.0.1:0", "https://127.0.0.1:7200", "::1:7200"] {
         let refused = register_from(&cluster, 0, "127.0.0.1", ("a", address)).await;
@@ -191,7 +191,7 @@ async fn many_participants_are_reported_in_pages_and_omitted_between_nodes() {
 
 /// Initiators consider `UnknownParticipant` final, but a later leader may know the participant.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_without_a_majority_calls_no_participant_unknown() {
+async fn a_leader_without_a_quorum_reports_no_unknown_participant() {
     let mut cluster = TestCluster::start_with_short_elections().await;
     let stranger = TestParticipant::start_unregistered("stranger").await;
     let leader = cluster.leader().await;

@@ -123,7 +123,7 @@ async fn a_commit_is_kept_beyond_the_window_for_an_unreachable_member() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_from_between_a_yes_and_its_acknowledged_commit_is_refused() {
+async fn a_stale_journal_that_lacks_an_acknowledged_commit_is_refused() {
     let cluster = TestCluster::start(3).await;
     let a = TestParticipant::start(&cluster, "a").await;
     a.change(|a| a.acknowledges_at = Some(9));
@@ -193,7 +193,7 @@ async fn a_clock_that_jumps_by_a_day_closes_no_id_and_refuses_none() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_id_far_ahead_of_its_time_is_refused() {
+async fn an_id_far_in_the_future_is_refused() {
     let cluster = TestCluster::start_with(3, "").await;
     let a = TestParticipant::start(&cluster, "a").await;
     let now = new_transaction().timestamp();

@@ -28,7 +28,7 @@ async fn no_log_error_or_metric_shows_a_key_or_an_operation() {
         connector.channel(&node.address).unwrap()
     };
     let mut operator = AdminClient::new(connect("operator/alice"));
-    eventually("it leads", async || {
+    eventually("the node leads", async || {
         let status = operator.get_status(v1::GetStatusRequest::default()).await;
         status.ok()?.into_inner().ready.then_some(())
     })

@@ -31,7 +31,7 @@ async fn submit(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_is_remembered_for_the_window_however_slow_the_clock_of_its_client_is() {
+async fn a_key_is_retained_for_the_window_despite_a_slow_client_clock() {
     const WINDOW: Duration = Duration::from_secs(8);
     let cluster = TestCluster::start_with(3, "[retention]\nwindow_seconds = 8\n").await;
     let bank = TestParticipant::start(&cluster, "bank").await;
@@ -78,7 +78,7 @@ async fn a_key_is_remembered_for_the_window_however_slow_the_clock_of_its_client
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_nodes_use_the_window_of_the_cluster_whatever_their_files_say() {
+async fn the_replicated_window_overrides_node_configuration() {
     let mut cluster = TestCluster::stopped(3, "[retention]\nwindow_seconds = 60\n");
     cluster.start_node(0);
     cluster.start_node(1);
@@ -184,7 +184,7 @@ async fn a_participant_is_removed_when_no_decision_waits_for_it() {
     let refused = remove().await.unwrap_err();
     assert!(refused.message().contains("has yet to acknowledge"), "{refused}");
     gone.change(|gone| gone.acknowledges = true);
-    eventually("it is removed", async || {
+    eventually("the participant is removed", async || {
         let removed = remove().await;
         let error = removed
             .err()
@@ -193,7 +193,7 @@ async fn a_participant_is_removed_when_no_decision_waits_for_it() {
     })
     .await;
     for place in 0..3 {
-        eventually("no node lists it", async || {
+        eventually("no node lists the participant", async || {
             cluster.status(place).await.participants.is_empty().then_some(())
         })
         .await;
@@ -207,7 +207,7 @@ async fn a_participant_is_removed_when_no_decision_waits_for_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_lost_cluster_decided_is_not_presumed_aborted() {
+async fn a_lost_clusters_transaction_is_not_presumed_aborted() {
     let cluster = TestCluster::start_with(3, "[retention]\nwindow_seconds = 3\n").await;
     let bank = TestParticipant::start(&cluster, "bank").await;
     let begun = new_transaction().timestamp().before(Duration::from_secs(86_400));
@@ -253,7 +253,7 @@ async fn what_a_lost_cluster_decided_is_not_presumed_aborted() {
     assert!(matches!(inquire().await, Answer::Aborted(_)));
     accept(&"1".repeat(32)).await.unwrap();
     let Answer::Refused(refused) = inquire().await else {
-        panic!("it may have committed in the lost cluster");
+        panic!("the transaction may have committed in the lost cluster");
     };
     assert!(
         refused.message.contains("before this cluster formed"),

@@ -24,10 +24,10 @@ struct Process {
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
-    /// Its connections break, and new ones are refused.
-    Dies,
-    /// Its connections stay open, and nothing answers.
-    Hangs,
+    /// The process's connections break, and new ones are refused.
+    Crash,
+    /// The process keeps its connections open, but does not reply.
+    Hang,
 }
 
 impl Process {
@@ -46,7 +46,7 @@ impl Process {
     /// The process handles no message after this.
     fn inject(&mut self, fault: Fault) {
         match fault {
-            Fault::Dies => {
+            Fault::Crash => {
                 let Some(runtime) = self.runtime.take() else {
                     return;
                 };
@@ -54,7 +54,7 @@ impl Process {
                 let dying = thread::spawn(move || runtime.shutdown_timeout(Duration::from_secs(60)));
                 dying.join().unwrap();
             }
-            Fault::Hangs => {
+            Fault::Hang => {
                 let (hangs, ends) = mpsc::channel();
                 let (begun, begins) = mpsc::channel();
                 self.hangs = Some(hangs);
@@ -73,7 +73,7 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         self.hangs = None;
-        self.inject(Fault::Dies);
+        self.inject(Fault::Crash);
     }
 }
 
@@ -108,7 +108,7 @@ impl Service {
     }
 
     /// The processes that have received the message.
-    fn that_received(&self, message: &ReceivedMessage) -> Vec<usize> {
+    fn receivers_of(&self, message: &ReceivedMessage) -> Vec<usize> {
         let mut places: Vec<usize> = (0..self.processes.len()).collect();
         places.retain(|place| self.processes[*place].participant.received().contains(message));
         places
@@ -117,7 +117,7 @@ impl Service {
     /// The first process other than `except` that receives the message.
     async fn until_received(&self, message: &ReceivedMessage, except: Option<usize>) -> usize {
         eventually(&format!("{} receives {message:?}", self.name), async || {
-            let mut received = self.that_received(message).into_iter();
+            let mut received = self.receivers_of(message).into_iter();
             received.find(|place| Some(*place) != except)
         })
         .await
@@ -181,10 +181,10 @@ fn submit(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_vote_is_requested_from_another_process_if_the_first_one_dies_or_hangs() {
+async fn prepare_fails_over_if_a_process_dies_or_hangs() {
     let cluster = TestCluster::start(1).await;
     let stock = TestParticipant::start(&cluster, "stock").await;
-    for fault in [Fault::Dies, Fault::Hangs] {
+    for fault in [Fault::Crash, Fault::Hang] {
         without_backoff(async || {
             let mut orders = Service::start(&cluster).await;
             orders.change(|process| process.vote = None);
@@ -205,14 +205,14 @@ async fn a_vote_is_requested_from_another_process_if_the_first_one_dies_or_hangs
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_decision_is_delivered_to_another_process_if_the_one_that_promised_dies_or_hangs() {
+async fn delivery_fails_over_if_the_process_that_promised_dies_or_hangs() {
     let cluster = TestCluster::start(1).await;
     let stock = TestParticipant::start(&cluster, "stock").await;
     for (fault, commits) in [
-        (Fault::Dies, true),
-        (Fault::Dies, false),
-        (Fault::Hangs, true),
-        (Fault::Hangs, false),
+        (Fault::Crash, true),
+        (Fault::Crash, false),
+        (Fault::Hang, true),
+        (Fault::Hang, false),
     ] {
         without_backoff(async || {
             stock.change(|stock| stock.vote = None);
@@ -279,7 +279,7 @@ async fn an_address_that_refuses_connections_gets_no_calls_until_it_answers() {
         })
         .await;
         let back = Process::start(&orders.name, &absent).await;
-        eventually("a call to the process that is there now", async || {
+        eventually("a call to the new process", async || {
             transact().await;
             (!back.participant.received().is_empty()).then_some(())
         })
@@ -298,11 +298,11 @@ async fn transactions_wait_for_a_service_without_any_process() {
     let stock = TestParticipant::start(&cluster, "stock").await;
     let mut orders = Service::start(&cluster).await;
     for process in &mut orders.processes {
-        process.inject(Fault::Dies);
+        process.inject(Fault::Crash);
     }
     let submitted = submit(&cluster, new_transaction(), [orders.member(), &stock]);
     let (outcome, _back) = tokio::join!(submitted, async {
-        eventually("the outage shows", async || {
+        eventually("the status reports the outage", async || {
             let known = status_of(&cluster, &orders.name).await;
             (known.health() == Health::Unavailable).then_some(())
         })
@@ -314,7 +314,7 @@ async fn transactions_wait_for_a_service_without_any_process() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unusable_and_late_lists_of_addresses_are_refused() {
+async fn invalid_and_stale_address_lists_are_refused() {
     let cluster = TestCluster::start(1).await;
     let many = (1..=65).map(|port| format!("10.0.0.1:{port}")).collect();
     let cases: [(Vec<String>, &str); 3] = [

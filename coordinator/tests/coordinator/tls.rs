@@ -64,7 +64,7 @@ async fn use_keys_while_plain_text_is_accepted(
     let plain = TcpConnector::default().channel(&cluster.address(0)).unwrap();
     let unowned = submit_with_key(&plain, "invoice 1", to).await;
     let owned = submit_with_key(billing, "invoice 2", to).await;
-    // Processes of one client change to TLS one after the other.
+    // The processes of a client migrate to TLS one at a time.
     assert_eq!(submit_with_key(billing, "invoice 1", to).await, unowned);
     assert_eq!(submit_with_key(&plain, "invoice 2", to).await, owned);
     [unowned, owned]
@@ -215,7 +215,7 @@ async fn participants_are_called_with_renewed_certificates_although_connections_
 }
 
 #[tokio::test]
-async fn a_node_with_the_certificate_of_another_does_not_start() {
+async fn a_node_with_a_foreign_certificate_does_not_start() {
     let authority = Authority::new("authority");
     let cluster = TestCluster::stopped(1, "");
     for role in ["node/2", "operator/alice"] {

@@ -14,7 +14,7 @@ use crate::process::Node;
 const TRACE: u128 = 0x0af7_6519_16cd_43dd_8448_eb21_1c80_319c;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_exports_spans_as_the_environment_says_and_the_last_ones_when_it_stops() {
+async fn span_export_follows_the_environment_and_flushes_at_shutdown() {
     let (collector, endpoint) = Collector::start().await;
     // The node exports nothing before it stops.
     let environment = format!(

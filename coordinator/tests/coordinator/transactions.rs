@@ -82,7 +82,7 @@ async fn until_audited(cluster: &TestCluster, command: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_missing_vote_is_named_and_an_operator_may_abort_before_it_comes() {
+async fn a_missing_vote_is_reported_and_an_operator_may_abort() {
     let cluster = TestCluster::start(3).await;
     let (a, b) = (
         TestParticipant::start(&cluster, "a").await,
@@ -215,7 +215,7 @@ async fn a_branch_that_waits_for_an_operator_is_named_and_settled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_operator_ends_the_delivery_of_an_abort_to_a_participant_that_is_gone_but_not_of_a_commit() {
+async fn an_operator_settles_an_undelivered_abort_but_not_a_commit() {
     let cluster = TestCluster::start(1).await;
     let a = TestParticipant::start(&cluster, "a").await;
     let gone = TestParticipant::down(&cluster, "gone").await;
@@ -235,7 +235,7 @@ async fn an_operator_ends_the_delivery_of_an_abort_to_a_participant_that_is_gone
     })
     .await;
     until_cause(&operator, aborted, "ended").await;
-    eventually("the end of the task that delivers it", async || {
+    eventually("the end of the delivery task", async || {
         let status = cluster.poll_status(0).await?;
         (status.completing == 0).then_some(())
     })
@@ -271,7 +271,7 @@ async fn a_list_names_only_the_members_that_have_not_acknowledged() {
         (known["waits_for"] == json!(["away"]) && !is_open_at_a).then_some(())
     })
     .await;
-    eventually("the same in the list of decisions", async || {
+    eventually("the acknowledgement in the list of decisions", async || {
         let decided = operator.decided_transactions(None, None, 10).await.ok()?.json();
         let decided: Value = serde_json::from_str(&decided).unwrap();
         (decided["waits_for"] == json!(["away"])).then_some(())
@@ -280,7 +280,7 @@ async fn a_list_names_only_the_members_that_have_not_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_has_acknowledged_is_removed_while_another_one_is_away() {
+async fn a_member_that_acknowledged_is_removed_while_another_is_unreachable() {
     let mut cluster = TestCluster::start(3).await;
     let (gone, away) = (
         TestParticipant::start(&cluster, "gone").await,
@@ -307,7 +307,7 @@ async fn a_member_that_has_acknowledged_is_removed_while_another_one_is_away() {
         Err(error) => error.to_string().contains("is not registered").then_some(()),
     })
     .await;
-    // The next leader repeats deliveries whose acknowledgement is not recorded, and cannot reach a removed participant.
+    // The next leader redelivers decisions whose acknowledgement is not recorded, and cannot reach a removed participant.
     let leader = cluster.leader().await;
     cluster.stop_node(leader).await;
     away.change(|away| away.acknowledges = true);
@@ -338,7 +338,7 @@ async fn commands_that_decide_or_end_a_transaction_need_a_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_participants_say_cannot_control_a_terminal() {
+async fn participant_text_cannot_inject_terminal_escapes() {
     let cluster = TestCluster::start(1).await;
     let (a, b) = (
         TestParticipant::start(&cluster, "a").await,
@@ -369,7 +369,7 @@ async fn what_participants_say_cannot_control_a_terminal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn why_reports_through_a_follower_what_only_the_leader_knows() {
+async fn why_reports_the_leaders_state_through_a_follower() {
     let cluster = TestCluster::start(3).await;
     let a = TestParticipant::start(&cluster, "a").await;
     a.change(|a| a.sets_aside = true);
@@ -390,7 +390,7 @@ async fn why_reports_through_a_follower_what_only_the_leader_knows() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_majority_a_node_names_what_it_knows() {
+async fn without_a_quorum_a_node_reports_its_local_state() {
     let mut cluster = TestCluster::start_with_short_elections().await;
     let (a, b) = (
         TestParticipant::start(&cluster, "a").await,

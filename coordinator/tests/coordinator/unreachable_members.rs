@@ -71,13 +71,13 @@ async fn until_committed(participant: &TestParticipant, skipped: usize, transact
 }
 
 /// Lets the participant acknowledge. Returns how many Commits it has received before.
-fn come_back(participant: &TestParticipant) -> usize {
+fn resume_acknowledging(participant: &TestParticipant) -> usize {
     let heard = commits(participant).len();
     participant.change(|participant| participant.acknowledges = true);
     heard
 }
 
-async fn until_nothing_is_left(cluster: &TestCluster) {
+async fn until_all_acknowledged(cluster: &TestCluster) {
     eventually("all members have acknowledged", async || {
         cluster
             .poll_status(0)
@@ -88,8 +88,8 @@ async fn until_nothing_is_left(cluster: &TestCluster) {
 }
 
 /// Retries a scenario until it reports no duplicate delivery to a reachable member. A stall of the disk may lose an
-/// acknowledgement, and then the coordinator repeats the delivery.
-async fn without_second_deliveries(mut scenario: impl AsyncFnMut() -> usize) {
+/// acknowledgement, and then the coordinator redelivers the decision.
+async fn without_redeliveries(mut scenario: impl AsyncFnMut() -> usize) {
     let mut attempts = Attempts::start();
     loop {
         let repeated = scenario().await;
@@ -101,10 +101,10 @@ async fn without_second_deliveries(mut scenario: impl AsyncFnMut() -> usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn thousands_of_commits_cost_an_unreachable_member_a_few_calls_and_reach_it_soon_after() {
+async fn an_unreachable_member_gets_few_calls_and_its_backlog_drains_quickly() {
     // The periodic sweep alone would take longer: it redelivers a part of the decisions every two seconds.
     let limit = Duration::from_secs(20);
-    without_second_deliveries(async || undisturbed(limit, deliver_after_an_outage).await).await;
+    without_redeliveries(async || undisturbed(limit, deliver_after_an_outage).await).await;
 }
 
 /// Returns how long a member needs to receive all decisions after its outage, and how many decisions the other member received twice.
@@ -126,9 +126,9 @@ async fn deliver_after_an_outage() -> (Duration, usize) {
     let most = 6.0 + 64.0 + 3.0 * seconds;
     assert!((calls as f64) < most, "{calls} calls in {seconds} s");
     let back = Instant::now();
-    until_committed(&b, come_back(&b), &transactions).await;
+    until_committed(&b, resume_acknowledging(&b), &transactions).await;
     let took = back.elapsed();
-    until_nothing_is_left(&cluster).await;
+    until_all_acknowledged(&cluster).await;
     (took, commits(&a).len() - transactions.len())
 }
 
@@ -144,9 +144,9 @@ async fn a_member_that_stays_unreachable_delays_no_other() {
     away.change(|away| away.acknowledges = false);
     let first = commit(&cluster, 1400, &[&gone]).await;
     let second = commit(&cluster, 400, &[&away]).await;
-    until_committed(&away, come_back(&away), &second).await;
-    until_committed(&gone, come_back(&gone), &first).await;
-    until_nothing_is_left(&cluster).await;
+    until_committed(&away, resume_acknowledging(&away), &second).await;
+    until_committed(&gone, resume_acknowledging(&gone), &first).await;
+    until_all_acknowledged(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -161,15 +161,15 @@ async fn decisions_for_an_unreachable_member_do_not_delay_others_after_a_restart
     commit(&cluster, 8, &[&gone]).await;
     let transactions = commit(&cluster, 4, &[&back]).await;
     cluster.stop_node(0).await;
-    let heard = come_back(&back);
+    let heard = resume_acknowledging(&back);
     cluster.start_node(0);
     until_committed(&back, heard, &transactions).await;
 }
 
 /// R14: a decision above the limit waits in the table, and is later delivered to the unreachable member only.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unreachable_member_causes_no_second_delivery_to_others() {
-    without_second_deliveries(deliver_beyond_the_limit).await;
+async fn an_unreachable_member_causes_no_redelivery_to_others() {
+    without_redeliveries(deliver_beyond_the_limit).await;
 }
 
 /// Returns how many decisions the reachable member received twice.
@@ -198,6 +198,6 @@ async fn deliver_beyond_the_limit() -> usize {
     for transaction in &all {
         b.until_received(&ReceivedMessage::commit(*transaction)).await;
     }
-    until_nothing_is_left(&cluster).await;
+    until_all_acknowledged(&cluster).await;
     commits(&a).len() - all.len()
 }

@@ -23,7 +23,7 @@ async fn outcome_at(
     reply.unwrap().into_inner().known.unwrap()
 }
 
-/// After a longer stall the coordinator repeats calls to participants, or another leader does.
+/// After a longer stall the leader or its successor retries calls to participants.
 const STALL: Duration = Duration::from_secs(2);
 
 /// What the participant has received about a transaction.
@@ -104,7 +104,7 @@ async fn one_no_aborts_the_others_with_its_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_abort_says_whether_the_same_request_may_succeed_later() {
+async fn an_abort_reports_whether_the_request_may_succeed_later() {
     let cluster = TestCluster::start(1).await;
     let a = TestParticipant::start(&cluster, "a").await;
     let mut client = cluster.coordinator(0).await;
