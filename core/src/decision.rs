@@ -98,7 +98,7 @@ impl fmt::Display for AbortReason {
 /// Why a message correctly had no effect (R9). Drivers count these.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum IgnoreReason {
-    /// The member's vote has arrived before.
+    /// A duplicate of the member's vote.
     RepeatedVote,
     /// A vote after the decision was proposed.
     LateVote,
@@ -106,19 +106,19 @@ pub enum IgnoreReason {
     NotAMember,
     /// A timer that fired after its phase had ended.
     LateTimer,
-    /// A repeated or unexpected acknowledgement.
+    /// A duplicate or unexpected acknowledgement.
     RepeatedAcknowledgement,
     /// A request to abort while a decision is being proposed. The caller gets that decision.
     AlreadyDeciding,
-    /// The decision has arrived before.
+    /// A duplicate of the decision.
     RepeatedDecision,
     /// An answer to an inquiry, after the coordinator has delivered the decision.
     LateAnswer,
     /// The table rejected votes of a decision that is no longer pending.
     LateSupersession,
-    /// A repeated Prepare while the branch works on the first. Both get the same vote.
+    /// A duplicate Prepare while the branch works on the first. Both get the same vote.
     AlreadyPreparing,
-    /// A repeated decision while the branch applies it. Both get the same acknowledgement.
+    /// A redelivered decision while the branch applies it. Both get the same acknowledgement.
     AlreadyApplying,
     /// A completion for an earlier phase of the branch.
     LateCompletion,
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_a_busy_or_absent_member_prevented_may_succeed_later() {
+    fn only_transient_aborts_may_succeed_later() {
         let voted_no = |reason: &str| AbortReason::VotedNo {
             participant: "bank".parse().unwrap(),
             reason: reason.to_owned(),

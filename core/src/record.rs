@@ -68,7 +68,7 @@ pub enum Record {
     Aborted {
         /// The transaction whose branch aborted.
         transaction: TransactionId,
-        /// The reason, for a repeated Prepare.
+        /// The reason, for a duplicate Prepare.
         reason: String,
     },
 }

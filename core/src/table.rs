@@ -218,8 +218,8 @@ fn acknowledge<V: View>(
             }
         }
         if record.unacknowledged.len() < before {
-            let at_once = mutants::is_on(Mutant::M13);
-            changes.push(if at_once || may_be_forgotten(view, transaction, &record)? {
+            let early = mutants::is_on(Mutant::M13);
+            changes.push(if early || may_be_forgotten(view, transaction, &record)? {
                 // The record was kept only for these acknowledgements.
                 Change::Forgotten(transaction)
             } else {
@@ -229,7 +229,10 @@ fn acknowledge<V: View>(
     }
     // The cluster cannot redeliver a decision that it has forgotten, so it must refuse the registration of an older copy of the
     // participant's data (R7).
-    for (participant, witness) in witnesses.iter().filter(|(who, _)| acknowledged.contains(*who)) {
+    for (participant, witness) in witnesses
+        .iter()
+        .filter(|(member, _)| acknowledged.contains(*member))
+    {
         changes.extend(raise_witness(view, participant, *witness)?);
     }
     Ok((changes, CommandResult::Acknowledged))

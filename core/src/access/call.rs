@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_is_one_call_or_none() {
+    fn a_path_maps_to_at_most_one_call() {
         for call in Call::ALL {
             let path = call.path();
             let is_method = !path.ends_with(['/', '.']);

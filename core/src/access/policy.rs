@@ -142,7 +142,7 @@ impl Call {
         if self.access(role.kind()) == Access::Always || *role == Role::Node(node) {
             return Ok(());
         }
-        let remedy = "a node changes nothing but its own address".to_owned();
+        let remedy = "a node may change only its own address".to_owned();
         Err(self.forbidden(role, format!("node/{node} or operator"), remedy))
     }
 

@@ -83,7 +83,7 @@ impl Principal {
         &self.cluster
     }
 
-    /// What the certificate's holder acts as.
+    /// The role of the certificate's holder.
     pub fn role(&self) -> &Role {
         &self.role
     }

@@ -29,7 +29,7 @@ pub enum Role {
 pub enum MayUse {
     /// Every participant of the cluster.
     All,
-    /// Only these.
+    /// Only the listed participants.
     Only(Members),
 }
 

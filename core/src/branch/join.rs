@@ -114,16 +114,16 @@ pub(super) fn resolved(
             return release(transaction, done.unwrap_or(Work::Read), &reason, reply);
         }
         (Resolution::NoWithHolds { reason, redo }, _) => {
-            let told = smallvec![BranchEffect::TellJoiner(refused(&reason))];
-            return release(transaction, Work::Held { redo }, &reason, told);
+            let reply = smallvec![BranchEffect::TellJoiner(refused(&reason))];
+            return release(transaction, Work::Held { redo }, &reason, reply);
         }
         (Resolution::Promised { promise, .. }, _) => {
-            let told = smallvec![BranchEffect::TellJoiner(refused(COMMITTING))];
-            return (Phase::Prepared(promise), told);
+            let reply = smallvec![BranchEffect::TellJoiner(refused(COMMITTING))];
+            return (Phase::Prepared(promise), reply);
         }
         (Resolution::Committed { request_hash }, _) => {
-            let told = smallvec![BranchEffect::TellJoiner(refused(COMMITTING))];
-            return (Phase::Finished(super::Finish::Committed { request_hash }), told);
+            let reply = smallvec![BranchEffect::TellJoiner(refused(COMMITTING))];
+            return (Phase::Finished(super::Finish::Committed { request_hash }), reply);
         }
     };
     if now >= request.deadline {
@@ -147,7 +147,7 @@ pub(super) fn resolved_interrupted(
     let work = match resolution {
         Resolution::Yes { redo } | Resolution::NoWithHolds { redo, .. } => Work::Held { redo },
         Resolution::ReadOnly | Resolution::No { .. } => done.unwrap_or(Work::Read),
-        // Only a decision releases a promise (R3). If an Abort interrupted the operation, the coordinator repeats the Abort.
+        // Only a decision releases a promise (R3). If an Abort interrupted the operation, the coordinator redelivers the Abort.
         Resolution::Promised { promise, .. } => return (Phase::Prepared(promise), BranchEffects::new()),
         Resolution::Committed { request_hash } => {
             return (
@@ -237,7 +237,7 @@ mod tests {
     use crate::Operation;
 
     #[test]
-    fn an_operation_that_comes_too_late_releases_the_work_before_it() {
+    fn a_join_after_its_deadline_releases_earlier_work() {
         let time = Timestamp::from_unix_ms;
         let redo = Bytes::from_static(b"redo");
         let phase = Phase::Joined {

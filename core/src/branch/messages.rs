@@ -134,7 +134,7 @@ pub enum BranchInput {
     },
     /// The resource manager has applied the decision durably.
     Applied,
-    /// The branch has been in doubt for a while.
+    /// The inquiry timer of a branch in doubt has fired.
     TimerFired,
 }
 

@@ -53,9 +53,9 @@ pub enum Phase {
     },
     /// Work is held until a vote is requested or the deadline passes.
     Joined {
-        /// What the operations so far have left held.
+        /// The work of the operations so far.
         work: Work,
-        /// When it is released, by this participant's clock.
+        /// When the work is released, by this participant's clock.
         deadline: Timestamp,
     },
     /// The resource manager works on an operation that will be rolled back.

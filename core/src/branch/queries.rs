@@ -4,17 +4,17 @@ use super::{Branch, BranchInput, Finish, Phase, PrepareRequest};
 use crate::{PromiseState, Timestamp};
 
 impl Branch {
-    /// Whether it has begun and not finished. The number of such branches is limited (R14).
+    /// Whether the branch has begun and not finished. The number of such branches is limited (R14).
     pub fn is_in_flight(&self) -> bool {
         !matches!(self.phase, Phase::Unknown | Phase::Finished(_))
     }
 
-    /// Whether it has ended.
+    /// Whether the branch has ended.
     pub fn is_finished(&self) -> bool {
         matches!(self.phase, Phase::Finished(_))
     }
 
-    /// Whether it has ended without effects or a record. It exists in memory only.
+    /// Whether the branch has ended without effects or a record. Such a branch exists in memory only.
     pub fn is_read_only(&self) -> bool {
         matches!(self.phase, Phase::Finished(Finish::ReadOnly { .. }))
     }

@@ -10,7 +10,7 @@ use crate::table::{AUDIT_TRAIL_LENGTH, AuditId};
 const SKEW: Duration = Duration::from_secs(60);
 
 /// Assigns timestamps to the entries of the audit trail at the leader. They are informational; no rule depends on them. Cluster time is
-/// unsuitable, because it lags long after an outage.
+/// unsuitable, because it lags for a long time after an outage.
 #[derive(Clone, Debug, Default)]
 pub struct AuditClock {
     /// The latest entries that got a timestamp. Some may not be recorded yet.
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_dated_once_and_in_order() {
+    fn timestamps_are_idempotent_and_ordered() {
         let (recorded, mut clock) = (
             BTreeSet::from([id(100_500, 1), id(900_000, 2)]),
             AuditClock::default(),

@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn one_clock_of_three_moves_nothing_and_a_minority_says_nothing() {
+    fn the_median_ignores_one_wrong_clock_and_needs_a_majority() {
         let day = 86_400_000;
         for wrong in [0, 5 * day - day, 5 * day + day, u64::MAX] {
             let medians = clocks(5 * day, &[wrong, 5 * day], 3).medians();
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn the_clusters_time_hardly_runs_faster_than_time_passes() {
+    fn cluster_time_is_monotonic_and_its_rate_is_bounded() {
         let cases = [
             (at(500_000), at(501_000), SECOND, at(501_000)),
             // All clocks jump forward.
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_first_time_that_may_yet_be_recorded_is_not_overtaken_by_clocks_that_jump() {
+    fn a_clock_jump_does_not_overtake_a_pending_initial_time() {
         let mut clock = ClusterClock::default();
         let mut first = |term, shown, now| {
             clock.lead(term, now);
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_id_has_the_time_of_a_clock_that_can_be_right() {
+    fn a_new_ids_timestamp_is_clamped_to_plausible_times() {
         let horizon = Horizon {
             time: at(100_000),
             ..Horizon::default()

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_minute_has_ten_failures_and_the_next_one_names_the_rest() {
+    fn failures_above_ten_a_minute_are_only_counted() {
         let mut quota = FailureQuota::default();
         let mut take = |second| quota.take(Duration::from_secs(second));
         for second in 100..110 {

@@ -143,7 +143,7 @@ fn an_abort_of_an_inactive_transaction_is_recorded_for_every_request() {
 }
 
 #[test]
-fn an_operator_aborts_only_what_a_leader_runs() {
+fn an_operator_aborts_only_active_transactions() {
     let mut node = TestNode::default();
     let abort = |node: &TestNode, freshness| abort_voting(node, id(5), freshness);
     assert_eq!(abort(&node, Freshness::Applied), Ok(AbortVotingStep::ReadBarrier));
@@ -231,7 +231,7 @@ fn an_undecided_transaction_is_adopted_after_a_read_barrier_and_a_closed_one_was
 }
 
 #[test]
-fn a_vote_counts_if_it_is_of_the_registered_generation() {
+fn votes_of_other_generations_are_fenced() {
     let members = request("x").members().clone();
     let node = TestNode::with_members(&members);
     let member = members.first().unwrap();

@@ -136,7 +136,7 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     #[test]
-    fn a_branch_inquires_after_a_while_and_a_recovered_one_immediately() {
+    fn a_branch_inquires_after_a_delay_and_a_recovered_one_immediately() {
         let transaction = |n| TransactionId::new(Timestamp::from_unix_ms(n), 0);
         let mut schedule = InquirySchedule::new(MS * 500);
         schedule.prepared(transaction(1), Timestamp::from_unix_ms(7), MS * 1000);

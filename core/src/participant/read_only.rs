@@ -9,7 +9,7 @@ use crate::{Timestamp, TransactionId};
 /// its message may be late.
 const MARGIN: Duration = Duration::from_secs(10);
 
-/// The read-only branches that stay in memory, so that a new leader that repeats a Prepare gets the same vote (R6). These branches have no
+/// The read-only branches that stay in memory, so that a new leader that retries a Prepare gets the same vote (R6). These branches have no
 /// journal record.
 #[derive(Clone, Debug, Default)]
 pub struct ReadOnlyBranches {

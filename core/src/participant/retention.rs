@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_is_needed_until_its_id_is_closed() {
+    fn an_end_record_is_kept_until_its_id_is_closed() {
         let mut index = RetentionIndex::new(ENDS_PER_EXTENT);
         assert_eq!(index.first_needed(transaction(1)), None);
         // The highest id of the first extent is in its middle.
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bookmark_names_the_oldest_promises_and_reads_on_from_the_others() {
+    fn a_bookmark_lists_the_oldest_promises_and_replay_scans_the_rest() {
         let mut index = RetentionIndex::new(ENDS_PER_EXTENT);
         assert!(index.covered_part().is_none());
         let open = MAX_BOOKMARK_PROMISES as u64 + 5;

@@ -18,7 +18,7 @@ pub struct Watermark(Option<TransactionId>);
 pub enum Raise {
     /// The watermark has risen.
     Raised,
-    /// The received watermark is late or repeated.
+    /// The received watermark is stale or a duplicate.
     Late,
     /// The received watermark lies too far ahead, and is ignored.
     Implausible,
@@ -31,9 +31,9 @@ pub enum Admission {
     Step,
     /// Acknowledge the input. Nothing is left to do, and nothing is recorded.
     Acknowledge,
-    /// Refuse it: the transaction is closed, so it may have been committed and forgotten.
+    /// Refuse the input: the transaction is closed, so it may have been committed and forgotten.
     Expired,
-    /// Refuse it: the id lies more than [`MAX_AHEAD`] ahead.
+    /// Refuse the input: the id lies more than [`MAX_AHEAD`] ahead.
     Premature,
 }
 
@@ -95,8 +95,8 @@ impl Watermark {
             // No tombstone is needed: if the Abort has overtaken a Prepare, the participant refuses that Prepare by its id alone.
             (Age::Closed | Age::FarAhead, BranchInput::Abort) => Admission::Acknowledge,
             // A Commit implies a promise, and a promise is kept until its end is recorded (R1, R3). So a branch that is unknown and closed
-            // was committed and forgotten. If the participant learnt the decision from an inquiry, the coordinator repeats the Commit until
-            // it is acknowledged.
+            // was committed and forgotten. If the participant learnt the decision from an inquiry, the coordinator redelivers the Commit
+            // until it is acknowledged.
             (Age::Closed, BranchInput::Commit { .. }) if is_forgotten() => Admission::Acknowledge,
             // Any other Commit claims a promise that was never given, and the branch refuses it (R9). The other inputs record nothing
             // about an unknown branch.
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn it_only_rises_and_not_far_ahead_of_the_clock() {
+    fn the_watermark_is_monotonic_and_ignores_far_future_ids() {
         let mut watermark = Watermark::default();
         for (received, raise, below) in [
             (None, Raise::Late, None),

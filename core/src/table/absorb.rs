@@ -27,8 +27,10 @@ impl Command {
         else {
             return false;
         };
-        let generations = witnesses.iter().map(|(who, witness)| (who, witness.generation));
-        let later_generations = later.iter().map(|(who, witness)| (who, witness.generation));
+        let generations = witnesses
+            .iter()
+            .map(|(member, witness)| (member, witness.generation));
+        let later_generations = later.iter().map(|(member, witness)| (member, witness.generation));
         let fits = transactions.len() + more.len() <= MAX_TRANSACTIONS;
         if participants != same || !generations.eq(later_generations) || !fits {
             return false;
@@ -114,10 +116,10 @@ mod tests {
             one_by_one.apply(&second);
             let mut merged = first;
             assert!(merged.absorb(&second));
-            let mut at_once = decided();
-            at_once.apply(&merged);
-            assert_eq!(at_once, one_by_one);
-            assert_ne!(at_once, decided(), "the command has an effect");
+            let mut batched = decided();
+            batched.apply(&merged);
+            assert_eq!(batched, one_by_one);
+            assert_ne!(batched, decided(), "the command has an effect");
         }
     }
 

@@ -44,7 +44,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_entries_of_each_outcome_are_kept_in_whatever_order_they_come() {
+    fn the_newest_entries_of_each_outcome_are_kept_regardless_of_arrival_order() {
         let length = AUDIT_TRAIL_LENGTH as u64;
         let mut table = DecisionTable::new();
         table.apply(&Command::Audit(entry(7, None)));

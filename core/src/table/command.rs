@@ -121,11 +121,11 @@ pub enum CommandResult {
     Acknowledged,
     /// The horizon has reached at least the proposed one.
     Advanced,
-    /// The table has forgotten those of the transactions that were eligible.
+    /// The table has forgotten the eligible transactions.
     Forgotten,
     /// The binding of the key: the proposed or an earlier one.
     Bound(Binding),
-    /// The table has released those of the keys that were eligible.
+    /// The table has released the eligible keys.
     Released,
     /// The participant is registered.
     Registered,

@@ -110,7 +110,7 @@ mod tests {
     use crate::{Decision, Members, ParticipantId, RequestHash, Timestamp, TransactionId};
 
     #[test]
-    fn after_its_data_is_lost_a_participant_promises_nothing_and_never_registers() {
+    fn a_participant_with_lost_data_is_fenced_permanently() {
         let bank: ParticipantId = "bank".parse().unwrap();
         let register = |table: &mut DecisionTable, registration| {
             let participant = bank.clone();
@@ -129,7 +129,7 @@ mod tests {
         let mut table = DecisionTable::new();
         assert_eq!(register(&mut table, start(3, 100)), CommandResult::Registered);
         for _ in 0..2 {
-            // The command may be repeated.
+            // The command is idempotent.
             assert_eq!(
                 register(&mut table, Registration::of_lost()),
                 CommandResult::Registered

@@ -76,7 +76,7 @@ mod tests {
             while table.apply(&revoke(next)) == CommandResult::Revoked {
                 next += 1;
             }
-            // A repeated revocation does not count against the limit.
+            // A duplicate revocation does not count against the limit.
             assert_eq!(table.apply(&revoke(0)), CommandResult::Revoked);
             next - first
         };

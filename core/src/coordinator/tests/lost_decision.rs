@@ -37,7 +37,7 @@ impl TestNode {
 }
 
 #[test]
-fn what_a_lost_cluster_may_have_committed_is_aborted_only_if_no_member_has() {
+fn an_abort_after_a_cluster_loss_needs_proof_that_no_member_committed() {
     let members = request("x").members().clone();
     let (a, b): (ParticipantId, ParticipantId) = ("a".parse().unwrap(), "b".parse().unwrap());
     let mut node = TestNode::beginning(&members);
@@ -65,25 +65,25 @@ fn what_a_lost_cluster_may_have_committed_is_aborted_only_if_no_member_has() {
     let late = Decision::Abort(AbortReason::DeadlinePassed {
         missing: Members::from([a.clone()]),
     });
-    let (nobody, promised) = (Members::new(), Members::from([a.clone()]));
-    assert_eq!(check(&node, id(5), late.clone(), &nobody), Ok(()));
+    let (no_members, promised) = (Members::new(), Members::from([a.clone()]));
+    assert_eq!(check(&node, id(5), late.clone(), &no_members), Ok(()));
     node.replace_lost();
     let refused = Err(Refusal::Lost { transaction: id(5) });
-    assert_eq!(check(&node, id(5), Decision::Commit, &nobody), Ok(()));
-    assert_eq!(check(&node, id(5), no.clone(), &nobody), refused);
+    assert_eq!(check(&node, id(5), Decision::Commit, &no_members), Ok(()));
+    assert_eq!(check(&node, id(5), no.clone(), &no_members), refused);
     assert_eq!(check(&node, id(5), no.clone(), &promised), Ok(()));
     assert_eq!(check(&node, id(5), late.clone(), &promised), refused);
     // This transaction began in the new cluster.
     assert_eq!(
-        check(&node, TransactionId::new(NOW, 8), late.clone(), &nobody),
+        check(&node, TransactionId::new(NOW, 8), late.clone(), &no_members),
         Ok(())
     );
     node.decide(id(5), request("x").hash(), Decision::Commit);
-    assert_eq!(check(&node, id(5), late, &nobody), Ok(()));
+    assert_eq!(check(&node, id(5), late, &no_members), Ok(()));
 }
 
 #[test]
-fn an_operator_does_not_abort_what_a_lost_cluster_may_have_committed() {
+fn an_operator_cannot_abort_voting_on_a_lost_clusters_transaction() {
     let mut node = TestNode::beginning(request("x").members());
     node.active.push(id(5));
     let abort = |node: &TestNode, freshness| abort_voting(node, id(5), freshness);
@@ -100,7 +100,7 @@ fn an_operator_does_not_abort_what_a_lost_cluster_may_have_committed() {
 }
 
 #[test]
-fn an_operator_decides_for_the_members_in_doubt_what_a_lost_cluster_may_have_decided() {
+fn an_operator_resolves_a_lost_clusters_transaction_for_members_in_doubt() {
     let [a, b, c] = ["a", "b", "c"].map(|name| name.parse::<ParticipantId>().unwrap());
     let inquired = |operation, members: [&ParticipantId; 2], in_doubt: &ParticipantId| InquiredRequest {
         request_hash: request(operation).hash(),
@@ -153,7 +153,7 @@ fn an_operator_decides_for_the_members_in_doubt_what_a_lost_cluster_may_have_dec
 
 /// Two requests under one id, of which the lost cluster may have committed either.
 #[test]
-fn a_decision_after_a_restore_says_nothing_about_another_request() {
+fn a_decision_after_a_restore_does_not_apply_to_another_request() {
     let (ours, other) = (request("x"), request("y"));
     let mut node = TestNode::beginning(ours.members());
     let no = Decision::Abort(AbortReason::Requested);
@@ -168,7 +168,7 @@ fn a_decision_after_a_restore_says_nothing_about_another_request() {
 
 /// Members that know of an abort vote No, and never inquire.
 #[test]
-fn a_no_decides_what_a_lost_cluster_may_have_decided_once_all_have_voted() {
+fn after_a_cluster_loss_a_no_waits_for_all_votes_or_the_deadline() {
     let names = ["a", "b", "c"].map(|name| name.parse::<ParticipantId>().unwrap());
     let [a, b, c] = names.clone();
     let begin = || {
@@ -207,7 +207,7 @@ fn a_no_decides_what_a_lost_cluster_may_have_decided_once_all_have_voted() {
 }
 
 #[test]
-fn the_members_decide_what_a_lost_cluster_may_have_decided() {
+fn member_reports_decide_a_lost_clusters_transaction() {
     let yes = |promise| Some((Vote::Yes, promise));
     let (old, in_doubt, committed) = (
         yes(None),
@@ -306,7 +306,7 @@ fn a_cluster_that_replaces_a_lost_one_closes_nothing_for_a_retention_window() {
 
 /// An operator may restore a folder long before its node starts, while the lost cluster still runs.
 #[test]
-fn a_restored_cluster_may_have_lost_all_that_began_before_its_first_start() {
+fn a_restored_cluster_may_have_lost_any_id_older_than_its_first_start() {
     let window = Duration::from_secs(100);
     let restored = Settings {
         level: Level::HIGHEST,
