@@ -12,7 +12,7 @@
 //!
 //! Promises:
 //!
-//! * What `propose` has confirmed survives any crash, as long as a majority keeps its disks.
+//! * A command that `propose` has confirmed survives any crash, as long as a majority keeps its disks.
 //! * Only [`ProposeError::NotLeader`], [`ProposeError::Busy`] and [`ProposeError::TooLarge`] are definite. After any other
 //!   error the commands may have been applied, or may still be.
 //! * A leader never resumes its term after a restart, because it would assign log positions twice. `raft_config` refuses

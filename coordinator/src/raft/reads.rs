@@ -1,4 +1,4 @@
-//! Reads of the local decision table. They show what this node has applied.
+//! Reads of the local decision table. They see only the entries that this node has applied.
 //!
 //! An error means that the table, and with it the replica, has failed.
 

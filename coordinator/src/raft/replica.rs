@@ -226,7 +226,7 @@ impl Replica {
         }
     }
 
-    /// Confirms that this node still leads in `term`, so that what followers confirmed in that term still holds.
+    /// Confirms that this node still leads in `term`, so that the followers' acknowledgements from that term are still valid.
     ///
     /// # Errors
     ///

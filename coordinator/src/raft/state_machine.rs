@@ -74,7 +74,7 @@ impl StateMachine {
         failure: NodeFailure,
     ) -> Result<Self, StartError> {
         if table.get(INSTALLING)?.is_some() {
-            tracing::warn!("the installation of a snapshot was interrupted; repeating it");
+            tracing::warn!("the installation of a snapshot was interrupted; restarting it");
             install::wipe(&*table)?;
         }
         let applied = table
@@ -205,7 +205,7 @@ impl<'a> ApplyBatch<'a> {
     ) -> Result<(), ReadTableError> {
         let (outcome, membership) = match &entry.payload {
             EntryPayload::Blank => (Vec::new(), None),
-            EntryPayload::Normal(commands) => (self.carry_out(commands)?, None),
+            EntryPayload::Normal(commands) => (self.apply_commands(commands)?, None),
             EntryPayload::Membership(membership) => (Vec::new(), Some(membership)),
         };
         self.state.advance(entry, membership);
@@ -216,7 +216,7 @@ impl<'a> ApplyBatch<'a> {
         Ok(())
     }
 
-    fn carry_out(&mut self, commands: &Commands) -> Result<Vec<CommandResult>, ReadTableError> {
+    fn apply_commands(&mut self, commands: &Commands) -> Result<Vec<CommandResult>, ReadTableError> {
         let mut outcome = Vec::new();
         for command in decode_commands(commands.0.clone())? {
             let command = unaffected_by_clock(command);

@@ -37,7 +37,7 @@ pub(super) struct Storage {
 }
 
 impl Storage {
-    /// Opens everything; blocks on the disk. Log records become durable only once the writer runs.
+    /// Opens log, table and snapshots; blocks on the disk. Log records become durable only once the writer runs.
     pub(super) fn open(options: &ReplicaOptions, parts: ReplicaParts) -> Result<(Self, Writer), StartError> {
         check_limits(&parts)?;
         let failure = NodeFailure::new();
@@ -93,7 +93,7 @@ impl Storage {
         })
     }
 
-    /// Checks that log, table and snapshot fit together. A crash may have left them at different positions.
+    /// Checks that log, table and snapshot are consistent. A crash may have left them at different positions.
     fn reconcile(&self) -> Result<(), StartError> {
         let (purged, last) = self.log.bounds();
         let applied = self.machine.applied().last_applied;
@@ -107,7 +107,7 @@ impl Storage {
             });
         }
         // A node saves the leader's vote before it accepts its entries. So a last vote of an earlier term than an applied entry
-        // means that the log is an old copy, which lacks later votes.
+        // means that the log is a stale copy, which lacks later votes.
         let reached = applied.max(self.snapshots.last_log_id());
         if let Some(reached) = reached {
             let (entry_term, vote_term) = (

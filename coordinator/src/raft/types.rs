@@ -151,7 +151,7 @@ pub(crate) struct ReplicaStatus {
     pub(crate) nodes: Vec<NodeStatus>,
     /// Every node that was ever a member, as of the last applied entry.
     pub(crate) known_nodes: Vec<NodeId>,
-    /// Whether a membership change is between its two steps. If that lasts, the change was interrupted, and the next change
+    /// Whether a membership change is between its two steps. If this state persists, the change was interrupted, and the next change
     /// finishes it.
     pub(crate) changing: bool,
     /// Time since a majority last confirmed this leader. Known on the leader only.

@@ -123,15 +123,15 @@ impl AccessLayer {
     }
 }
 
-/// Warns once that a node with plain text lets callers bypass the roles.
+/// Warns once that a node that accepts plain text lets callers bypass the roles.
 fn warn_of_open_node(node: &Peer) {
     static WARNED: Once = Once::new();
     WARNED.call_once(|| {
         let node = name(node.principal());
         tracing::warn!(
             node,
-            "a node forwards calls in plain text, so any program that reaches it can use the cluster. Once all have certificates, \
-             remove tls = \"offered\" there"
+            "a node forwards calls in plain text, so any program that reaches it can use the cluster. Once all callers have \
+             certificates, remove tls = \"offered\" there"
         );
     });
 }
@@ -275,7 +275,7 @@ where
             Ok(()) => Either::Left(self.inner.call(request)),
             Err(refused) => {
                 let mut response: Response<A> = refused.into_http();
-                // Browsers do not read the status of gRPC.
+                // Browsers do not read the gRPC status.
                 if Call::of_path(request.uri().path()) == Some(Call::Page) {
                     *response.status_mut() = StatusCode::FORBIDDEN;
                 }

@@ -1,4 +1,4 @@
-//! How records of the log are encoded.
+//! The encoding of log records.
 
 use std::io;
 

@@ -330,7 +330,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        // The last entry has the callback: records become durable in order.
+        // Only the last entry carries the callback, because records become durable in order.
         let mut entries = entries.into_iter().peekable();
         let mut callback = Some(callback);
         while let Some(entry) = entries.next() {

@@ -47,7 +47,7 @@ impl Replica {
     }
 
     /// Adds an empty node as a learner, and makes it a voter once it has caught up. After an error it may remain a learner; another
-    /// call resumes. The address of an existing member is updated, and a voter at this address stays as it is. The caller has to
+    /// call resumes. An existing member's address is updated; for a voter at this address the call is a no-op. The caller has to
     /// check that the node answers, and which level it `speaks`.
     ///
     /// # Errors
@@ -86,7 +86,7 @@ impl Replica {
         .await
     }
 
-    /// Removes a node permanently. A leader that removes itself steps down. Does nothing if the node was removed before.
+    /// Removes a node permanently. A leader that removes itself steps down. Idempotent.
     ///
     /// # Errors
     ///
@@ -103,7 +103,7 @@ impl Replica {
         node: NodeId,
         is_dead: impl Future<Output = bool> + Send + 'static,
     ) -> Result<bool, MembershipError> {
-        self.change(move |replica| async move { replica.try_take_back(node, is_dead).await })
+        self.change(move |replica| async move { replica.try_remove_learner(node, is_dead).await })
             .await
     }
 
@@ -176,7 +176,7 @@ impl Replica {
             .await
     }
 
-    async fn try_take_back(
+    async fn try_remove_learner(
         &self,
         node: NodeId,
         is_dead: impl Future<Output = bool> + Send,
@@ -240,7 +240,7 @@ impl Replica {
         let close = |metrics: &Metrics| {
             !leads(metrics) || lag(metrics, node).is_some_and(|entries| entries <= MAX_LAG)
         };
-        // Leaves half of the time for the change to a voter.
+        // Leaves half of the timeout for the promotion to voter.
         let wait = self.shared.raft.wait(Some(CHANGE_TIMEOUT / 2));
         if wait.metrics(close, "new node caught up").await.is_err() {
             return Err(MembershipError::CatchingUp { node });

@@ -42,7 +42,7 @@ pub(crate) enum MembershipError {
     NoMajority(NoMajority),
     /// A learner cannot lead.
     #[error("node {node} does not vote, so it cannot lead; `unanimo add-node` makes it a voter")]
-    NoVoter { node: NodeId },
+    NotAVoter { node: NodeId },
     /// The node did not answer. Nothing was changed.
     #[error("node {node} does not answer this leader; check its process and network, then try again")]
     Silent { node: NodeId },

@@ -14,7 +14,7 @@ const PAGE: u64 = 1000;
 pub(crate) enum MemberState {
     /// The id was never used.
     Unknown,
-    /// The node was removed while it was still a learner, so its id can be used again.
+    /// The node was removed while it was still a learner, so its id can be reused.
     RemovedLearner,
     Learner,
     Voter,

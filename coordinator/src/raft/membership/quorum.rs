@@ -44,7 +44,7 @@ pub(in crate::raft) fn check(voters: &BTreeSet<u64>, answering: &BTreeSet<u64>) 
     })
 }
 
-/// The voters after a change, and those that do not answer.
+/// The number of voters after a change, and the unreachable voters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NoMajority {
     voters: usize,
@@ -88,7 +88,7 @@ mod tests {
             (&[1, 2], &[1, 2, 3], None),
             (&[1, 2, 3], &[1, 2], None),
             (&[1, 2, 3], &[1], Some(&[2, 3])),
-            // A fourth node is added while one is dead, and answers or not.
+            // A fourth node is added while one is dead. The new node is reachable, then unreachable.
             (&[1, 2, 3, 4], &[1, 2, 4], None),
             (&[1, 2, 3, 4], &[1, 2], Some(&[3, 4])),
             (&[1, 2, 3, 4, 5], &[1, 2, 5], None),
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn voters_after_a_change_are_those_of_raft() {
+    fn voters_after_applies_every_kind_of_change() {
         let node = |id: u64| BTreeMap::from([(id, BasicNode::new("host:1"))]);
         let cases: [(ChangeMembers<u64, BasicNode>, &[u64]); 9] = [
             (ChangeMembers::AddVoterIds(set(&[4])), &[1, 2, 3, 4]),

@@ -34,7 +34,7 @@ impl Replica {
             return Err(MembershipError::NoMember { node: to });
         };
         if !membership.voter_ids().any(|voter| voter == to.0) {
-            return Err(MembershipError::NoVoter { node: to });
+            return Err(MembershipError::NotAVoter { node: to });
         }
         if !self
             .answering(|answering| answering.contains(&to.0))

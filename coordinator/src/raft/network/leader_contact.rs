@@ -17,7 +17,7 @@ impl LeaderContact {
         *self.last_message.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
 
-    /// Whether a leader has sent a message within this time.
+    /// Whether a leader has sent a message within `time`.
     pub(in crate::raft) fn within(&self, time: Duration) -> bool {
         let last = *self.last_message.lock().unwrap_or_else(PoisonError::into_inner);
         last.is_some_and(|last| last.elapsed() <= time)

@@ -5,7 +5,7 @@
 //! stream or a stream of the leader's requests breaks, the follower probes the leader, and starts an election if the connection is
 //! refused. Any other result, such as a timeout, is left to Raft.
 //!
-//! A wrong guess costs time, not safety. Every winner of an election has all committed entries, and a leader that was alive steps
+//! A false positive costs time, not safety. Every winner of an election has all committed entries, and a leader that was alive steps
 //! down. Ignoring the lease is safe because no read relies on it: see
 //! [`Replica::read_barrier`](crate::raft::Replica::read_barrier).
 
@@ -214,7 +214,7 @@ impl LeaderWatch {
         (Candidate { node, last_log }, join_all(others).await)
     }
 
-    /// None without a reply in time.
+    /// The voter's last log index. None if the call fails or times out.
     async fn last_log(&self, voter: u64, address: &str) -> Option<u64> {
         let address = self.addresses.next(voter, address);
         let channel = self.connector.channel(&address).ok()?;
@@ -236,7 +236,7 @@ impl LeaderWatch {
         timeout(limit, AdminClient::new(node).get_status(request)).await
     }
 
-    /// None without a leader, if this node leads, and if it does not vote.
+    /// None if there is no leader, or if this node leads or is not a voter.
     fn followed(&self) -> Option<WatchedLeader> {
         // Server metrics do not change with every entry.
         let metrics = self.raft.server_metrics();
@@ -290,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_voter_with_the_longest_log_stands_first_and_the_lowest_id_breaks_ties() {
+    fn voters_campaign_in_order_of_longest_log_then_lowest_id() {
         for (logs, order) in [
             ([7, 7, 7], [1, 2, 3]),
             ([6, 7, 7], [2, 3, 1]),

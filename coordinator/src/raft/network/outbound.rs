@@ -18,7 +18,7 @@ use unanimo_proto::transport::Connector;
 
 use super::addresses::Addresses;
 use super::connection_pool::ConnectionPool;
-use super::reachability::{Calls, Reachability};
+use super::reachability::{CallKind, Reachability};
 use crate::raft::adapter::type_config::{TypeConfig, Vote};
 use crate::raft::log::purged_marker;
 use crate::raft::log::store::LogStore;
@@ -39,7 +39,7 @@ pub(in crate::raft) struct Network {
     /// Timeout of a reply in a stream. Tolerates short stalls of a follower's disk, because a new stream costs more than the wait.
     pub(super) reply_timeout: Duration,
     log: LogStore,
-    /// Knows the identity of the cluster. None in tests of the network alone.
+    /// The source of the cluster's identity. None in tests of the network alone.
     machine: Option<StateMachine>,
 }
 
@@ -57,8 +57,8 @@ impl Network {
             connector,
             addresses: Arc::new(Addresses::new(options.peers.clone())),
             connections: Arc::default(),
-            followers: Arc::new(Reachability::new(Calls::Replication, reply_timeout)),
-            voters: Arc::new(Reachability::new(Calls::Votes, 5 * reply_timeout)),
+            followers: Arc::new(Reachability::new(CallKind::Replication, reply_timeout)),
+            voters: Arc::new(Reachability::new(CallKind::Votes, 5 * reply_timeout)),
             background,
             reply_timeout,
             log,

@@ -16,14 +16,14 @@ const OUTAGE_GAP: Duration = Duration::from_secs(30);
 
 /// The calls whose failures are tracked.
 #[derive(Clone, Copy)]
-pub(super) enum Calls {
+pub(super) enum CallKind {
     Replication,
     Votes,
 }
 
 pub(super) struct Reachability {
-    calls: Calls,
-    /// How long attempts have to fail before a warning, so that short breaks of a connection are not logged.
+    calls: CallKind,
+    /// How long attempts have to fail before a warning, so that transient failures are not logged.
     threshold: Duration,
     outages: Mutex<BTreeMap<NodeId, Outage>>,
 }
@@ -41,7 +41,7 @@ pub(super) enum Event {
 }
 
 impl Reachability {
-    pub(super) fn new(calls: Calls, threshold: Duration) -> Self {
+    pub(super) fn new(calls: CallKind, threshold: Duration) -> Self {
         Self {
             calls,
             threshold,
@@ -53,8 +53,8 @@ impl Reachability {
         let outage = self.lock().remove(&node).filter(|outage| outage.logged)?;
         let after = outage.failing_since.elapsed();
         match self.calls {
-            Calls::Replication => tracing::info!(%node, address, ?after, "follower reachable again"),
-            Calls::Votes => tracing::info!(%node, address, ?after, "voter answers again"),
+            CallKind::Replication => tracing::info!(%node, address, ?after, "follower reachable again"),
+            CallKind::Votes => tracing::info!(%node, address, ?after, "voter answers again"),
         }
         Some(Event::Reachable { after })
     }
@@ -63,7 +63,7 @@ impl Reachability {
     pub(in crate::raft) fn failed(&self, node: NodeId, address: &str, error: &dyn Display) -> Option<Event> {
         let mut outages = self.lock();
         let now = Instant::now();
-        if matches!(self.calls, Calls::Votes) {
+        if matches!(self.calls, CallKind::Votes) {
             outages.retain(|_, outage| now - outage.last_failure <= OUTAGE_GAP);
         }
         let outage = outages.entry(node).or_insert(Outage {
@@ -77,10 +77,10 @@ impl Reachability {
         }
         outage.logged = true;
         match self.calls {
-            Calls::Replication => {
+            CallKind::Replication => {
                 tracing::warn!(%node, address, %error, "follower unreachable; it catches up once it answers");
             }
-            Calls::Votes => tracing::warn!(
+            CallKind::Votes => tracing::warn!(
                 %node,
                 address,
                 %error,
@@ -102,11 +102,11 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn an_outage_is_logged_once_at_each_end() {
-        let reachability = Reachability::new(Calls::Replication, Duration::from_millis(600));
-        let failed = |node| reachability.failed(NodeId(node), "there", &"connection refused");
-        let answered = |node| reachability.answered(NodeId(node), "there");
-        // A short break.
+    async fn an_outage_and_its_recovery_are_each_logged_once() {
+        let reachability = Reachability::new(CallKind::Replication, Duration::from_millis(600));
+        let failed = |node| reachability.failed(NodeId(node), "peer:1", &"connection refused");
+        let answered = |node| reachability.answered(NodeId(node), "peer:1");
+        // A transient failure.
         assert_eq!(failed(2), None);
         assert_eq!(answered(2), None);
         let mut changes = Vec::new();
@@ -123,12 +123,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn each_election_that_fails_for_long_is_logged() {
-        let reachability = Reachability::new(Calls::Votes, Duration::from_millis(600));
+    async fn each_sustained_election_failure_is_logged() {
+        let reachability = Reachability::new(CallKind::Votes, Duration::from_millis(600));
         for (requests, expected) in [(1, 0), (1, 0), (200, 1), (200, 1)] {
             let mut warnings = 0;
             for _ in 0..requests {
-                warnings += usize::from(reachability.failed(NodeId(2), "there", &"timeout").is_some());
+                warnings += usize::from(reachability.failed(NodeId(2), "peer:1", &"timeout").is_some());
                 advance(Duration::from_millis(400)).await;
             }
             assert_eq!(warnings, expected, "{requests} requests");

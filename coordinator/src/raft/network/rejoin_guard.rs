@@ -57,7 +57,7 @@ impl RejoinGuard {
         if self.marked.load(Ordering::Acquire) {
             return Ok(());
         }
-        // In a task of its own: a cancelled call would drop the write, and no later call could repeat it.
+        // In a task of its own: a cancelled call would drop the write, and no later call could retry it.
         let writing = tokio::spawn(Arc::clone(self).mark());
         if let Err(error) = writing.await {
             self.failure

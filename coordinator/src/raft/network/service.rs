@@ -42,7 +42,7 @@ pub(crate) struct RaftService {
     /// The address at which other nodes reach this one.
     address: String,
     raft: handle::Raft,
-    /// Knows the identity of the cluster.
+    /// The source of the cluster's identity.
     machine: StateMachine,
     snapshots: SnapshotIntake,
     rejoin_guard: Arc<RejoinGuard>,
@@ -91,7 +91,7 @@ impl RaftService {
 
     /// Refuses a node of another cluster, and every call if this node is a stale copy.
     async fn check_caller(&self, metadata: &MetadataMap) -> Result<(), Status> {
-        // A new node has no settings before it has applied those of its cluster.
+        // A new node has no settings before it has applied its cluster's settings.
         if let Some(settings) = self.machine.settings() {
             check_identity(Some(settings), metadata)?;
         }

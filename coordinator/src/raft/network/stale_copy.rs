@@ -5,7 +5,7 @@
 //! the metadata of its call. A node is a copy if its own log ends before that entry, and lists the node at the address where it runs. The
 //! copy refuses the call, so it neither votes nor confirms anything.
 //!
-//! A member that has just moved is not taken for a copy, because its log lists the old address and it runs at the new one.
+//! A member that has just moved is not mistaken for a copy, because its log lists the old address and it runs at the new one.
 //!
 //! Left out: a caller whose log lacks the entry as well does not detect the copy.
 
@@ -132,7 +132,7 @@ mod tests {
                 "a:1",
                 "a:1",
                 false,
-                "it was called at another name of its address",
+                "it was called at an alias of its address",
             ),
         ];
         for (address, own, named, expected, case) in cases {
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listing_survives_a_header() {
+    fn a_listing_round_trips_through_metadata() {
         let mut metadata = MetadataMap::new();
         assert_eq!(Listing::from_metadata(&metadata).unwrap(), None);
         let named = listing("[::1]:7101", 8);

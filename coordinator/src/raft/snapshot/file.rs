@@ -127,7 +127,7 @@ impl SnapshotWriter {
     }
 }
 
-/// Reads a snapshot and checks it on the way. Damage is `InvalidData`. Other errors come from the disk, or from an unsupported level.
+/// Reads a snapshot and verifies each chunk. Damage is `InvalidData`. Other errors come from the disk, or from an unsupported level.
 pub(in crate::raft) struct SnapshotReader {
     chunks: ChunkReader,
     cluster: ClusterId,
@@ -163,7 +163,7 @@ impl SnapshotReader {
         })
     }
 
-    /// The cluster that the snapshot is of.
+    /// The cluster that the snapshot belongs to.
     pub(in crate::raft) fn cluster(&self) -> &ClusterId {
         &self.cluster
     }
@@ -202,7 +202,7 @@ impl SnapshotReader {
         Ok(None)
     }
 
-    /// Reads everything, to check it.
+    /// Verifies the whole file.
     pub(super) fn verify(mut self) -> io::Result<(ClusterId, AppliedState)> {
         while self.next_pairs()?.is_some() {}
         Ok((self.cluster, self.state))

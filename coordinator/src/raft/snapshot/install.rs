@@ -1,7 +1,7 @@
 //! Replaces the contents of a table by a snapshot.
 //!
 //! The first batch sets a marker, the last one removes it and updates the applied position. After a crash in between, the marker shows that
-//! the installation has to be repeated; the snapshot is durable before the first batch. Keys that are in both table and snapshot are never
+//! the installation has to be restarted; the snapshot is durable before the first batch. Keys that are in both table and snapshot are never
 //! missing meanwhile, so a readable decision stays readable.
 
 use std::io;

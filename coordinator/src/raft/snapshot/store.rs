@@ -1,4 +1,4 @@
-//! The folder of snapshots: the newest complete one, and temporary files of those being written or received.
+//! The folder of snapshots: the newest complete one, and temporary files of snapshots being written or received.
 //!
 //! A snapshot becomes visible atomically: it is written to a temporary file, synced and renamed, and the directory is synced.
 //! Older ones are removed after that, leftover temporary files at the next start. After a disk error the store writes nothing
@@ -24,7 +24,7 @@ pub(in crate::raft) struct SnapshotStore {
     cluster: ClusterId,
     newest: Mutex<Option<PublishedSnapshot>>,
     temporaries: AtomicU64,
-    /// Set by the first disk error: what the disk holds is unknown.
+    /// Set by the first disk error: the state of the disk is unknown.
     failed: AtomicBool,
 }
 
@@ -134,7 +134,7 @@ impl SnapshotStore {
             return Ok(());
         }
         let reason = format!(
-            "the snapshot is of cluster {found}, this is cluster {}",
+            "the snapshot belongs to cluster {found}, this is cluster {}",
             self.cluster
         );
         Err(io::Error::other(reason))

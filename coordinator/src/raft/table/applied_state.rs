@@ -43,7 +43,7 @@ pub(in crate::raft) fn check_level(level: Level) -> Result<(), NewerLevel> {
 }
 
 impl AppliedState {
-    /// Moves on to the next applied entry.
+    /// Advances to the next applied entry.
     pub(in crate::raft) fn advance(&mut self, entry: &Entry, membership: Option<&Membership>) {
         self.last_applied = Some(entry.log_id);
         if let Some(membership) = membership {

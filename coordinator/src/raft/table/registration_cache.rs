@@ -41,7 +41,7 @@ impl RegistrationCache {
         let found = layout::registration(table, participant)?.map(Arc::new);
         if let Some(registration) = &found {
             let mut cached = self.write();
-            // After an update in between, the read value may be stale.
+            // After a concurrent update, the read value may be stale.
             if cached.version == version {
                 cached
                     .registrations

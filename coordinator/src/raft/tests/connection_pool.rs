@@ -53,7 +53,7 @@ fn heartbeat() -> AppendEntriesRequest<TypeConfig> {
 
 /// If dead connections stayed in use, a leader would lose its followers, and no other node would be elected, although new connections work.
 #[tokio::test]
-async fn a_dead_connection_is_replaced_whatever_it_was_used_for() {
+async fn a_dead_connection_is_replaced_for_heartbeats_and_votes() {
     let (listener, address) = listen().await;
     let _server = StubNode::default().serve(TcpListenerStream::new(listener));
     let firewall = Firewall::before(address).await;

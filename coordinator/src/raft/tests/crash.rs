@@ -208,7 +208,11 @@ async fn check(disk: &SimulatedDisk, states: &[LogContents], durable: usize, wha
     writer.ended().await;
     let (mut log, _writer) =
         LogStore::open(Arc::new(disk.clone()), small_journal(), identity(), 0, None).unwrap();
-    assert_eq!(contents(&mut log).await, expected, "{what}, and again");
+    assert_eq!(
+        contents(&mut log).await,
+        expected,
+        "{what}, after a second restart"
+    );
 }
 
 async fn crash_everywhere(wait: bool) {

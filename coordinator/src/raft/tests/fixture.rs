@@ -191,9 +191,9 @@ pub(super) fn flushed() -> (
 }
 
 /// A seeded random generator.
-pub(super) struct Choice(pub(super) u64);
+pub(super) struct SeededRng(pub(super) u64);
 
-impl Choice {
+impl SeededRng {
     pub(super) fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;

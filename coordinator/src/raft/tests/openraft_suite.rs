@@ -17,16 +17,16 @@ struct Builder {
 }
 
 /// Stops the writer of the journal after a test.
-struct Guard(Journal);
+struct JournalGuard(Journal);
 
-impl Drop for Guard {
+impl Drop for JournalGuard {
     fn drop(&mut self) {
         self.0.close();
     }
 }
 
-impl StoreBuilder<TypeConfig, LogStore, StateMachine, Guard> for Builder {
-    async fn build(&self) -> Result<(Guard, LogStore, StateMachine), StorageError<TypeConfig>> {
+impl StoreBuilder<TypeConfig, LogStore, StateMachine, JournalGuard> for Builder {
+    async fn build(&self) -> Result<(JournalGuard, LogStore, StateMachine), StorageError<TypeConfig>> {
         let disk = Arc::new(SimulatedDisk::new());
         let options = Options {
             segment_bytes: 64 * 1024,
@@ -37,7 +37,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, Guard> for Builder {
         let (log, writer) = LogStore::open(disk, options, identity(), self.cached_bytes, None).unwrap();
         RunningWriter::start(writer, self.background).unwrap();
         let machine = state_machine(&MemoryTable::new(), &snapshots(&SimulatedDisk::new()));
-        Ok((Guard(log.journal().clone()), log, machine))
+        Ok((JournalGuard(log.journal().clone()), log, machine))
     }
 }
 

@@ -12,8 +12,8 @@ use unanimo_journal::{Disk as _, DiskExecutor, SimulatedDisk};
 use unanimo_table::{Batch, Entry as Pair, MemoryTable, Table, TableError};
 
 use super::fixture::{
-    Choice, acknowledge, apply, bind, cluster_id, contents, decide, entry, log_id, membership, participant,
-    register, slot, snapshots, state_machine, transaction,
+    SeededRng, acknowledge, apply, bind, cluster_id, contents, decide, entry, log_id, membership,
+    participant, register, slot, snapshots, state_machine, transaction,
 };
 use super::state_machine::{KINDS, audit, kind, random_commands, random_log};
 use crate::raft::adapter::type_config::Entry;
@@ -26,9 +26,9 @@ use crate::raft::table::layout::{self, BINDINGS, BOUND, HORIZON, RECORDS, REGIST
 async fn a_snapshot_is_consistent_while_entries_are_applied() {
     let mut changed = 0;
     for seed in 0..150 {
-        let mut choice = Choice(seed);
-        let log = random_log(&mut choice, 60);
-        let cut = 2 + choice.below(50) as usize;
+        let mut rng = SeededRng(seed);
+        let log = random_log(&mut rng, 60);
+        let cut = 2 + rng.below(50) as usize;
         let exact = MemoryTable::new();
         let mut machine = state_machine(&exact, &snapshots(&SimulatedDisk::new()));
         apply(&mut machine, log[..cut].to_vec()).await.unwrap();
@@ -102,13 +102,13 @@ impl Table for SmallPages {
 async fn a_snapshot_and_the_rest_of_the_log_equal_the_whole_log() {
     let (mut kinds, mut prefixes, mut undecided) = (BTreeSet::new(), BTreeSet::new(), 0);
     for seed in 0..200 {
-        let mut choice = Choice(seed);
-        let commands = random_commands(&mut choice, 80);
+        let mut rng = SeededRng(seed);
+        let commands = random_commands(&mut rng, 80);
         kinds.extend(commands.iter().flatten().map(kind));
         let entries = (1..).zip(&commands);
         let entries = entries.map(|(index, commands)| entry(1, index, commands));
         let log: Vec<Entry> = std::iter::once(membership(1, 0, 1..4)).chain(entries).collect();
-        let (behind, cut) = (choice.below(30) as usize, 30 + choice.below(50) as usize);
+        let (behind, cut) = (rng.below(30) as usize, 30 + rng.below(50) as usize);
         let (whole, table) = (MemoryTable::new(), MemoryTable::new());
         let mut leader = state_machine(&whole, &snapshots(&SimulatedDisk::new()));
         let mut follower = state_machine(&table, &snapshots(&SimulatedDisk::new()));
@@ -207,7 +207,7 @@ async fn an_installed_snapshot_replaces_the_whole_table() {
 }
 
 #[tokio::test]
-async fn a_crash_during_an_installation_leaves_the_old_table_the_new_one_or_an_empty_one() {
+async fn a_crash_during_an_installation_never_leaves_a_partial_table() {
     let leader = MemoryTable::new();
     let disk = SimulatedDisk::new();
     let mut machine = state_machine(&leader, &snapshots(&disk));
@@ -266,7 +266,7 @@ async fn a_crash_during_an_installation_leaves_the_old_table_the_new_one_or_an_e
     assert!(seen[2] > 5, "the crashes hit {seen:?}");
 }
 
-/// R10: what a failed disk holds is unknown.
+/// R10: the state of a failed disk is unknown.
 #[tokio::test]
 async fn after_a_failed_write_no_more_snapshots_are_written() {
     let (disk, name) = small_snapshot().await;
@@ -356,7 +356,7 @@ async fn snapshots_are_atomic_under_a_crash_at_every_operation() {
             assert_eq!(
                 crashed.list().unwrap().len(),
                 1,
-                "{operation}: leftovers stay: {:?}",
+                "{operation}: leftover files: {:?}",
                 crashed.list()
             );
         }

@@ -18,7 +18,7 @@ use unanimo_proto::storage::{encode_commands, encode_registration};
 use unanimo_table::{Batch, Entry as Pair, MemoryTable, Table, TableError};
 
 use super::fixture::{
-    Choice, acknowledge, apply, bind_as, contents, decide, entry, membership, participant, register, slot,
+    SeededRng, acknowledge, apply, bind_as, contents, decide, entry, membership, participant, register, slot,
     snapshots, state_machine, transaction,
 };
 use crate::raft::adapter::type_config::Entry;
@@ -28,17 +28,17 @@ use crate::raft::state_machine::StateMachine;
 use crate::raft::table::layout::{self, KEY_BYTES, REGISTRATION_BYTES, SMALL_BYTES, registration_bytes};
 
 /// Random commands on few participants and transactions, so that they interact.
-pub(super) fn random_log(choice: &mut Choice, length: u64) -> Vec<Entry> {
-    let entries = (1..).zip(random_commands(choice, length - 1));
+pub(super) fn random_log(rng: &mut SeededRng, length: u64) -> Vec<Entry> {
+    let entries = (1..).zip(random_commands(rng, length - 1));
     let entries = entries.map(|(index, commands)| entry(1, index, &commands));
     std::iter::once(membership(1, 0, 1..4)).chain(entries).collect()
 }
 
 /// The commands of `count` entries.
-pub(super) fn random_commands(choice: &mut Choice, count: u64) -> Vec<Vec<Command>> {
+pub(super) fn random_commands(rng: &mut SeededRng, count: u64) -> Vec<Vec<Command>> {
     // Only registered participants vote.
     let registrations = (0..6).map(|number| register(number, 1, 1)).collect();
-    let rest = (1..count).map(|_| (0..choice.below(4)).map(|_| random_command(choice)).collect());
+    let rest = (1..count).map(|_| (0..rng.below(4)).map(|_| random_command(rng)).collect());
     std::iter::once(registrations).chain(rest).collect()
 }
 
@@ -62,60 +62,55 @@ pub(super) fn kind(command: &Command) -> usize {
 }
 
 /// Changes the settings. With settings, other rules for forgetting apply.
-fn configure(choice: &mut Choice) -> Command {
-    let identity = ClusterIdentity::from_u128(u128::from(choice.below(3)));
-    let window = Duration::from_secs(choice.below(100));
-    Command::Configure(match choice.below(4) {
+fn configure(rng: &mut SeededRng) -> Command {
+    let identity = ClusterIdentity::from_u128(u128::from(rng.below(3)));
+    let window = Duration::from_secs(rng.below(100));
+    Command::Configure(match rng.below(4) {
         0 => Setting::Window(window),
         1 => Setting::Predecessor(identity),
         _ => Setting::Level {
-            level: Level(1 + choice.below(u64::from(Level::HIGHEST.0)) as u32),
+            level: Level(1 + rng.below(u64::from(Level::HIGHEST.0)) as u32),
             identity,
             window,
         },
     })
 }
 
-fn random_command(choice: &mut Choice) -> Command {
+fn random_command(rng: &mut SeededRng) -> Command {
     // Settings and removed participants are rare, because they leave later commands without effect.
-    match choice.below(100) {
-        0 => return configure(choice),
+    match rng.below(100) {
+        0 => return configure(rng),
         1 => {
             return Command::Unregister {
-                participant: participant(choice.below(6)),
+                participant: participant(rng.below(6)),
             };
         }
-        2..=4 => return audit(choice.below(40), choice.below(2) == 0),
+        2..=4 => return audit(rng.below(40), rng.below(2) == 0),
         5 | 6 => {
             return Command::Revoke {
-                serial: choice.below(4).to_string().parse().unwrap(),
+                serial: rng.below(4).to_string().parse().unwrap(),
                 revocation: Revocation {
                     // An expiry at the Unix epoch undoes a revocation.
-                    expires: Timestamp::from_unix_ms(choice.below(4).min(1) * (4 + choice.below(8))),
-                    by: (choice.below(2) == 0).then(|| "0A".parse().unwrap()),
+                    expires: Timestamp::from_unix_ms(rng.below(4).min(1) * (4 + rng.below(8))),
+                    by: (rng.below(2) == 0).then(|| "0A".parse().unwrap()),
                 },
             };
         }
         _ => {}
     }
-    match choice.below(11) {
-        0 => register(choice.below(6), 1 + choice.below(4), choice.below(50)),
-        8 => close_and_forget(choice.below(8), choice),
-        9 => bind_as(choice.below(3), choice.below(12), choice.below(60)),
+    match rng.below(11) {
+        0 => register(rng.below(6), 1 + rng.below(4), rng.below(50)),
+        8 => close_and_forget(rng.below(8), rng),
+        9 => bind_as(rng.below(3), rng.below(12), rng.below(60)),
         10 => Command::Release {
             keys: (0..24)
-                .map(|_| {
-                    (
-                        slot(choice.below(12), choice.below(3)),
-                        transaction(choice.below(60)),
-                    )
-                })
+                .map(|_| (slot(rng.below(12), rng.below(3)), transaction(rng.below(60))))
                 .collect(),
         },
-        1..=4 => decide(choice.below(60), 1 + choice.below(5), choice.below(50)),
+        1..=4 => decide(rng.below(60), 1 + rng.below(5), rng.below(50)),
         _ => acknowledge(
-            choice.below(60),
-            (0..6).filter(|_| choice.below(2) == 0).collect::<Vec<_>>(),
+            rng.below(60),
+            (0..6).filter(|_| rng.below(2) == 0).collect::<Vec<_>>(),
         ),
     }
 }
@@ -132,8 +127,8 @@ pub(super) fn audit(time: u64, fails: bool) -> Command {
 }
 
 /// Closes transactions, or forgets some that may be closed.
-fn close_and_forget(number: u64, choice: &mut Choice) -> Command {
-    if choice.below(2) == 0 {
+fn close_and_forget(number: u64, rng: &mut SeededRng) -> Command {
+    if rng.below(2) == 0 {
         return Command::Advance(Horizon {
             time: Timestamp::from_unix_ms(number),
             watermark: transaction(number),
@@ -145,9 +140,9 @@ fn close_and_forget(number: u64, choice: &mut Choice) -> Command {
 }
 
 #[tokio::test]
-async fn batches_of_entries_lead_to_the_table_of_the_protocol() {
+async fn batched_entries_yield_the_same_table_as_the_model() {
     for seed in 0..200 {
-        let commands = random_commands(&mut Choice(seed), 60);
+        let commands = random_commands(&mut SeededRng(seed), 60);
         let mut expected = DecisionTable::new();
         for command in commands.iter().flatten() {
             expected.apply(command);
@@ -207,9 +202,9 @@ fn assert_same(table: &dyn Table, expected: &DecisionTable, seed: u64) {
 /// Entries must not be applied twice. If two entries bind one key, a replay would find the transaction of the first binding closed, and let
 /// the second binding win (R12).
 #[tokio::test]
-async fn after_a_crash_between_any_two_batches_the_log_ends_in_the_same_table() {
+async fn replay_after_a_crash_between_any_two_batches_yields_the_same_table() {
     for seed in 0..20 {
-        let log = random_log(&mut Choice(seed), 40);
+        let log = random_log(&mut SeededRng(seed), 40);
         let table = Arc::new(RecordingTable::default());
         let mut machine = watched(&table);
         let scans = table.scans.load(Ordering::Relaxed);
@@ -233,7 +228,7 @@ async fn after_a_crash_between_any_two_batches_the_log_ends_in_the_same_table() 
             apply(&mut machine, rest.collect::<Vec<_>>()).await.unwrap();
             assert!(
                 contents(&restarted) == contents(&*table),
-                "seed {seed}: applied again from {applied:?} on"
+                "seed {seed}: replayed from {applied:?}"
             );
         }
     }
@@ -285,9 +280,9 @@ async fn the_largest_accepted_entries_fit_into_one_batch_each() {
     );
 }
 
-/// A registration with 64 shared addresses takes much more than one with a single address.
+/// A registration with 64 shared addresses takes much more space than one with a single address.
 #[test]
-fn an_entry_counts_the_registrations_that_it_changes_with_their_size() {
+fn the_size_of_an_entry_includes_the_registrations_it_changes() {
     let witness = Witness {
         generation: Generation::of_start(u32::MAX, 0),
         position: Position(u64::MAX),

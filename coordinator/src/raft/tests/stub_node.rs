@@ -1,4 +1,4 @@
-//! A node that grants every request, and a client of another node for it.
+//! A stub node that grants every request, and a client that calls it.
 
 use std::io;
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,4 @@
-//! The state that a new cluster takes over from the last node of a lost one.
+//! The state that a new cluster takes over from the last surviving node of a lost cluster.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ async fn write_log(disk: &SimulatedDisk) {
 
 /// A later leader may have decided otherwise, and the transaction's participants may have applied its decision.
 #[tokio::test]
-async fn decisions_that_may_never_have_been_committed_are_left_to_the_members() {
+async fn decisions_beyond_the_commit_position_are_not_recovered() {
     let disk = SimulatedDisk::new();
     write_log(&disk).await;
     let parts = SurvivorParts {

@@ -19,7 +19,7 @@ use crate::raft::adapter::type_config::{Entry, Membership, TypeConfig, Vote};
 use crate::raft::log::store::LogStore;
 
 #[test]
-fn every_entry_survives_the_wire() {
+fn every_kind_of_entry_round_trips() {
     let voters = vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([2, 3, 4])];
     // Between the steps of a change, with a learner.
     let nodes: BTreeMap<u64, BasicNode> = (1..=5)
@@ -61,7 +61,7 @@ fn malformed_messages_are_refused() {
     let early = append::to_wire(request(vec![entry(3, 6, &[])]), "test", 2);
     assert!(
         append::from_wire(early).is_err(),
-        "entries that do not follow were accepted"
+        "entries that overlap the previous log id were accepted"
     );
     assert!(
         append::from_wire(wire::AppendRequest {

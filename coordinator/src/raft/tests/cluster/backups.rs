@@ -6,7 +6,7 @@ use super::upgrade::{at_the_first_level, driver_of, stop};
 
 /// Concurrent backups are limited, because each keeps a snapshot on the disk, even if its receiver hangs.
 #[tokio::test]
-async fn a_few_backups_are_taken_at_the_same_time() {
+async fn concurrent_backups_are_limited() {
     let replica = at_the_first_level(5000).await;
     let driver = driver_of(&replica).await;
     driver.finish_upgrade().await.unwrap();

@@ -11,7 +11,7 @@ use crate::raft::tests::fixture::decide;
 use crate::raft::{MembershipError, NodeId, Role};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_is_added_and_removed_and_its_id_is_not_used_again() {
+async fn a_node_is_added_and_removed_and_its_id_is_not_reused() {
     let mut cluster = Cluster::form(3, small_snapshots).await;
     let leader = cluster.leader().await;
     for number in 0..100 {
@@ -64,7 +64,7 @@ async fn a_node_is_added_and_removed_and_its_id_is_not_used_again() {
     cluster.stop_all().await;
 }
 
-/// A learner has not voted, so its id can be used again.
+/// A learner has not voted, so its id can be reused.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_learner_is_removed_and_can_be_added_again() {
     let mut cluster = Cluster::form(1, |options| {
@@ -105,7 +105,7 @@ async fn a_dead_learner_is_removed_and_can_be_added_again() {
     let removed = replica.remove_dead_learner(NodeId(2), ready(true)).await;
     assert!(!removed.unwrap(), "a voter was removed");
     assert_eq!(replica.status().nodes.len(), 2);
-    // The id of a former voter cannot be used again.
+    // The id of a former voter cannot be reused.
     replica.remove_node(NodeId(2)).await.unwrap();
     cluster.stop(2).await;
     let reused = replica.add_node(NodeId(2), address, Level::HIGHEST).await;
@@ -149,7 +149,7 @@ async fn an_interrupted_membership_change_is_finished() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn used_ids_are_remembered_in_snapshots() {
+async fn used_node_ids_persist_in_snapshots() {
     let mut cluster = Cluster::form(1, small_snapshots).await;
     cluster.leader().await;
     let mut site = Site::new(2).await;

@@ -32,7 +32,7 @@ pub(super) struct Site {
     pub(super) address: String,
     pub(super) folder: TempDir,
     pub(super) options: ReplicaOptions,
-    /// If set, the node replies this to leadership transfers and never leads.
+    /// If set, the node sends this reply to leadership transfers and never leads.
     pub(super) transfer_reply: Option<TransferReply>,
     listener: Option<TcpListener>,
 }
@@ -169,7 +169,7 @@ impl RunningNode {
             }
         });
         let reached = reached.await;
-        reached.unwrap_or_else(|_| panic!("never {what}: {:#?}", self.replica.status()))
+        reached.unwrap_or_else(|_| panic!("timed out waiting for '{what}': {:#?}", self.replica.status()))
     }
 
     /// Waits until this node has applied the whole log of the node `with`.
@@ -265,7 +265,7 @@ impl Cluster {
         self.settle().await;
         let first = self.nodes.values().next().unwrap().contents();
         for (number, node) in &self.nodes {
-            assert!(node.contents() == first, "node {number} holds another table");
+            assert!(node.contents() == first, "the table of node {number} differs");
         }
     }
 }

@@ -138,7 +138,7 @@ async fn a_new_node_answers_no_messages_before_it_is_admitted() {
     let replica = cluster.nodes[&leader].replica.clone();
     let adding = tokio::spawn(async move { replica.add_node(NodeId(2), address, Level::HIGHEST).await });
     let listed = |status: &ReplicaStatus| status.nodes.len() == 2;
-    cluster.nodes[&1].until("lists it", listed).await;
+    cluster.nodes[&1].until("lists the new node", listed).await;
     let channel = TcpConnector::default()
         .channel(&cluster.sites[&2].address)
         .unwrap();
@@ -210,7 +210,7 @@ async fn a_new_node_without_a_durable_marker_answers_no_messages() {
 
 /// R10: after a failed write the node must not write the next snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failed_write_of_a_received_snapshot_stops_the_replica_and_a_damaged_one_does_not() {
+async fn a_failed_snapshot_write_stops_the_replica_but_a_damaged_snapshot_does_not() {
     use wire::snapshot_piece::{Header, Piece};
     let mut site = Site::new(2).await;
     let node = site.start().await;
@@ -241,7 +241,11 @@ async fn a_failed_write_of_a_received_snapshot_stops_the_replica_and_a_damaged_o
         reason_of(&error)
     };
     assert_eq!(send().await, Some(ErrorReason::Malformed));
-    assert_eq!(*node.replica.failed().borrow(), None, "the sender is to blame");
+    assert_eq!(
+        *node.replica.failed().borrow(),
+        None,
+        "a damaged snapshot failed the receiver"
+    );
     // The next file cannot be created, because a folder has its name.
     std::fs::create_dir(site.path("snapshots").join("1.tmp")).unwrap();
     assert_eq!(send().await, Some(ErrorReason::StorageFailed));

@@ -21,7 +21,7 @@ fn registering(participant: &str) -> Registering {
 }
 
 #[tokio::test]
-async fn a_registration_whose_caller_has_given_up_counts_against_the_limit() {
+async fn a_cancelled_registration_counts_against_the_limit() {
     let replica = at_the_first_level(60_000).await;
     let limits = LimitsConfig {
         participants: 2,
@@ -29,14 +29,14 @@ async fn a_registration_whose_caller_has_given_up_counts_against_the_limit() {
     };
     let driver = driver_with(&replica, limits).await;
     driver.register(registering("known"), None).await.unwrap();
-    let mut given_up = Box::pin(driver.register(registering("given-up"), None));
-    assert!(poll!(&mut given_up).is_pending());
-    // `given_up` first proposes a command, then counts the participants. This later registration is applied after that command.
+    let mut cancelled = Box::pin(driver.register(registering("cancelled"), None));
+    assert!(poll!(&mut cancelled).is_pending());
+    // `cancelled` first proposes a command, then counts the participants. This later registration is applied after that command.
     driver.register(registering("known"), None).await.unwrap();
     let held_back = replica.shared.proposal_lock.write().await;
-    // `given_up` counts the participants, and proposes its registration.
-    assert!(poll!(&mut given_up).is_pending());
-    drop(given_up);
+    // `cancelled` counts the participants, and proposes its registration.
+    assert!(poll!(&mut cancelled).is_pending());
+    drop(cancelled);
     let mut late = pin!(driver.register(registering("late"), None));
     assert!(poll!(&mut late).is_pending());
     drop(held_back);
@@ -45,7 +45,7 @@ async fn a_registration_whose_caller_has_given_up_counts_against_the_limit() {
         matches!(refused, DriverError::TooManyParticipants { .. }),
         "{refused}"
     );
-    let given_up = "given-up".parse().unwrap();
-    assert!(replica.registration(&given_up).unwrap().is_some());
+    let cancelled = "cancelled".parse().unwrap();
+    assert!(replica.registration(&cancelled).unwrap().is_some());
     stop(&driver, &replica).await;
 }

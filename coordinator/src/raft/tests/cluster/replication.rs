@@ -124,7 +124,7 @@ async fn leadership_is_transferred() {
     let transferred = timeout(DEADLINE, async {
         let mut leader = leader;
         while leader != next {
-            // The leader refuses while a stall keeps that node silent.
+            // The leader refuses while the successor is stalled.
             let _ = cluster.nodes[&leader].replica.transfer_leader(NodeId(next)).await;
             leader = cluster.leader().await;
         }
@@ -166,9 +166,9 @@ async fn proposals_in_flight_at_a_leader_stop_are_applied_or_unknown() {
     for (number, result) in &results {
         let found = next.replica.record(transaction(*number)).unwrap();
         match result {
-            Ok(_) => assert!(found.is_some(), "{number} was answered and is lost"),
+            Ok(_) => assert!(found.is_some(), "{number} was confirmed but is lost"),
             Err(ProposeError::NotLeader { .. } | ProposeError::Busy | ProposeError::TooLarge { .. }) => {
-                assert!(found.is_none(), "{number} was refused and is there");
+                assert!(found.is_none(), "{number} was refused but is applied");
             }
             Err(ProposeError::Unknown | ProposeError::Failed(_)) => {}
         }
@@ -205,7 +205,7 @@ async fn a_follower_that_lacks_purged_entries_gets_a_snapshot() {
     }
     let purged = |status: &ReplicaStatus| status.purged > Some(had);
     cluster.nodes[&leader]
-        .until("purged beyond what the other has", purged)
+        .until("purged beyond the follower's log", purged)
         .await;
     let back = cluster.start(away).await;
     back.until("installed a snapshot", |status| status.snapshot > Some(had))
@@ -249,11 +249,11 @@ async fn a_leader_restored_from_a_snapshot_has_the_keys_of_undecided_transaction
     cluster.assert_same().await;
     let mut leader = cluster.leader().await;
     while leader != away {
-        // The leader refuses until it has heard from that node.
+        // The leader refuses until the successor has acknowledged a heartbeat.
         let _ = cluster.nodes[&leader].replica.transfer_leader(NodeId(away)).await;
         leader = cluster.leader().await;
     }
-    // Initiators that lost their state repeat the keys with other transactions.
+    // Initiators that lost their state retry the keys with other transactions.
     let repeated = vec![bind(1, 2001), bind(2, 2002)];
     let outcome = cluster.nodes[&away].propose(repeated).await.unwrap();
     let bound = outcome.into_iter().map(|applied| match applied {

@@ -151,7 +151,7 @@ async fn a_table_ahead_of_the_log_is_kept() {
     replica.shutdown().await;
 }
 
-/// An earlier copy of the log lacks later votes, so the node must not vote with it.
+/// A stale copy of the log lacks later votes, so the node must not vote with it.
 #[tokio::test]
 async fn a_log_older_than_the_table_is_refused() {
     let (log, table, snapshots) = (SimulatedDisk::new(), MemoryTable::new(), SimulatedDisk::new());
@@ -195,7 +195,7 @@ async fn a_stale_table_is_brought_up_to_date() {
         let (log, snapshots) = (log.fork(), snapshots.fork());
         replica.shutdown().await;
         // A new table, because the shutdown has written a checkpoint of the old one.
-        let fallen = MemoryTable::new();
+        let stale_table = MemoryTable::new();
         if seed % 2 == 0 {
             // Has some of the decisions in the snapshot.
             let mut batch = Batch::new();
@@ -206,13 +206,13 @@ async fn a_stale_table_is_brought_up_to_date() {
             {
                 batch.put(key.clone(), value.clone());
             }
-            fallen.apply(batch).unwrap();
+            stale_table.apply(batch).unwrap();
         }
         log.crash(seed);
         snapshots.crash(seed);
-        let replica = start_single_node(&log, &fallen, &snapshots).await;
+        let replica = start_single_node(&log, &stale_table, &snapshots).await;
         timeout(DEADLINE, replica.read_barrier()).await.unwrap().unwrap();
-        let found = contents(&fallen);
+        let found = contents(&stale_table);
         let records = |contents: &[(Vec<u8>, Vec<u8>)]| {
             contents
                 .iter()
@@ -226,7 +226,7 @@ async fn a_stale_table_is_brought_up_to_date() {
 }
 
 #[tokio::test]
-async fn too_large_commands_are_refused_before_they_are_proposed() {
+async fn oversized_commands_are_refused_before_they_are_proposed() {
     let replica = start_single_node(&SimulatedDisk::new(), &MemoryTable::new(), &SimulatedDisk::new()).await;
     let last = replica.status().last_log;
     let mut long = register(1, 1, 1);

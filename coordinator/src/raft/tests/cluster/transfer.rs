@@ -8,7 +8,7 @@ use crate::raft::tests::fixture::decide;
 use crate::raft::{MembershipError, NodeId, ProposeError};
 
 /// Proposes a decision until a majority confirms it, which a stalled disk may delay.
-async fn decides(node: &RunningNode, number: u64) {
+async fn decide_with_retry(node: &RunningNode, number: u64) {
     let decided = timeout(DEADLINE, async {
         while let Err(error) = node.propose(vec![decide(number, 1, 1)]).await {
             assert!(
@@ -21,7 +21,7 @@ async fn decides(node: &RunningNode, number: u64) {
 }
 
 /// Two nodes, of which only the first starts elections.
-async fn two_of_which_the_first_leads(second_reply: Option<TransferReply>) -> Cluster {
+async fn pair_led_by_node_1(second_reply: Option<TransferReply>) -> Cluster {
     let (mut first, mut second) = (Site::new(1).await, Site::new(2).await);
     (first.options.election_min_ms, first.options.election_max_ms) = (500, 1000);
     (second.options.election_min_ms, second.options.election_max_ms) = (600_000, 1_200_000);
@@ -41,7 +41,7 @@ async fn two_of_which_the_first_leads(second_reply: Option<TransferReply>) -> Cl
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_keeps_leading_if_the_successor_does_not_take_over() {
     for reply in [TransferReply::Accepted, TransferReply::LogBehind] {
-        let mut cluster = two_of_which_the_first_leads(Some(reply)).await;
+        let mut cluster = pair_led_by_node_1(Some(reply)).await;
         let node = &cluster.nodes[&1];
         let term = node.replica.status().term;
         let is_expected = |error: &MembershipError| match reply {
@@ -59,7 +59,7 @@ async fn a_leader_keeps_leading_if_the_successor_does_not_take_over() {
             }
         });
         refused.await.unwrap();
-        decides(node, 1).await;
+        decide_with_retry(node, 1).await;
         assert_eq!(node.replica.status().term, term);
         cluster.stop_all().await;
     }
@@ -67,15 +67,15 @@ async fn a_leader_keeps_leading_if_the_successor_does_not_take_over() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transfer_to_itself_or_to_a_node_that_cannot_lead_changes_nothing() {
-    let mut cluster = two_of_which_the_first_leads(None).await;
+    let mut cluster = pair_led_by_node_1(None).await;
     let alone = cluster.nodes[&1].replica.clone();
     let term = alone.status().term;
     {
         // A transfer to the leader itself does not wait for pending proposals.
-        let _on_its_way = alone.shared.proposal_lock.read().await;
+        let _in_flight = alone.shared.proposal_lock.read().await;
         alone.transfer_leader(NodeId(1)).await.unwrap();
     }
-    decides(&cluster.nodes[&1], 1).await;
+    decide_with_retry(&cluster.nodes[&1], 1).await;
     let stranger = alone.transfer_leader(NodeId(9)).await;
     assert!(
         matches!(stranger, Err(MembershipError::NoMember { node: NodeId(9) })),
@@ -84,7 +84,7 @@ async fn a_transfer_to_itself_or_to_a_node_that_cannot_lead_changes_nothing() {
     // A transfer to a dead node. Without node 2 there is no quorum, but the leader still leads once node 2 is back.
     cluster.stop(2).await;
     let dead = timeout(DEADLINE, alone.transfer_leader(NodeId(2))).await.unwrap();
-    // An open connection may have accepted the request before it ended with the node.
+    // An open connection may have accepted the request before the node stopped.
     assert!(
         matches!(
             dead,
@@ -94,7 +94,7 @@ async fn a_transfer_to_itself_or_to_a_node_that_cannot_lead_changes_nothing() {
         "{dead:?}"
     );
     cluster.start(2).await;
-    decides(&cluster.nodes[&1], 2).await;
+    decide_with_retry(&cluster.nodes[&1], 2).await;
     assert_eq!(alone.status().term, term);
     drop(alone);
     cluster.stop_all().await;

@@ -81,9 +81,9 @@ async fn list_silent_node(replica: &Replica) {
     listed.await.unwrap();
 }
 
-/// The leader of a new cluster proposes its settings once all members have reported their levels, and takes transactions meanwhile.
+/// The leader of a new cluster proposes its settings once all members have reported their levels, and accepts transactions meanwhile.
 #[tokio::test]
-async fn a_new_cluster_with_a_silent_member_takes_transactions() {
+async fn a_new_cluster_with_a_silent_member_accepts_transactions() {
     let (log, table, snapshots) = (SimulatedDisk::new(), MemoryTable::new(), SimulatedDisk::new());
     let replica = start_single_node(&log, &table, &snapshots).await;
     list_silent_node(&replica).await;
