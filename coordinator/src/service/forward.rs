@@ -72,7 +72,7 @@ impl Forwarder {
         // Boxed, because this future takes several KiB, and every call would reserve them, forwarded or not.
         let answered = Box::pin(call(client, request)).await;
         answered.map_err(|error| {
-            // tonic reports the end of a deadline as a cancellation.
+            // tonic reports an expired deadline as a cancellation.
             let late = deadline.is_some_and(|deadline| deadline.remaining() <= ROUNDING);
             if error.code() == Code::Cancelled && late {
                 return Deadline::exceeded();

@@ -23,7 +23,7 @@ const CONNECTIONS_PER_ADDRESS: usize = 200;
 const MAX_BYTES_PER_CONNECTION: usize = 32 * 1024;
 
 /// What idle connections send: nothing, a part of the HTTP/2 preface, or the whole preface with empty settings. None answers pings.
-const BEGINNINGS: [&[u8]; 3] = [b"", b"PRI * HTTP/2.0\r\n", BEGINNING];
+const PREFIXES: [&[u8]; 3] = [b"", b"PRI * HTTP/2.0\r\n", BEGINNING];
 /// If a connection stays open longer, the node has set no deadline for it.
 const LONG: Duration = Duration::from_secs(12);
 
@@ -38,7 +38,7 @@ fn start(authority: &Authority, setting: &str) -> Node {
 }
 
 /// Waits until an operator gets the status of a node that leads.
-async fn until_it_answers(node: &Node, operator: &Path) {
+async fn until_leader(node: &Node, operator: &Path) {
     eventually("a status", async || {
         let mut status = Command::new(env!("CARGO_BIN_EXE_unanimo"));
         status.arg("--certificates").arg(operator);
@@ -64,7 +64,7 @@ fn memory(node: &Node) -> usize {
 
 async fn connect(node: &Node, count: usize) -> Vec<TcpStream> {
     let mut connections = Vec::new();
-    for (place, beginning) in (0..count).zip(BEGINNINGS.iter().cycle()) {
+    for (place, beginning) in (0..count).zip(PREFIXES.iter().cycle()) {
         let host = u8::try_from(place / CONNECTIONS_PER_ADDRESS).unwrap();
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind((Ipv4Addr::new(127, 0, 1, host), 0).into()).unwrap();
@@ -97,13 +97,13 @@ fn until_closed(connections: Vec<TcpStream>) {
         assert!(
             matches!(ended, Ok(()) | Err(ErrorKind::ConnectionReset)),
             "connection {place}, which sent {:?}: {ended:?}",
-            String::from_utf8_lossy(BEGINNINGS[place % BEGINNINGS.len()])
+            String::from_utf8_lossy(PREFIXES[place % PREFIXES.len()])
         );
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn idle_connections_take_little_memory_delay_no_other_and_are_closed() {
+async fn idle_connections_use_little_memory_delay_no_calls_and_are_closed() {
     let limit = raise_descriptor_limit().unwrap();
     assert!(
         limit > IDLE * 3 / 2,
@@ -112,17 +112,17 @@ async fn idle_connections_take_little_memory_delay_no_other_and_are_closed() {
     let authority = Authority::new("shop");
     let operator = authority.folder_for("spiffe://corp/alice", Validity::Always);
     let (strict, mixed) = (start(&authority, ""), start(&authority, "tls = \"offered\""));
-    until_it_answers(&strict, &operator).await;
+    until_leader(&strict, &operator).await;
     let before = memory(&strict);
     let many = connect(&strict, IDLE).await;
-    // The node accepts connections in order, so an answer proves that it has accepted all idle ones.
-    until_it_answers(&strict, &operator).await;
+    // The node accepts connections in order, so a reply proves that it has accepted all idle connections.
+    until_leader(&strict, &operator).await;
     let taken = memory(&strict).saturating_sub(before);
     assert!(
         taken < IDLE * MAX_BYTES_PER_CONNECTION,
         "{taken} bytes for {IDLE} connections"
     );
-    until_it_answers(&mixed, &operator).await;
+    until_leader(&mixed, &operator).await;
     let few = connect(&mixed, 30).await;
     // Plain-text connections that answer pings: only a node that requires TLS closes them.
     let (address, other) = (strict.address.clone(), mixed.address.clone());

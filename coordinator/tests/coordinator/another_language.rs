@@ -23,7 +23,7 @@ use unanimo_proto::{Outcome, v1};
 
 const PACKAGES: [&str; 2] = ["grpcio==1.86.0", "grpcio-tools==1.86.0"];
 
-/// The participant's process; it ends with the test.
+/// The participant's process, killed on drop.
 struct PythonParticipant {
     process: Child,
     port: u16,
@@ -143,7 +143,7 @@ async fn a_grpcio_participant_stays_connected_while_idle_and_a_dead_connection_i
     let mut client = cluster.coordinator(0).await;
     let registered = until_known(async || client.register(register.clone()).await);
     registered.await.unwrap();
-    // Repeated, because the coordinator also replaces the connection to a participant that replies slowly.
+    // Retried, because the coordinator also replaces the connection to a participant that replies slowly.
     eventually("an idle time that the connection survives", async || {
         commit(&cluster).await;
         let connections = network.connections();

@@ -71,7 +71,7 @@ async fn every_node_has_the_commands_of_operators_and_their_results() {
     )];
     // One of these nodes leads. The others forward the entry to the leader.
     for place in 0..3 {
-        // A node repeats this call while the cluster lists it at another address.
+        // A node retries this call while the cluster lists it at another address.
         let moved = v1::AddNodeRequest {
             cluster: "test".to_owned(),
             node: 2,
@@ -125,11 +125,11 @@ async fn every_node_has_the_commands_of_operators_and_their_results() {
         let found = trail(cluster, place).await?;
         let is_there = |(caller, node, command, failure): &Entry| {
             found.iter().any(|found| {
-                let fails_so = match (&found.failure, failure) {
+                let same_failure = match (&found.failure, failure) {
                     (Some(found), Some(expected)) => found.starts_with(expected.as_str()),
                     (found, expected) => found == expected,
                 };
-                (&found.caller, found.node, &found.command) == (caller, *node, command) && fails_so
+                (&found.caller, found.node, &found.command) == (caller, *node, command) && same_failure
             })
         };
         let times: Vec<u64> = found.iter().map(|entry| entry.time_unix_ms).collect();

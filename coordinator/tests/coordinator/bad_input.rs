@@ -118,11 +118,7 @@ async fn too_many_transactions_are_refused_with_a_hint_and_start_nothing() {
     assert!(b.received().is_empty());
     a.change(|a| a.vote = Some(unanimo_core::Vote::Yes));
     let first = Outcome::try_from(first.await.unwrap().outcome).unwrap().0;
-    assert_eq!(
-        first,
-        Decision::Commit,
-        "the one that was in flight is not disturbed"
-    );
+    assert_eq!(first, Decision::Commit, "the transaction in flight is unaffected");
     assert_eq!(
         cluster.submit_at(0, refused, &branches).await.unwrap(),
         Decision::Commit
@@ -142,7 +138,7 @@ async fn operations_in_flight_are_bounded_in_bytes_too() {
         let request = submit_request(new_transaction(), &[(&a, &large)]);
         held.push(submit_until_decided(&client, request));
     }
-    crate::cluster::eventually("all are in flight", async || {
+    crate::cluster::eventually("all transactions are in flight", async || {
         cluster
             .poll_status(0)
             .await
@@ -154,7 +150,7 @@ async fn operations_in_flight_are_bounded_in_bytes_too() {
     // A small operation still fits.
     let small = submit_request(new_transaction(), &[(&a, "x")]);
     held.push(submit_until_decided(&client, small));
-    crate::cluster::eventually("the small one is in flight", async || {
+    crate::cluster::eventually("the small transaction is in flight", async || {
         cluster
             .poll_status(0)
             .await
@@ -166,11 +162,15 @@ async fn operations_in_flight_are_bounded_in_bytes_too() {
         answer.await.unwrap();
     }
     let reply = cluster.submit_at(0, new_transaction(), &[(&a, &large)]).await;
-    assert_eq!(reply.unwrap(), Decision::Commit, "there is room again");
+    assert_eq!(
+        reply.unwrap(),
+        Decision::Commit,
+        "the in-flight bytes are released"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn repeated_calls_are_bounded_in_bytes_too() {
+async fn duplicate_submits_are_bounded_in_bytes() {
     let cluster = TestCluster::start_with(1, "[limits]\nin_flight_mib = 4\n").await;
     let (a, b) = (
         TestParticipant::start(&cluster, "a").await,
@@ -181,7 +181,7 @@ async fn repeated_calls_are_bounded_in_bytes_too() {
     let request = submit_request(new_transaction(), &[(&a, &large)]);
     let client = cluster.coordinator(0).await;
     let mut held = tokio::task::JoinSet::new();
-    // Besides the first transaction, 170 of these fit into twice 4 MiB.
+    // Besides the first transaction, 170 duplicates fit into twice 4 MiB.
     for _ in 0..200 {
         let (mut client, request) = (client.clone(), request.clone());
         held.spawn(async move { client.submit(request).await });
@@ -193,7 +193,7 @@ async fn repeated_calls_are_bounded_in_bytes_too() {
         "{refused}"
     );
     let other = cluster.submit_at(0, new_transaction(), &[(&b, "x")]).await;
-    assert_eq!(other.unwrap(), Decision::Commit, "others are served");
+    assert_eq!(other.unwrap(), Decision::Commit, "other transactions are served");
     a.change(|a| a.vote = Some(unanimo_core::Vote::Yes));
     let mut answered = 0;
     while let Some(answer) = held.join_next().await {
@@ -263,7 +263,7 @@ async fn unknown_members_are_refused_by_every_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_port_in_use_is_named() {
+async fn the_error_names_a_port_in_use() {
     let cluster = TestCluster::start(1).await;
     let other_folder = tempfile::TempDir::new().unwrap();
     let config = cluster.config_with(0, 1, other_folder.path(), "test");
@@ -320,7 +320,7 @@ async fn a_node_that_lost_its_disk_is_refused_under_its_id() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_file_where_the_data_folder_should_be_is_named() {
+async fn the_error_names_a_data_path_that_is_a_file() {
     let folder = tempfile::TempDir::new().unwrap();
     let file = folder.path().join("data");
     std::fs::write(&file, "not a folder").unwrap();

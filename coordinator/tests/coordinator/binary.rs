@@ -29,7 +29,7 @@ impl Drop for Processes {
     }
 }
 
-/// Runs the program to its end.
+/// Runs the program to completion.
 pub(crate) fn unanimo(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_unanimo"))
         .args(arguments)
@@ -182,7 +182,7 @@ fn four_commands_form_a_cluster_with_tls_that_operators_can_inspect_and_change()
         }
         missing.is_none()
     });
-    // Repeated, because the node with the snapshot may lose the leadership before the status is read.
+    // Retried, because the node with the snapshot may lose the leadership before the status is read.
     until("the snapshot", || {
         cluster.at_the_leader("snapshot", &[]);
         !cluster.status(cluster.leader()).contains("snapshot 0,")
@@ -237,18 +237,22 @@ fn a_leader_whose_process_dies_is_replaced_without_waiting_for_a_timeout() {
     const SHORTEST_MS: u64 = 10_000;
     // Votes may be split if a forced write takes longer than the stagger between candidates. The next election then waits for the timeout.
     let immediate = (0..16).filter(|_| {
-        let took = succession((SHORTEST_MS, 2 * SHORTEST_MS));
-        eprintln!("another led after {took:?}");
+        let took = failover_time((SHORTEST_MS, 2 * SHORTEST_MS));
+        eprintln!("failover took {took:?}");
         took < Duration::from_millis(SHORTEST_MS)
     });
-    assert_eq!(immediate.take(4).count(), 4, "four of sixteen");
+    assert_eq!(
+        immediate.take(4).count(),
+        4,
+        "at least 4 of 16 failovers beat the election timeout"
+    );
 }
 
 /// The time without a leader after the leader of a new cluster is killed.
-fn succession(election_ms: (u64, u64)) -> Duration {
+fn failover_time(election_ms: (u64, u64)) -> Duration {
     let mut cluster = Processes::start_with(election_ms);
     let mut leader = 0;
-    // Followers learn who leads from the leader's first message.
+    // Followers learn of the leader from its first message.
     until("all nodes know the leader", || {
         leader = cluster.leader();
         let named = format!("leader       {}", leader + 1);
@@ -474,14 +478,14 @@ fn a_node_serves_every_documented_metric_and_names_a_port_in_use() {
     // Other tests compare these manuals with the metrics of participants, relays and consumers.
     let of_others: BTreeSet<&str> = [operations, include_str!("../../../messages/README.md")]
         .into_iter()
-        .flat_map(|manual| manual.split(|c: char| !is_of_name(c)))
+        .flat_map(|manual| manual.split(|c: char| !is_name_character(c)))
         .filter(|name| !name.starts_with("unanimo_coordinator_"))
         .collect();
     for monitoring in [
         include_str!("../../../deploy/monitoring/alerts.yml"),
         include_str!("../../../deploy/monitoring/dashboard.json"),
     ] {
-        let words = monitoring.split(|c: char| !is_of_name(c));
+        let words = monitoring.split(|c: char| !is_name_character(c));
         let named: BTreeSet<&str> = words
             .filter(|word| word.starts_with("unanimo_") || word.starts_with("process_"))
             .map(|name| {
@@ -498,6 +502,6 @@ fn a_node_serves_every_documented_metric_and_names_a_port_in_use() {
 }
 
 /// Whether the name of a metric may have this character.
-fn is_of_name(character: char) -> bool {
+fn is_name_character(character: char) -> bool {
     character.is_ascii_alphanumeric() || character == '_'
 }

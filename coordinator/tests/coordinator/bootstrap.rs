@@ -19,13 +19,13 @@ async fn leader(cluster: &TestCluster) -> AdminClient<tonic::transport::Channel>
 
 /// A proxy of a member that counts the requests for its status.
 #[derive(Clone)]
-struct Relay {
+struct CountingProxy {
     address: String,
     member: AdminClient<tonic::transport::Channel>,
     asked: watch::Sender<usize>,
 }
 
-impl Relay {
+impl CountingProxy {
     async fn start(member: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let this = Self {
@@ -40,7 +40,7 @@ impl Relay {
 }
 
 #[tonic::async_trait]
-impl Admin for Relay {
+impl Admin for CountingProxy {
     async fn get_status(
         &self,
         request: Request<v1::GetStatusRequest>,
@@ -189,9 +189,9 @@ async fn a_node_joins_only_if_the_leader_confirms_it() {
     .await;
     let data = TempDir::new().unwrap();
     let mut config = joining(&cluster, 4, data.path());
-    let relay = Relay::start(&cluster.address(left)).await;
-    // Like a node of an earlier version, the relay lacks other calls.
-    let operator = ClusterOperator::of(vec![relay.address.clone()]);
+    let proxy = CountingProxy::start(&cluster.address(left)).await;
+    // Like a node of an earlier version, the proxy lacks other calls.
+    let operator = ClusterOperator::of(vec![proxy.address.clone()]);
     let all = TransactionQuery {
         participant: None,
         older_than: Duration::ZERO,
@@ -199,20 +199,20 @@ async fn a_node_joins_only_if_the_leader_confirms_it() {
     };
     eventually("a list that is refused", async || {
         let refused = operator.transactions(&all).await.map(drop).unwrap_err();
-        matches!(refused, OperatorError::Unsupported { address } if address == relay.address).then_some(())
+        matches!(refused, OperatorError::Unsupported { address } if address == proxy.address).then_some(())
     })
     .await;
-    let node = Operator::of(&relay.address).unwrap();
+    let node = Operator::of(&proxy.address).unwrap();
     eventually("a removal that is refused", async || {
         let removed = node.remove_lost_participant("bank".to_owned(), "its disk burnt".to_owned());
         matches!(removed.await.unwrap_err(), OperatorError::Unsupported { .. }).then_some(())
     })
     .await;
     let member = unanimo_coordinator::NodeId(left as u64 + 1);
-    config.peers.insert(member, relay.address.clone());
+    config.peers.insert(member, proxy.address.clone());
     let joiner = Joiner::start(config);
     // A follower may have missed that the id was used, so the new node keeps polling.
-    let mut asked = relay.asked.subscribe();
+    let mut asked = proxy.asked.subscribe();
     let before = *asked.borrow();
     let asked_often = asked.wait_for(|asked| *asked >= before + 5);
     let keeps_asking = tokio::time::timeout(TIMEOUT, asked_often).await.is_ok();
@@ -234,7 +234,7 @@ async fn a_node_joins_only_if_the_leader_confirms_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_id_that_was_removed_does_not_join_again_with_an_empty_folder() {
+async fn a_removed_id_cannot_rejoin_with_an_empty_folder() {
     let cluster = TestCluster::start(3).await;
     let data = TempDir::new().unwrap();
     let config = joining(&cluster, 4, data.path());
@@ -247,7 +247,7 @@ async fn an_id_that_was_removed_does_not_join_again_with_an_empty_folder() {
         cluster: "test".to_owned(),
         node: 4,
     };
-    // Operators repeat a change if its reply is lost.
+    // Operators retry a change if its reply is lost.
     for _ in 0..2 {
         add(&cluster, 4, &joiner.address).await;
     }
@@ -275,7 +275,7 @@ async fn a_node_that_lost_its_log_but_not_its_markers_is_refused() {
     let mut cluster = TestCluster::start_with_rare_elections().await;
     let leader = cluster.leader().await;
     let lost = (leader + 1) % 3;
-    eventually("the leader has heard from it", async || {
+    eventually("the follower has confirmed log entries", async || {
         let status = cluster.poll_status(leader).await?;
         let heard = |node: &v1::NodeStatus| node.node == lost as u64 + 1 && node.confirmed;
         status.nodes.iter().any(heard).then_some(())
@@ -332,7 +332,7 @@ async fn an_unreachable_or_different_node_is_not_added_and_its_id_stays_free() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_misconfigured_node_ends_and_the_others_form_the_cluster() {
+async fn a_misconfigured_node_exits_and_the_others_form_the_cluster() {
     let mut cluster = TestCluster::stopped(3, "");
     cluster.start_node(0);
     cluster.start_node(1);

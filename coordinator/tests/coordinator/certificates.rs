@@ -170,7 +170,7 @@ fn the_configuration_of_a_node_names_the_cluster_and_its_nodes() {
 }
 
 #[test]
-fn nothing_is_overwritten_unless_asked_for() {
+fn files_are_overwritten_only_with_replace() {
     let folder = Folder::new();
     let missing = folder.refused("node 1");
     assert!(
@@ -228,7 +228,7 @@ fn nothing_is_overwritten_unless_asked_for() {
 }
 
 #[test]
-fn a_repeated_init_completes_an_interrupted_one() {
+fn an_interrupted_init_can_be_rerun() {
     let folder = Folder::new();
     folder.make("init --cluster demo --nodes 2");
     let kept = || ["authority/ca.key", "node-1/tls.crt"].map(|file| folder.read(file));

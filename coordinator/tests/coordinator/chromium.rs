@@ -1,4 +1,4 @@
-//! A real browser, driven through a pipe with the DevTools protocol: JSON messages, each with a zero byte at its end.
+//! A real browser, driven through a pipe with the DevTools protocol: JSON messages, each NUL-terminated.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -29,7 +29,7 @@ const FLAGS: [&str; 8] = [
     "--disable-sync",
 ];
 
-/// A browser that shows one page. Ends with the test.
+/// A browser that shows one page. Killed on drop.
 pub(crate) struct Chromium {
     process: Child,
     /// None once the pipe is closed, which ends the browser.

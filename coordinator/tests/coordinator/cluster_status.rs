@@ -22,12 +22,12 @@ use crate::process::get;
 const FAILURE: &str = "the machine has just died";
 
 /// Makes `connections` connections, and then fails.
-struct DyingConnector {
+struct FaultyConnector {
     connections: usize,
     used: AtomicUsize,
 }
 
-impl Connector for DyingConnector {
+impl Connector for FaultyConnector {
     fn channel(&self, address: &str) -> Result<Channel, BadAddress> {
         match self.used.fetch_add(1, Ordering::Relaxed) < self.connections {
             true => TcpConnector::default().channel(address),
@@ -42,7 +42,7 @@ async fn an_incomplete_status_is_degraded() {
     // One connection each for the node's status, its participants, and the waiting transactions.
     for (connections, is_complete) in [(1, false), (2, false), (3, true)] {
         let status = eventually("a status", async || {
-            let connector = Arc::new(DyingConnector {
+            let connector = Arc::new(FaultyConnector {
                 connections,
                 used: AtomicUsize::new(0),
             });
@@ -71,7 +71,7 @@ impl Connector for ForwardedPorts {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_only_the_other_nodes_reach_is_no_lost_majority() {
+async fn a_leader_that_only_peers_reach_is_reported_as_degraded() {
     let cluster = TestCluster::start_with_rare_elections().await;
     let leader = cluster.leader().await;
     let followers = [1, 2].map(|distance| cluster.address((leader + distance) % 3));
@@ -138,7 +138,7 @@ async fn the_page_changes_to_the_cluster_that_replaces_a_lost_one() {
 }
 
 #[tokio::test]
-async fn a_participant_is_not_taken_for_an_earlier_coordinator() {
+async fn a_participant_is_not_mistaken_for_an_old_coordinator() {
     let participant = TestParticipant::start_unregistered("bank").await;
     let status = Operator::of(participant.address()).unwrap().status().await;
     let error = status.unwrap_err().to_string();
@@ -146,7 +146,7 @@ async fn a_participant_is_not_taken_for_an_earlier_coordinator() {
 }
 
 #[tokio::test]
-async fn transactions_of_a_mistyped_participant_are_no_empty_list() {
+async fn listing_transactions_of_an_unknown_participant_fails() {
     let cluster = TestCluster::start(1).await;
     TestParticipant::start(&cluster, "bank").await;
     let operator = ClusterOperator::of(vec![cluster.address(0)]);
@@ -166,7 +166,7 @@ async fn transactions_of_a_mistyped_participant_are_no_empty_list() {
     );
     assert_eq!(list("bank").await.unwrap(), "none\n");
     // A removed participant may still have transactions.
-    eventually("its removal", async || {
+    eventually("the participant's removal", async || {
         let leader = operator.leader().await.ok()?;
         let removed = leader.remove_participant("bank".to_owned()).await;
         // An earlier attempt with an unknown outcome may have removed the participant.
@@ -234,7 +234,7 @@ async fn the_page_names_a_deadlock_as_unanimo_why_does() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_participant_whose_data_is_lost_is_closed_with_all_its_decisions() {
+async fn removing_a_lost_participant_ends_its_open_transactions() {
     let cluster = TestCluster::start(3).await;
     let (lost, other) = (
         TestParticipant::start(&cluster, "a").await,
@@ -253,7 +253,7 @@ async fn a_participant_whose_data_is_lost_is_closed_with_all_its_decisions() {
     // An older copy of the participant's data may lack the effects of both transactions.
     let hour = Some(Duration::from_secs(3600));
     // Without a leader another node answers, which may not have applied the decisions yet.
-    let listed = eventually("both in the list", async || {
+    let listed = eventually("both transactions in the list", async || {
         let listed = operator.decided_transactions(Some("a".to_owned()), hour, 10);
         let listed = listed.await.ok()?.text();
         let is_listed = |transaction| listed.contains(&format!("{transaction}  committed "));
@@ -281,7 +281,7 @@ async fn a_participant_whose_data_is_lost_is_closed_with_all_its_decisions() {
     lost.change(|lost| lost.is_stalled = true);
     for branch in [Some(v1::BranchStatus::default()), None] {
         lost.change(|lost| lost.branch = branch);
-        eventually("a refusal, because it answers", async || {
+        eventually("a refusal, because the participant answers", async || {
             remove()
                 .await
                 .unwrap_err()
@@ -291,7 +291,7 @@ async fn a_participant_whose_data_is_lost_is_closed_with_all_its_decisions() {
         .await;
     }
     lost.register_processes(&cluster, 3, &[down.as_str()]).await;
-    eventually("its removal", async || remove().await.ok()).await;
+    eventually("the participant's removal", async || remove().await.ok()).await;
     eventually("the end of the open transaction", async || {
         let why = operator.why(open).await.ok()?.json();
         why.contains("\"cause\":\"ended\"").then_some(())

@@ -13,7 +13,7 @@ use crate::cluster::{eventually, free_port, until_known};
 use crate::process::{Node, get};
 
 #[test]
-fn config_check_also_finds_what_only_a_start_would_find_and_changes_nothing() {
+fn config_check_finds_startup_errors_without_side_effects() {
     let folder = TempDir::new().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();
     let made = unanimo(&[
@@ -85,7 +85,7 @@ fn config_show_has_the_defaults_and_the_environment_without_a_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn changed_limits_apply_to_a_running_node_and_unusable_ones_do_not() {
+async fn a_running_node_reloads_valid_limits_and_rejects_invalid_ones() {
     let metrics = format!("127.0.0.1:{}", free_port());
     let node = Node::start_with(&format!("export UNANIMO_METRICS_ADDRESS={metrics}"), "", "");
     node.until_it_leads().await;

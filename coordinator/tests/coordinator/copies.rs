@@ -59,7 +59,7 @@ fn write(config: &Config, folder: &TempDir) -> PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_folder_that_a_moved_member_left_behind_does_not_run_again() {
+async fn a_node_on_the_stale_folder_of_a_moved_member_exits() {
     let mut cluster = TestCluster::start(3).await;
     let place = (cluster.leader().await + 1) % 3;
     cluster.stop_node(place).await;
@@ -69,7 +69,7 @@ async fn the_folder_that_a_moved_member_left_behind_does_not_run_again() {
     cluster.start_node(place);
     until_listed(&cluster).await;
     // The address may stay in use for a moment.
-    let (error, code) = eventually("the end as a copy", async || {
+    let (error, code) = eventually("the copy exits", async || {
         let mut serve = Command::new("timeout");
         serve.args(["60", env!("CARGO_BIN_EXE_unanimo"), "serve", "--config"]);
         let ended = serve.arg(&left).output().unwrap();
@@ -87,7 +87,7 @@ async fn the_folder_that_a_moved_member_left_behind_does_not_run_again() {
 
 /// The other nodes may have truncated entries that a leader without a majority still has, so a missing entry does not prove an old copy.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_without_a_majority_takes_no_member_for_a_copy() {
+async fn a_leader_without_a_majority_reports_no_stale_copy() {
     let mut cluster = TestCluster::start_with_short_elections().await;
     let leader = cluster.leader().await;
     let (place, other) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -99,7 +99,7 @@ async fn a_leader_without_a_majority_takes_no_member_for_a_copy() {
     let branches = [(&participant, "debit")];
     let reply = cluster.submit_at(leader, new_transaction(), &branches).await;
     assert_eq!(reply.unwrap(), Decision::Commit);
-    eventually("the member has everything", async || {
+    eventually("the member has caught up", async || {
         let (leader, member) = (
             cluster.poll_status(leader).await?,
             cluster.poll_status(place).await?,
@@ -123,7 +123,7 @@ async fn a_leader_without_a_majority_takes_no_member_for_a_copy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_of_a_member_ends_and_does_not_take_its_place() {
+async fn a_copy_of_a_member_exits_without_replacing_it() {
     let mut cluster = TestCluster::start(3).await;
     let place = (cluster.leader().await + 1) % 3;
     cluster.stop_node(place).await;
@@ -147,7 +147,7 @@ async fn a_copy_of_a_member_ends_and_does_not_take_its_place() {
     let leader = cluster.leader().await;
     let reply = cluster.submit_at(leader, new_transaction(), &branches).await;
     assert_eq!(reply.unwrap(), Decision::Commit);
-    let term = eventually("the member has everything", async || {
+    let term = eventually("the member has caught up", async || {
         let (leader, member) = (
             cluster.poll_status(leader).await?,
             cluster.poll_status(place).await?,
@@ -158,7 +158,7 @@ async fn a_copy_of_a_member_ends_and_does_not_take_its_place() {
     cluster.stop_node(place).await;
     let copy = Joiner::start(config);
     // A later leader has no record of the member's log, so it cannot recognise the copy.
-    let same_leader = eventually("the old copy ends", async || {
+    let same_leader = eventually("the old copy exits", async || {
         let status = cluster.poll_status(leader).await?;
         let same_leader = status.epoch == term;
         assert!(!same_leader || is_listed(&status), "{status:?}");

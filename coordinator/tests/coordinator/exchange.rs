@@ -96,7 +96,7 @@ async fn a_stream_to_any_node_carries_many_transactions_and_names_the_leader() {
         let named = named.lock().unwrap();
         assert!(
             named.iter().all(|name| *name == expected),
-            "{named:?}, expected was {expected:?}"
+            "{named:?}, expected {expected:?}"
         );
     }
 }
@@ -122,7 +122,7 @@ async fn a_participant_without_streams_gets_unary_calls() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_stops_answers_its_streams_and_does_not_wait_for_clients_to_close_them() {
+async fn shutdown_does_not_wait_for_clients_to_close_their_streams() {
     let mut cluster = TestCluster::start(3).await;
     let a = TestParticipant::start(&cluster, "a").await;
     // A leader would first hand over the leadership, which may take as long as the timeout for streams.

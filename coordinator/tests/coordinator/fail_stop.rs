@@ -25,7 +25,7 @@ use unanimo_proto::v1::{self, admin_client::AdminClient, coordinator_client::Coo
 
 /// Where the nodes' standard error goes.
 #[derive(Clone, Copy, PartialEq)]
-enum LogTo {
+enum LogSink {
     File,
     /// Writes fail: the device is full.
     FullDevice,
@@ -42,7 +42,7 @@ struct Nodes {
     /// The data folder of each node.
     data: Vec<PathBuf>,
     processes: Vec<Option<Child>>,
-    log_to: LogTo,
+    log_sink: LogSink,
 }
 
 impl Drop for Nodes {
@@ -62,16 +62,16 @@ impl Drop for Nodes {
 impl Nodes {
     /// Starts a node for each data folder.
     fn start(data: Vec<PathBuf>) -> Self {
-        Self::start_logging_to(LogTo::File, data)
+        Self::start_logging_to(LogSink::File, data)
     }
 
-    fn start_logging_to(log_to: LogTo, data: Vec<PathBuf>) -> Self {
+    fn start_logging_to(log_sink: LogSink, data: Vec<PathBuf>) -> Self {
         let mut nodes = Self {
             folder: TempDir::new().unwrap(),
             ports: data.iter().map(|_| free_port()).collect(),
             processes: data.iter().map(|_| None).collect(),
             data,
-            log_to,
+            log_sink,
         };
         for place in 0..nodes.data.len() {
             nodes.start_node(place);
@@ -84,7 +84,7 @@ impl Nodes {
     }
 
     fn start_node(&mut self, place: usize) {
-        assert!(self.processes[place].is_none(), "node {place} runs already");
+        assert!(self.processes[place].is_none(), "node {place} is already running");
         let mut text = format!(
             "cluster = \"test\"\nnode = {}\nlisten = \"{}\"\ndata = \"{}\"\n",
             place + 1,
@@ -103,17 +103,17 @@ impl Nodes {
         let mut command = Command::new(env!("CARGO_BIN_EXE_unanimo"));
         command.args(["serve", "--config"]).arg(&config);
         let log = File::create(self.file(place, "log")).unwrap();
-        match self.log_to {
-            LogTo::File => command.stderr(log),
-            LogTo::FullDevice => command.stderr(File::options().write(true).open("/dev/full").unwrap()),
-            LogTo::BrokenPipe | LogTo::FullPipe => command.stderr(Stdio::piped()),
+        match self.log_sink {
+            LogSink::File => command.stderr(log),
+            LogSink::FullDevice => command.stderr(File::options().write(true).open("/dev/full").unwrap()),
+            LogSink::BrokenPipe | LogSink::FullPipe => command.stderr(Stdio::piped()),
         };
-        if self.log_to != LogTo::File {
+        if self.log_sink != LogSink::File {
             // Enough output to fill a pipe.
             command.env("RUST_LOG", "debug");
         }
         let mut process = command.stdout(Stdio::null()).spawn().unwrap();
-        if self.log_to == LogTo::BrokenPipe {
+        if self.log_sink == LogSink::BrokenPipe {
             drop(process.stderr.take());
         }
         self.processes[place] = Some(process);
@@ -136,12 +136,12 @@ impl Nodes {
         FailingCalls::of(self.process(place), calls, self.file(place, "strace"))
     }
 
-    /// Waits until the node has ended.
+    /// Waits until the node has exited.
     async fn ended(&mut self, place: usize) -> ExitStatus {
-        eventually("the node's end", async || self.try_end(place)).await
+        eventually("the node's exit", async || self.try_end(place)).await
     }
 
-    /// The exit status, if the node has ended.
+    /// The exit status, if the node has exited.
     fn try_end(&mut self, place: usize) -> Option<ExitStatus> {
         let status = self.processes[place].as_mut().unwrap().try_wait().unwrap()?;
         self.processes[place] = None;
@@ -193,7 +193,7 @@ impl Nodes {
         )
     }
 
-    /// The place of the node that leads and is ready.
+    /// The index of the ready leader.
     async fn leader(&self) -> usize {
         eventually("an election", async || {
             for place in 0..self.ports.len() {
@@ -270,8 +270,8 @@ fn folder(parent: &Path, place: usize) -> PathBuf {
 }
 
 /// Makes every system call of this kind fail while initiators submit transactions. The node must not confirm any of them. Returns how long
-/// the node takes to end.
-async fn time_to_end_after_a_failed(call: &str, says: &[&str]) -> (Duration, ()) {
+/// the node takes to exit.
+async fn time_to_exit_after_failed(call: &str, says: &[&str]) -> (Duration, ()) {
     let disk = TempDir::new().unwrap();
     let mut nodes = Nodes::start(vec![folder(disk.path(), 0)]);
     let a = TestParticipant::start_unregistered("a").await;
@@ -281,7 +281,7 @@ async fn time_to_end_after_a_failed(call: &str, says: &[&str]) -> (Duration, ())
         confirmed.push(nodes.commit(0, &a).await);
     }
     let client = nodes.coordinator(0).await;
-    // An open call must not delay the end.
+    // An open call must not delay the exit.
     let _watching = nodes.watch_health(0).await;
     let failing = nodes.fail(0, call);
     let asked: Vec<TransactionId> = (0..20).map(|_| new_transaction()).collect();
@@ -307,7 +307,7 @@ async fn time_to_end_after_a_failed(call: &str, says: &[&str]) -> (Duration, ())
         calls > 0 && failed.len() == calls,
         "a call was retried: {failed:?}"
     );
-    // Without the fault, all confirmed transactions are there.
+    // All confirmed transactions survive the restart.
     nodes.start_node(0);
     for transaction in confirmed {
         assert_eq!(nodes.outcome(0, transaction).await, Some(Decision::Commit));
@@ -320,19 +320,19 @@ async fn time_to_end_after_a_failed(call: &str, says: &[&str]) -> (Duration, ())
 const END: Duration = Duration::from_secs(4);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_forced_writes_fail_ends_and_confirms_nothing_more() {
+async fn a_node_whose_fsync_fails_exits_and_confirms_nothing_more() {
     let says = ["raft log could not sync", "Input/output error"];
-    undisturbed(END, async || time_to_end_after_a_failed("fdatasync", &says).await).await;
+    undisturbed(END, async || time_to_exit_after_failed("fdatasync", &says).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_writes_fail_ends_and_confirms_nothing_more() {
+async fn a_node_whose_writes_fail_exits_and_confirms_nothing_more() {
     let says = ["raft log could not write", "Input/output error"];
-    undisturbed(END, async || time_to_end_after_a_failed("pwrite64", &says).await).await;
+    undisturbed(END, async || time_to_exit_after_failed("pwrite64", &says).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_disk_is_full_ends_and_recovers_when_there_is_space() {
+async fn a_node_exits_on_a_full_disk_and_recovers_once_space_is_freed() {
     let disk = SmallDisk::of_mib(48);
     let mut nodes = Nodes::start(vec![folder(disk.path(), 0)]);
     let a = TestParticipant::start_unregistered("a").await;
@@ -356,7 +356,7 @@ async fn a_node_whose_disk_is_full_ends_and_recovers_when_there_is_space() {
         };
         async move { client.abort(request).await.map(|_| (transaction, false)) }
     };
-    let status = eventually("the node's end", async || {
+    let status = eventually("the node's exit", async || {
         let asked: Vec<_> = std::iter::repeat_with(abort).take(64).collect();
         // All calls get an answer.
         let answers = tokio::time::timeout(TIMEOUT, futures::future::join_all(asked))
@@ -408,10 +408,10 @@ async fn a_leader_whose_disk_fails_is_replaced_and_rejoins() {
 }
 
 /// Nodes work while their log output cannot be written: the leader replicates to a follower that restarts, and the two are a majority.
-async fn replicate_while_logging_to(log_to: LogTo) {
+async fn replicate_while_logging_to(log_sink: LogSink) {
     let disk = TempDir::new().unwrap();
     let data = (0..3).map(|place| folder(disk.path(), place)).collect();
-    let mut nodes = Nodes::start_logging_to(log_to, data);
+    let mut nodes = Nodes::start_logging_to(log_sink, data);
     let a = TestParticipant::start_unregistered("a").await;
     nodes.register(&a).await;
     let leader = nodes.leader().await;
@@ -434,17 +434,17 @@ async fn replicate_while_logging_to(log_to: LogTo) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_whose_log_output_goes_to_a_full_disk_keep_running() {
-    replicate_while_logging_to(LogTo::FullDevice).await;
+    replicate_while_logging_to(LogSink::FullDevice).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_whose_log_output_has_lost_its_reader_keep_running() {
-    replicate_while_logging_to(LogTo::BrokenPipe).await;
+    replicate_while_logging_to(LogSink::BrokenPipe).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_whose_log_output_is_not_read_keep_running() {
-    replicate_while_logging_to(LogTo::FullPipe).await;
+    replicate_while_logging_to(LogSink::FullPipe).await;
 }
 
 /// A clock that panics once a test has set the flag.
@@ -459,7 +459,7 @@ impl Clock for PanickingClock {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_ends_with_the_reason_when_one_of_its_tasks_panics() {
+async fn a_node_exits_with_the_reason_when_a_task_panics() {
     let cluster = TestCluster::stopped(1, "");
     let (config, clock) = (cluster.config(0), Arc::new(PanickingClock::default()));
     let listener = listen(&config.listen).await;

@@ -5,7 +5,7 @@ use unanimo_core::{Decision, Vote};
 use unanimo_proto::{ErrorReason, reason_of};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_participant_that_knows_less_than_before_is_refused() {
+async fn a_participant_with_a_stale_journal_is_refused() {
     let cluster = TestCluster::start(3).await;
     let a = TestParticipant::start_unregistered("a").await;
     a.register(&cluster, 5, 100).await.unwrap();
@@ -63,7 +63,7 @@ async fn restart_between_vote_and_decision(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_participant_that_restarts_before_the_decision_is_asked_again() {
+async fn a_participant_that_restarts_before_the_decision_votes_again() {
     let cluster = TestCluster::start(1).await;
     let north = TestParticipant::start(&cluster, "north").await;
     let south = TestParticipant::start(&cluster, "south").await;

@@ -1,6 +1,6 @@
 """A participant on Python's grpcio with default options, as a service of another language would be.
 
-It votes Yes and acknowledges. Prints its port, and ends when its standard input does.
+It votes Yes and acknowledges. Prints its port, and exits at EOF on standard input.
 """
 
 import pathlib

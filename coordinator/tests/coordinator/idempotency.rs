@@ -1,4 +1,4 @@
-//! Repeated requests run once (R12): under the same transaction id, or under the same idempotency key, through any node, across
+//! Duplicate requests run once (R12): under the same transaction id, or under the same idempotency key, through any node, across
 //! leader changes, and for as long as outcomes are remembered.
 
 use std::collections::BTreeSet;
@@ -63,7 +63,7 @@ fn asked_to_prepare(participant: &TestParticipant) -> BTreeSet<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn duplicates_at_the_same_moment_through_every_node_run_once() {
+async fn concurrent_duplicates_through_every_node_run_once() {
     let cluster = TestCluster::start(3).await;
     let a = TestParticipant::start(&cluster, "a").await;
     for round in 0..5 {
@@ -87,7 +87,7 @@ async fn duplicates_at_the_same_moment_through_every_node_run_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_stands_for_its_transaction_after_leader_changes_and_restarts() {
+async fn a_key_stays_bound_across_leader_changes_and_restarts() {
     let mut cluster = TestCluster::start_with_short_elections().await;
     let a = TestParticipant::start(&cluster, "a").await;
     let first = submit(&cluster, 0, "order", &[(&a, "x")]).await.unwrap();
@@ -163,7 +163,7 @@ async fn a_key_with_another_request_is_refused_with_both_hashes_and_without_effe
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_is_free_again_when_its_transaction_is_forgotten_and_not_before() {
+async fn a_key_is_released_only_when_its_transaction_is_forgotten() {
     let cluster = TestCluster::start_with(3, "[retention]\nwindow_seconds = 3\n").await;
     let a = TestParticipant::start(&cluster, "a").await;
     let away = TestParticipant::start(&cluster, "away").await;
@@ -278,14 +278,14 @@ async fn a_request_above_the_in_flight_limit_binds_no_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_same_request_gets_the_same_answer_and_another_is_refused() {
+async fn submit_is_idempotent_and_a_mismatched_request_is_refused() {
     let cluster = TestCluster::start(3).await;
     let (a, b) = (
         TestParticipant::start(&cluster, "a").await,
         TestParticipant::start(&cluster, "b").await,
     );
     let (first, other) = ([(&a, "x"), (&b, "y")], [(&a, "other")]);
-    // After a stall the coordinator repeats a Prepare, and another leader may run the other request.
+    // After a stall the coordinator retries a Prepare, and another leader may run the other request.
     let (t, one, two, rival) = undisturbed(Duration::from_secs(2), async || {
         cluster.leader().await;
         let (begun, t) = (Instant::now(), new_transaction());
@@ -307,7 +307,7 @@ async fn the_same_request_gets_the_same_answer_and_another_is_refused() {
     assert_eq!(reason_of(&error), Some(ErrorReason::RequestMismatch));
     assert!(error.message().contains("belongs to another request"), "{error}");
     assert_eq!(one.unwrap(), two.unwrap());
-    // After the decision a repeated request gets the same outcome.
+    // After the decision a retry gets the same outcome.
     assert_eq!(cluster.submit_at(1, t, &first).await.unwrap(), Decision::Commit);
     let error = cluster.submit_at(1, t, &other).await.unwrap_err();
     assert_eq!(reason_of(&error), Some(ErrorReason::RequestMismatch));

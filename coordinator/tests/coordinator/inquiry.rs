@@ -63,7 +63,7 @@ async fn is_undecided(cluster: &TestCluster, transaction: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_inquiry_is_named_and_keeps_no_other_branch_in_doubt() {
+async fn a_refused_inquiry_does_not_block_the_rest_of_its_batch() {
     let cluster = TestCluster::start(3).await;
     let (a, b) = (
         TestParticipant::start(&cluster, "a").await,
@@ -117,8 +117,8 @@ async fn a_refused_inquiry_is_named_and_keeps_no_other_branch_in_doubt() {
             inquiries.insert(at, inquiry.clone());
         }
         let asked: Vec<String> = inquiries.iter().map(|asked| asked.transaction.clone()).collect();
-        // Without a leader a node knows recorded decisions, and refuses only what is malformed.
-        let result = eventually("a decision for all that are in doubt, and refusals", async || {
+        // Without a leader a node knows recorded decisions, and refuses only malformed inquiries.
+        let result = eventually("a decision or a refusal for each inquiry", async || {
             let result = inquire(&cluster, place, "a", &inquiries).await;
             let answers = || result.iter().map(|(_, answer)| answer);
             let decided = answers().filter(|answer| matches!(answer, Answer::Committed(_)));
@@ -156,7 +156,7 @@ async fn a_refused_inquiry_is_named_and_keeps_no_other_branch_in_doubt() {
 
 /// R7: retention counts from the time in the id, so a leader that adopts an id from the future would keep its record for too long.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_id_far_ahead_of_its_time_is_not_adopted() {
+async fn a_far_future_id_is_not_adopted() {
     let cluster = TestCluster::start(3).await;
     let (a, b) = (
         TestParticipant::start(&cluster, "a").await,
@@ -193,7 +193,7 @@ async fn an_id_far_ahead_of_its_time_is_not_adopted() {
 
 /// R6: a Yes binds the participant, whatever the limits of a node are by then.
 #[tokio::test(flavor = "multi_thread")]
-async fn members_that_are_more_than_a_lowered_limit_still_learn_the_decision() {
+async fn a_lowered_member_limit_does_not_block_inquiries() {
     let cluster = TestCluster::start_with(1, "[limits]\nmembers = 1\n").await;
     let (a, b) = (
         TestParticipant::start(&cluster, "a").await,
@@ -251,13 +251,13 @@ async fn an_inquiry_about_a_fully_prepared_transaction_commits_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refusal_to_prepare_is_no_vote() {
+async fn a_refused_prepare_is_not_a_vote() {
     let cluster = TestCluster::start(1).await;
     let (a, b) = (
         TestParticipant::start(&cluster, "a").await,
         TestParticipant::start(&cluster, "b").await,
     );
-    // A prepared member may refuse a repeated Prepare, because its limits were lowered or another service has taken over its address.
+    // A prepared member may refuse a duplicate Prepare, because its limits were lowered or another service has taken over its address.
     for reason in [
         ErrorReason::Malformed,
         ErrorReason::WrongCluster,

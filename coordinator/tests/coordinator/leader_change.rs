@@ -14,7 +14,7 @@ use unanimo_core::{Decision, Vote};
 use unanimo_proto::{ErrorReason, reason_of};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_leader_delivers_what_the_old_one_decided() {
+async fn a_new_leader_redelivers_unacknowledged_decisions() {
     let mut cluster = TestCluster::start(3).await;
     let (a, b) = (
         TestParticipant::start(&cluster, "a").await,
@@ -51,7 +51,7 @@ async fn a_new_leader_delivers_what_the_old_one_decided() {
 const DRAIN: Duration = Duration::from_secs(2);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_stops_finishes_voting_transactions_and_accepts_no_others() {
+async fn a_stopping_leader_drains_voting_transactions_and_refuses_new_ones() {
     let (refusal, reply) = undisturbed(DRAIN, stop_the_leader_while_voting).await;
     assert_eq!(reason_of(&refusal), Some(ErrorReason::NoLeader), "{refusal}");
     let outcome = reply.unwrap().into_inner().outcome;

@@ -108,7 +108,7 @@ async fn nodes_that_restart_at_other_addresses_find_each_other() {
     cluster.move_nodes(|ports| ports[moved] = free_port());
     cluster.start_node(moved);
     until_listed(&cluster).await;
-    eventually("it follows", async || {
+    eventually("the moved node follows", async || {
         cluster
             .poll_status(moved)
             .await

@@ -156,7 +156,7 @@ async fn a_vote_of_a_non_member_is_not_counted_as_a_vote() {
 }
 
 #[tokio::test]
-async fn an_acknowledgement_of_a_non_member_ends_nothing() {
+async fn an_acknowledgement_from_a_non_member_is_ignored() {
     let metrics = TestMetrics::start();
     let cluster = TestCluster::start(1).await;
     let a = TestParticipant::start(&cluster, "a").await;
@@ -176,7 +176,7 @@ async fn an_acknowledgement_of_a_non_member_ends_nothing() {
     .await;
     assert_eq!(cluster.status(0).await.completing, 1);
     a.change(|a| a.poses_as = None);
-    eventually("it is acknowledged", async || {
+    eventually("the decision is acknowledged", async || {
         cluster
             .poll_status(0)
             .await
@@ -274,7 +274,7 @@ async fn expired_and_premature_ids_and_overload_are_counted_by_reason() {
         metrics.risen(),
         once(&["refusals_total{call=submit,reason=OVERLOADED}"])
     );
-    eventually("the gauges show it", async || {
+    eventually("the gauges show the transaction", async || {
         let now = metrics.gauges();
         (now["in_flight{}"] == 1.0 && now["is_leader{}"] == 1.0).then_some(())
     })
@@ -287,7 +287,7 @@ async fn expired_and_premature_ids_and_overload_are_counted_by_reason() {
 }
 
 #[tokio::test]
-async fn transactions_are_counted_by_outcome_and_by_why_they_aborted() {
+async fn transactions_are_counted_by_outcome_and_abort_reason() {
     let metrics = TestMetrics::start();
     let cluster = TestCluster::start(1).await;
     let a = TestParticipant::start(&cluster, "a").await;
@@ -398,7 +398,7 @@ async fn the_gauges_show_which_participant_keeps_transactions_waiting_and_for_ho
 }
 
 #[tokio::test]
-async fn a_gauge_shows_that_cluster_time_stands_still() {
+async fn a_gauge_shows_that_cluster_time_has_stalled() {
     let metrics = TestMetrics::start();
     let cluster = TestCluster::start_with(1, "[retention]\nwindow_seconds = 10\n").await;
     let until = async |what: &str, holds: fn(f64) -> bool| {
@@ -414,7 +414,7 @@ async fn a_gauge_shows_that_cluster_time_stands_still() {
     })
     .await;
     cluster.clock(0).shift(-3_600_000);
-    until("cluster time stands still", |still| still > 5.0).await;
+    until("cluster time stalls", |still| still > 5.0).await;
     cluster.clock(0).shift(0);
     until("cluster time advances again", |still| still < 3.0).await;
 }

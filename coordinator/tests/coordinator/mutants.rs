@@ -7,7 +7,7 @@ const MARKER: &[u8] = b"unanimo was built with planted bugs";
 
 /// Cargo builds the program with the features of this test, so each build checks one of the two cases.
 #[test]
-fn the_program_contains_planted_bugs_if_it_was_built_with_them_and_not_otherwise() {
+fn the_program_contains_planted_bugs_only_with_the_mutants_feature() {
     let program = std::fs::read(env!("CARGO_BIN_EXE_unanimo")).unwrap();
     let found = program.windows(MARKER.len()).any(|window| window == MARKER);
     assert_eq!(found, cfg!(feature = "mutants"));

@@ -28,7 +28,7 @@ use crate::cluster::{
 use crate::initiator::submit_until_decided;
 use crate::process::get;
 
-/// `unanimo page`. Ends with the test.
+/// `unanimo page`. Killed on drop.
 struct PageCommand {
     process: Child,
     url: String,
@@ -62,7 +62,7 @@ fn screenshot_folder() -> Option<PathBuf> {
 }
 
 #[test]
-fn the_page_goes_on_after_the_leader_is_killed_and_says_so() {
+fn the_page_fails_over_and_reports_a_killed_leader() {
     let cluster = Processes::start_changed(SHORT_ELECTION_MS, |sample| sample);
     // The page learns the other nodes from the leader, which the test then kills.
     let page = PageCommand::start(&cluster, cluster.leader());
@@ -93,7 +93,7 @@ fn the_page_goes_on_after_the_leader_is_killed_and_says_so() {
         browser.take_screenshots(&folder, "leader-killed");
     }
     drop(page);
-    until("the end of the news", || {
+    until("the stale-data warning", || {
         let text = browser.text();
         text.contains("No news since") && text.contains("unanimo page does not answer: start it again")
     });
@@ -219,7 +219,9 @@ async fn a_transaction_that_waits_is_shown_with_its_cause() {
     }
     south.change(|south| south.vote = Some(Vote::Yes));
     submitted.await.unwrap();
-    until("its end", || browser.text().contains("None has waited"));
+    until("an empty list of stuck transactions", || {
+        browser.text().contains("None has waited")
+    });
 
     // Without the secret in the URL the port serves nothing.
     let address = url.split('/').nth(2).unwrap();
@@ -271,13 +273,13 @@ async fn every_node_serves_the_page_to_operators_only() {
             let refused = ask(&client, &address, || get_request(path)).await;
             assert_eq!(refused.status(), StatusCode::FORBIDDEN);
         }
-        a_site_in_the_browser_commands_nothing(&operator, &address).await;
+        assert_csrf_is_refused(&operator, &address).await;
     }
 }
 
 /// Cross-site request forgery: a script of any site may send an empty message as `text/plain`, and the browser presents the operator's
 /// certificate.
-async fn a_site_in_the_browser_commands_nothing(operator: &TlsConnector, address: &str) {
+async fn assert_csrf_is_refused(operator: &TlsConnector, address: &str) {
     for (kind, expected) in [("text/plain", "7"), ("application/grpc", "0")] {
         let request = || {
             let request = Request::post("/unanimo.v1.Admin/TakeSnapshot").header("content-type", kind);

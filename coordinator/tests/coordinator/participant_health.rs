@@ -20,7 +20,7 @@ use unanimo_proto::{ErrorReason, Outcome, reason_of};
 /// The log of one test.
 struct Log {
     written: LogBuffer,
-    _here: tracing::subscriber::DefaultGuard,
+    _guard: tracing::subscriber::DefaultGuard,
 }
 
 #[derive(Clone, Default)]
@@ -46,7 +46,7 @@ impl Log {
             .finish();
         Self {
             written,
-            _here: tracing::subscriber::set_default(subscriber),
+            _guard: tracing::subscriber::set_default(subscriber),
         }
     }
 
@@ -103,7 +103,7 @@ async fn recover_while_transactions_wait() -> (Duration, (String, usize)) {
     let registered = until_known(async || client.register(registration("bank", &address)).await);
     registered.await.unwrap();
     let known = until_health(&cluster, Health::Unspecified).await;
-    assert_eq!(known.last_error, "", "it has not been called");
+    assert_eq!(known.last_error, "", "the participant has not been called");
     // Provides only the name: nothing listens at the registered address yet.
     let named = TestParticipant::start_unregistered("bank").await;
     let begun = Instant::now();
@@ -114,7 +114,7 @@ async fn recover_while_transactions_wait() -> (Duration, (String, usize)) {
         "{}",
         down.last_error
     );
-    eventually("the gauge shows it", async || {
+    eventually("the gauge shows the failure", async || {
         (metrics.gauges().get("participant_failing{}") == Some(&1.0)).then_some(())
     })
     .await;
@@ -136,7 +136,7 @@ async fn recover_while_transactions_wait() -> (Duration, (String, usize)) {
 }
 
 #[tokio::test]
-async fn an_unresponsive_participant_takes_no_places_from_others() {
+async fn an_unresponsive_participant_does_not_starve_others() {
     let cluster = TestCluster::start_with(1, "[limits]\nin_flight = 4\n").await;
     let client = cluster.coordinator(0).await;
     let (hangs, works) = (
@@ -145,7 +145,7 @@ async fn an_unresponsive_participant_takes_no_places_from_others() {
     );
     hangs.change(|hangs| hangs.vote = None);
     let held: Vec<_> = (0..4).map(|_| submit(&client, &hangs, 60_000)).collect();
-    eventually("all places are taken", async || {
+    eventually("all slots are taken", async || {
         cluster
             .poll_status(0)
             .await
@@ -158,7 +158,7 @@ async fn an_unresponsive_participant_takes_no_places_from_others() {
     });
     let outcome = Outcome::try_from(reply.await.into_inner().outcome).unwrap().0;
     assert_eq!(outcome, Decision::Commit);
-    eventually("all of its votes are overdue", async || {
+    eventually("all votes are overdue", async || {
         let status = cluster.poll_status(0).await?;
         let votes = (status.in_flight, status.participants[0].overdue_votes);
         (votes == (4, 4)).then_some(())

@@ -84,7 +84,7 @@ impl Node {
 
     /// The log of a node that leads, from its first line on. A background thread writes it, so it may lag behind the node's replies.
     async fn log_of_leader(&self) -> String {
-        eventually("the log says that it leads", async || {
+        eventually("the leadership is logged", async || {
             Some(self.log()).filter(|log| log.contains("leading"))
         })
         .await
@@ -100,7 +100,7 @@ impl Node {
 
     pub(crate) async fn until_it_leads(&self) {
         let mut admin = self.admin().await;
-        eventually("it leads", async || {
+        eventually("the node leads", async || {
             let status = admin.get_status(v1::GetStatusRequest::default()).await;
             status.ok()?.into_inner().ready.then_some(())
         })
@@ -109,7 +109,7 @@ impl Node {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn more_connections_than_file_descriptors_do_no_harm() {
+async fn connections_cannot_exhaust_file_descriptors() {
     let node = Node::start("ulimit -n 200");
     node.until_it_leads().await;
     let mut admin = node.admin().await;
@@ -130,7 +130,7 @@ async fn more_connections_than_file_descriptors_do_no_harm() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_takes_all_the_file_descriptors_that_it_may_have() {
+async fn a_node_raises_its_descriptor_limit_to_the_hard_limit() {
     let node = Node::start("ulimit -S -n 100");
     node.until_it_leads().await;
     let limits = std::fs::read_to_string(format!("/proc/{}/limits", node.process.id())).unwrap();
@@ -182,7 +182,7 @@ async fn probes_see_liveness_and_readiness() {
         })
         .concat();
     let _waiting = Node::start_with("", &keys, &others);
-    let result = eventually("it waits for the others", async || {
+    let result = eventually("the node waits for its peers", async || {
         let result = get(&metrics, "/readyz")?;
         (!result.1.contains("this node is starting")).then_some(result)
     });
@@ -193,7 +193,7 @@ async fn probes_see_liveness_and_readiness() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn log_status_and_metrics_name_plain_text_that_other_machines_may_use() {
+async fn log_status_and_metrics_warn_of_plain_text_beyond_loopback() {
     let metrics = format!("127.0.0.1:{}", free_port());
     let keys = format!("metrics_address = \"{metrics}\"");
     // The node does not recognise `127.1` as the loopback address 127.0.0.1, so it warns although no other machine reaches it.
@@ -228,7 +228,7 @@ async fn log_status_and_metrics_name_the_expiry_of_a_certificate() {
         certificates.display()
     );
     let node = Node::start_with("", &keys, "");
-    eventually("the status names it", async || {
+    eventually("the status shows the expiry", async || {
         let mut status = Command::new(env!("CARGO_BIN_EXE_unanimo"));
         status.arg("--certificates").arg(&operator);
         let status = status.args(["status", "--node", &node.address]).output();
@@ -236,11 +236,11 @@ async fn log_status_and_metrics_name_the_expiry_of_a_certificate() {
         status.contains("\ncertificate  valid for 9 days\n").then_some(())
     })
     .await;
-    eventually("the log names it", async || {
+    eventually("the expiry is logged", async || {
         node.log().contains("expires soon; renew it").then_some(())
     })
     .await;
-    eventually("the metric has it", async || {
+    eventually("the metric shows the expiry", async || {
         let page = get(&metrics, "/metrics")?.1;
         let name = "unanimo_coordinator_certificate_remaining_seconds ";
         let left = page.lines().find_map(|line| line.strip_prefix(name))?;
@@ -296,12 +296,12 @@ impl Node {
     }
 
     pub(crate) async fn ended(&mut self) -> ExitStatus {
-        eventually("its end", async || self.process.try_wait().unwrap()).await
+        eventually("the node's exit", async || self.process.try_wait().unwrap()).await
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sighup_stops_a_node_in_order_unless_it_is_ignored() {
+async fn sighup_stops_a_node_gracefully_unless_ignored() {
     let mut node = Node::start("");
     node.until_it_leads().await;
     node.signal("-HUP");
@@ -324,7 +324,7 @@ async fn a_second_signal_kills_a_node_that_is_stopping() {
     assert_eq!(ended.signal(), Some(15));
 }
 
-/// Sends two signals to a node with a call in flight. Returns the time between them, and how the node ended.
+/// Sends two signals to a node with a call in flight. Returns the time between them, and the node's exit status.
 async fn signal_twice() -> (Duration, ExitStatus) {
     let mut node = Node::start("");
     node.until_it_leads().await;

@@ -81,7 +81,7 @@ async fn is_committed(client: &mut CoordinatorClient<Channel>, transaction: Tran
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restored_cluster_knows_what_was_acknowledged_before_its_backup() {
+async fn a_restore_keeps_all_commits_acknowledged_before_the_backup() {
     let cluster = TestCluster::start(3).await;
     let bank = TestParticipant::start(&cluster, "bank").await;
     let acknowledged: Arc<Mutex<Vec<TransactionId>>> = Arc::default();
@@ -176,7 +176,7 @@ async fn a_restored_cluster_knows_what_was_acknowledged_before_its_backup() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_lost_majority_may_have_committed_is_not_aborted_by_the_cluster_that_replaces_it() {
+async fn a_recovered_cluster_does_not_abort_possibly_committed_transactions() {
     let mut cluster = TestCluster::start_with_short_elections().await;
     let a = TestParticipant::start(&cluster, "a").await;
     let b = TestParticipant::start(&cluster, "b").await;
@@ -329,7 +329,7 @@ async fn a_cluster_is_not_lost_while_a_node_answers_with_an_error() {
     let from = configure(&folder, 1, &cluster.data(0)).display().to_string();
     let new = configure(&folder, 4, &folder.path().join("new"));
     let new = new.display().to_string();
-    // This server has no operator's service, so it answers with an error.
+    // This server has no admin service, so it answers with an error.
     let _running = TestParticipant::start_at("bank", &cluster.address(0)).await;
     let recover: [&str; 6] = ["recover", "--accept-loss", "--from", &from, "--config", &new];
     // The stopped node may hold the lock on its folder for a moment longer.
@@ -342,7 +342,7 @@ async fn a_cluster_is_not_lost_while_a_node_answers_with_an_error() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_remaining_node_is_read_where_the_environment_is_that_of_the_new_one() {
+async fn recover_reads_the_survivor_in_the_environment_of_the_new_node() {
     let mut cluster = TestCluster::start(1).await;
     cluster.stop_node(0).await;
     let folder = TempDir::new().unwrap();

@@ -88,7 +88,7 @@ fn failure<A>(reply: &GrpcResult<A>) -> Option<CommandFailure<'_>> {
 /// Records commands whose callers have disconnected, because membership changes continue without them.
 impl Drop for RunningCommand {
     fn drop(&mut self) {
-        // A runtime that ends drops its tasks, and starts no others.
+        // A runtime that shuts down drops its tasks and spawns no new ones.
         let is_running = tokio::runtime::Handle::try_current().is_ok();
         if let Some((caller, command)) = self.command.take().filter(|_| is_running) {
             let left = "the caller left before the result was known; the command may have taken effect";

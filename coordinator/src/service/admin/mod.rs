@@ -1,4 +1,4 @@
-//! The service of operators. Each node answers the calls that it receives. If only the leader can execute a call, other nodes refuse it.
+//! The admin service. Each node answers the calls that it receives. If only the leader can execute a call, other nodes refuse it.
 
 mod audited;
 mod recovery;

@@ -36,13 +36,13 @@ pub(crate) struct CoordinatorService(Arc<Context>);
 
 pub(crate) struct Context {
     cluster: ClusterId,
-    /// The address at which others reach this node.
+    /// This node's advertised address.
     address: Address,
     driver: Driver,
     forwarder: Forwarder,
     ids: Arc<dyn IdSource>,
     begins: RateLimit,
-    /// Ends the streams.
+    /// Closes open streams at shutdown.
     stopping: CancellationToken,
 }
 

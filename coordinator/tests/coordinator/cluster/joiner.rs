@@ -27,7 +27,7 @@ pub(crate) async fn refused(config: Config) -> String {
 /// As [`refused`], without retries.
 pub(crate) async fn refused_without_retry(config: Config) -> String {
     let running = tokio::time::timeout(TIMEOUT, run(config, pending()));
-    running.await.expect("the node ends").unwrap_err().to_string()
+    running.await.expect("the node exits").unwrap_err().to_string()
 }
 
 /// A running node outside a [`TestCluster`].

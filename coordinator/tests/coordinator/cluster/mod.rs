@@ -71,12 +71,12 @@ impl Attempts {
         self.failed += 1;
         let is_permitted = self.failed < 5 || tokio::time::Instant::now() < self.deadline;
         assert!(is_permitted, "{} attempts; the last one: {reason}", self.failed);
-        eprintln!("repeated: {reason}");
+        eprintln!("retrying: {reason}");
     }
 }
 
 /// Runs a scenario until it takes less than `limit`, and returns its result. For upper limits on time: a stall of the machine
-/// costs a repetition, while a scenario that is always slow fails the test.
+/// costs a retry, while a scenario that is always slow fails the test.
 pub(crate) async fn undisturbed<T>(limit: Duration, mut scenario: impl AsyncFnMut() -> (Duration, T)) -> T {
     let mut attempts = Attempts::start();
     loop {
@@ -106,7 +106,7 @@ pub(crate) async fn until_known<T>(
     .await
 }
 
-/// A connection to the service for operators.
+/// A connection to the admin service.
 pub(crate) async fn admin(address: &str) -> AdminClient<Channel> {
     let address = format!("http://{address}");
     eventually("a connection", async || {
@@ -352,7 +352,7 @@ impl TestCluster {
     }
 
     pub(crate) fn start_node(&mut self, place: usize) {
-        assert!(self.nodes[place].is_none(), "node {place} runs already");
+        assert!(self.nodes[place].is_none(), "node {place} is already running");
         let (stop, stopped) = oneshot::channel();
         let (config, clock) = (self.config(place), Arc::clone(&self.clocks[place]));
         let task = tokio::spawn(async move {
@@ -403,7 +403,7 @@ impl TestCluster {
         )
     }
 
-    /// The place of the node that leads and is ready.
+    /// The index of the ready leader.
     pub(crate) async fn leader(&self) -> usize {
         eventually("an election", async || {
             for place in 0..self.ports.len() {

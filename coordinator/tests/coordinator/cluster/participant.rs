@@ -79,7 +79,7 @@ pub(crate) struct Behaviour {
     pub(crate) has_streams: bool,
     /// The description of the branch for operators. None stands for a participant without this call.
     pub(crate) branch: Option<v1::BranchStatus>,
-    /// Leaves the next request for such a description without a reply.
+    /// Leaves the next `GetBranch` call without a reply.
     pub(crate) is_stalled: bool,
 }
 
@@ -270,7 +270,7 @@ impl Participant for TestParticipant {
         self.serials.lock().unwrap().extend(serial.map(str::to_owned));
         let message = request.into_inner();
         let again = message.operation.is_none();
-        // Read before the message is recorded: a test may change it as soon as it sees the message.
+        // Read before the message is recorded: a test may change the script as soon as it sees the message.
         let refuses = self.behaviour.borrow().refuses;
         self.record(ReceivedMessage::Prepare {
             transaction: message.transaction.clone(),

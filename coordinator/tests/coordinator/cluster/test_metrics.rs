@@ -9,7 +9,7 @@ use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
 pub(crate) struct TestMetrics {
     snapshotter: Snapshotter,
     /// Uninstalls the recorder at the end of the test.
-    _here: metrics::LocalRecorderGuard<'static>,
+    _guard: metrics::LocalRecorderGuard<'static>,
 }
 
 impl TestMetrics {
@@ -18,7 +18,7 @@ impl TestMetrics {
         let recorder = Box::leak(Box::new(DebuggingRecorder::new()));
         Self {
             snapshotter: recorder.snapshotter(),
-            _here: metrics::set_default_local_recorder(recorder),
+            _guard: metrics::set_default_local_recorder(recorder),
         }
     }
 
@@ -32,7 +32,7 @@ impl TestMetrics {
         .collect()
     }
 
-    /// All gauges. Those that were not set since the last snapshot are 0.
+    /// All gauges. A gauge that was not set since the last snapshot is 0.
     pub(crate) fn gauges(&self) -> BTreeMap<String, f64> {
         let all = self.snapshotter.snapshot().into_vec().into_iter();
         all.filter_map(|(key, _, _, value)| match (key.kind(), value) {

@@ -1,6 +1,6 @@
 //! Real disk faults: a file system that fills up, and system calls that return errors.
 //!
-//! Both faults need root, and failing system calls also need `strace`. Without these the tests fail: a skipped test proves nothing.
+//! Both faults need root, and failing system calls also need `strace`. The tests fail if either is missing: a skip proves nothing.
 
 #![allow(dead_code, reason = "each test file uses what it needs")]
 
@@ -122,9 +122,9 @@ impl FailingCalls {
         Self { strace, log }
     }
 
-    /// The file of each failed call. Waits for the end of the process.
+    /// The file of each failed call. Waits for the process to exit.
     pub(crate) fn failed_files(mut self) -> Vec<String> {
-        // strace ends with the traced process.
+        // strace exits with the traced process.
         self.strace.wait().unwrap();
         let log = fs::read_to_string(&self.log).unwrap();
         let injected = log.lines().filter(|line| line.contains("(INJECTED)"));
