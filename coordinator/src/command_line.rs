@@ -62,7 +62,7 @@ pub(crate) enum Command {
         /// Nodes of the cluster, as host:port. One of them has to answer.
         #[arg(default_value = ANY_NODE)]
         nodes: Vec<String>,
-        /// The port on this machine. Any free one, if left out.
+        /// The port on this machine. By default, any free port.
         #[arg(long, default_value_t = 0, hide_default_value = true)]
         port: u16,
     },
@@ -94,7 +94,7 @@ pub(crate) enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Name what a transaction waits for, and what to do.
+    /// Show what a transaction waits for, and the remedy.
     Why {
         /// The transaction.
         id: TransactionId,
@@ -105,7 +105,7 @@ pub(crate) enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Abort a transaction that waits for votes. One that has them all commits.
+    /// Abort a transaction that waits for votes. A transaction with all its votes commits.
     Abort {
         /// The transaction.
         id: TransactionId,
@@ -116,7 +116,7 @@ pub(crate) enum Command {
         #[arg(long, default_value = ANY_NODE)]
         node: String,
     },
-    /// Have a participant count a decision as applied, after you have applied it to its data by hand.
+    /// Mark a decision as applied at a participant, after you have applied it to the participant's data by hand.
     ///
     /// Also ends the delivery of an abort to a participant that is gone.
     Settle {
@@ -155,7 +155,7 @@ pub(crate) enum Command {
         /// Any node, as host:port.
         #[arg(long, default_value = ANY_NODE)]
         node: String,
-        /// The node's id. That of a new node was never used before.
+        /// The node's id. A new node needs an id that was never used.
         #[arg(long)]
         id: u64,
         /// Where the other nodes reach it, as host:port.
@@ -173,7 +173,7 @@ pub(crate) enum Command {
     },
     #[command(flatten)]
     Recovery(RecoveryCommand),
-    /// See how far an upgrade is, and finish it.
+    /// Show the progress of an upgrade, or finish it.
     Upgrade {
         #[command(subcommand)]
         command: Upgrade,
@@ -225,7 +225,7 @@ pub(crate) enum Command {
 pub(crate) enum Cert {
     #[command(flatten)]
     Make(CertCommand),
-    /// Have all nodes refuse a leaked certificate, and end its connections.
+    /// Revoke a leaked certificate on all nodes, and close its connections.
     Revoke {
         /// The certificate's folder, or its serial number in hexadecimal.
         certificate: String,

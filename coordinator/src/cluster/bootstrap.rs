@@ -9,7 +9,7 @@
 //! **Lost data.** A node whose disk was wiped looks new, but its peers know it. It may have voted and acknowledged entries, so it refuses
 //! to start. A node that was only stopped while the cluster formed still has the marker. It writes a second marker before its first reply
 //! to a member, so a node with the second marker and no log has lost its data. A node with only the first
-//! marker refuses to start, too, if a peer has received confirmations of log entries from it.
+//! marker also refuses to start if it has confirmed log entries to a peer.
 //!
 //! **Wrong configuration.** Nodes may be configured for different clusters, or two nodes with the same id. A node whose configuration
 //! contradicts most of its peers ends; the others wait until the configuration is corrected.

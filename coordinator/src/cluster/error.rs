@@ -60,7 +60,7 @@ pub enum BootstrapError {
         other: NodeId,
     },
     /// The leader has found that this node runs from a copy of a member's data folder.
-    #[error("this process ends, because the cluster refuses it: {reason}")]
+    #[error("exiting, because the cluster rejects this node: {reason}")]
     Copy {
         /// The leader's reason.
         reason: String,

@@ -19,7 +19,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a new node may take to confirm with its peers that it is new.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A node that is silent for this long counts as gone. A restart, a stalled disk or a lost packet takes less.
+/// A node that does not reply for this long counts as dead. A restart, a stalled disk or a lost packet takes less.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Queries other nodes, and changes the membership on the leader. Cheap to clone.
@@ -43,18 +43,18 @@ pub(crate) enum Requester {
 #[derive(Debug, Error)]
 pub(crate) enum AddError {
     #[error(
-        "AddNode needs the role operator, because node {} is no member of the cluster: use `unanimo add-node`; nothing was changed",
+        "AddNode needs the role operator, because node {} is not a member of the cluster: use `unanimo add-node`; nothing was changed",
         node.0
     )]
     NeedsOperator { node: NodeId },
     #[error(transparent)]
     Membership(#[from] MembershipError),
     #[error(transparent)]
-    Unproven(#[from] ProposeError),
+    UnprovenLeadership(#[from] ProposeError),
     #[error(transparent)]
     BadAddress(#[from] BadAddress),
     #[error("node {node} is not added, and its id stays free: {source}")]
-    NotThere { node: NodeId, source: PeerError },
+    NodeNotFound { node: NodeId, source: PeerError },
     #[error(
         "node {node} is not added, and its id stays free: {address} has data of a cluster already. A node joins with an \
          empty folder and an id that was never used"
@@ -82,7 +82,7 @@ pub(crate) enum AddError {
         "node {node} runs twice, at {listed} and at {address}, from copies of one data folder. Stop the copy, and never \
          start it again"
     )]
-    Twice {
+    DuplicateNode {
         node: NodeId,
         listed: String,
         address: String,
@@ -104,7 +104,7 @@ impl AddError {
     /// True if the node runs from a copy of a member's data folder. It must end: while the member is down, the copy could take
     /// its place.
     pub(crate) fn is_copy(&self) -> bool {
-        matches!(self, Self::Twice { .. } | Self::Outdated { .. })
+        matches!(self, Self::DuplicateNode { .. } | Self::Outdated { .. })
     }
 
     /// Whether the outcome is unknown: the node may yet be added, or its address corrected.
@@ -217,7 +217,7 @@ impl ClusterNodes {
 
     async fn until_started(&self, peer: &PeerNode) -> Result<Answer, AddError> {
         let answer = self.status_within(peer, START_TIMEOUT).await;
-        answer.map_err(|source| AddError::NotThere {
+        answer.map_err(|source| AddError::NodeNotFound {
             node: peer.node,
             source,
         })
@@ -270,7 +270,7 @@ impl ClusterNodes {
             && (former.process.is_none() || former.process != answer.process)
         {
             self.replica.prove_leadership(term).await?;
-            return Err(AddError::Twice {
+            return Err(AddError::DuplicateNode {
                 node,
                 listed,
                 address,
@@ -308,7 +308,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_node_without_entries_that_it_has_confirmed_is_refused_as_a_copy() {
+    async fn a_node_that_lacks_confirmed_entries_is_refused_as_a_copy() {
         let peer = PeerNode::new(NodeId(2), "node-2:7102", &TcpConnector::default()).unwrap();
         for (last, confirmed) in [(0, None), (7, None), (7, Some(7)), (8, Some(7))] {
             assert!(

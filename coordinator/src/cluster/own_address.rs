@@ -66,7 +66,7 @@ impl OwnAddress {
         self.nodes.replica.end_as_copy(reason);
     }
 
-    /// Has the leader correct the address whenever it is wrong. Returns with the reason if this node is a copy.
+    /// Asks the leader to correct the address whenever it is wrong. Returns with the reason if this node is a copy.
     async fn keep_listed(&self) -> String {
         let address = &self.local().address;
         let mut backoff = SHORTEST_BACKOFF;
@@ -102,7 +102,7 @@ impl OwnAddress {
             }
             if let Some(listed) = self.find_original().await {
                 let LocalNode { id, address, .. } = self.local().clone();
-                return AddError::Twice {
+                return AddError::DuplicateNode {
                     node: id,
                     listed,
                     address,

@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_silent_peer_is_reported_with_its_address_and_the_cause() {
+    async fn an_unreachable_peer_is_reported_with_its_address_and_the_cause() {
         // Bound and not listening: the port is reserved, and refuses connections.
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();

@@ -22,7 +22,7 @@ pub enum ConfigCommand {
         /// The node's configuration file.
         file: PathBuf,
     },
-    /// Show the value, the unit and the source of each setting. None is a secret.
+    /// Show the value, the unit and the source of each setting. No setting is a secret.
     Show {
         /// The node's configuration file. Without it, the defaults and the environment.
         file: Option<PathBuf>,
@@ -85,7 +85,7 @@ fn check_machine(draft: &mut Draft) {
     }
 }
 
-/// Why a node could not write to its data folder. A missing folder is no problem, because the node creates it.
+/// Why a node could not write to its data folder. A missing folder is not a problem, because the node creates it.
 fn check_writable(folder: &Path) -> Option<String> {
     let existing = folder.ancestors().find_map(|path| {
         // The last ancestor of a relative path is empty.

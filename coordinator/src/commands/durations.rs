@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bounds_are_printed_as_they_can_be_typed() {
+    fn the_bounds_are_printed_in_the_input_format() {
         let day = Duration::from_secs(86_400);
         let parse = duration(Duration::ZERO..=30 * day);
         assert_eq!(parse("2d"), Ok(2 * day));

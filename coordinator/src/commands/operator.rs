@@ -336,7 +336,7 @@ impl Operator {
     /// Takes a snapshot.
     pub async fn snapshot(&self) -> Result<(), OperatorError> {
         let request = v1::TakeSnapshotRequest::default();
-        // The node's own timeout passes first, so that its answer arrives.
+        // The node's own timeout expires first, so that its answer arrives.
         let timeout = SNAPSHOT_TIMEOUT + CALL_TIMEOUT;
         let snapshot = self.call_within(timeout, async |mut node| node.take_snapshot(request).await);
         snapshot.await.map(drop)

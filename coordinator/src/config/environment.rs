@@ -22,7 +22,8 @@ const VARIABLES: [Variable; 7] = [
         key: "node",
         set: |file, value| {
             let node = value.parse::<u64>();
-            file.node = Some(node.map_err(|_| format!("{value:?} is no number; use the id of this node"))?);
+            file.node =
+                Some(node.map_err(|_| format!("{value:?} is not a number; use the id of this node"))?);
             Ok(())
         },
     },

@@ -15,8 +15,8 @@ pub struct LimitsConfig {
     /// Transactions with overdue votes free their slots for transactions of other members, until twice the limit is in flight. The same
     /// holds for `in_flight_mib`.
     pub in_flight: usize,
-    /// The total size of the operations of voting transactions, in MiB. They are held in memory until the decision, and 10 000 of
-    /// the largest would take 30 GiB.
+    /// The total size of the operations of voting transactions, in MiB. They are held in memory until the decision, and 10 000 requests of
+    /// maximum size would take 30 GiB.
     pub in_flight_mib: usize,
     /// Decisions that may wait in memory for unreachable members, up to 1024 for each member. Further ones are redelivered from the
     /// table.

@@ -154,7 +154,7 @@ mod tests {
 
     /// A reload must not read the file again, because the file may be half-written by then.
     #[test]
-    fn limits_are_those_of_the_text_that_was_read_twice() {
+    fn a_reload_does_not_reread_the_file() {
         let sample = include_str!("../../config/node1.toml");
         let text = sample.replace("members = 64", "members = 5");
         let limits = RwLock::new(LimitsConfig::default());
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_new_other_and_missing_values() {
+    fn changes_are_added_modified_and_removed_keys() {
         let values = |settings: &[(&str, u64)]| -> Values {
             let settings = settings.iter();
             settings

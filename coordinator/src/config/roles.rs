@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_has_one_holder_and_a_whole_role() {
+    fn an_entry_needs_one_holder_and_a_valid_role() {
         let subject = "[[roles]]\nsubject = \"CN=billing,O=Shop\"\n";
         let uri = "[[roles]]\nuri = \"spiffe://corp/sa/a\"\n";
         for (text, reason) in [

@@ -344,7 +344,7 @@ fn an_ipv6_address_needs_no_brackets() {
 }
 
 #[test]
-fn roles_are_read_from_a_file_that_lacks_the_rest() {
+fn roles_are_read_from_a_partial_configuration() {
     let read = |text: &str| Draft::new(text, &|_| None).into_roles(Path::new("node.toml"));
     read("cluster = \"demo\"").unwrap();
     let refused = read("cluster = \"demo\"\n[[roles]]\nrole = \"client\"").unwrap_err();

@@ -18,7 +18,7 @@ use super::state::peer_nodes::RecordOutcome;
 use super::{Driver, DriverError, SettingError};
 use crate::audit_log;
 
-/// How long a node retries to record an entry. After that the entry is only in the log output of this node.
+/// Timeout for recording an entry, including retries. After it, the entry is only in the log output of this node.
 const RECORDING_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -161,7 +161,7 @@ impl Driver {
     async fn try_record_command(&self, entry: &AuditEntry) -> RecordOutcome {
         match self.record_command(entry.clone()).await {
             Ok(()) => RecordOutcome::Done,
-            Err(SettingError::NotYet(_)) => RecordOutcome::NoTrail,
+            Err(SettingError::NoAuditTrail(_)) => RecordOutcome::NoTrail,
             Err(_) => RecordOutcome::Unknown,
         }
     }
@@ -186,7 +186,7 @@ impl DriverState {
     pub(super) fn check_audit_level(&self) -> Result<(), SettingError> {
         let level = self.level();
         if level < Level::AUDIT {
-            return Err(SettingError::NotYet(level));
+            return Err(SettingError::NoAuditTrail(level));
         }
         Ok(())
     }
@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refused_strangers_take_no_room_from_others_and_unknown_results_are_always_recorded() {
+    fn each_failure_kind_has_its_own_quota_and_unknown_results_have_none() {
         let auditor = Auditor::new();
         let admitted = |failure| (0..20).filter_map(|_| auditor.admit(failure)).count();
         assert_eq!(admitted(CommandFailure::NoCertificate("TLS only")), 10);

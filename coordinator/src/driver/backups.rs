@@ -1,4 +1,4 @@
-//! Online backups of the cluster, with a limit on concurrent ones.
+//! Online backups of the cluster, with a concurrency limit.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::raft::BackupPieces;
 /// Each backup keeps a snapshot on the disk until its receiver has read all of it or disconnects.
 const MAX_BACKUPS: usize = 2;
 
-/// Why a backup was not begun.
+/// Why a backup was refused.
 #[derive(Debug, Error)]
 pub(crate) enum BackupRefusal {
     #[error(transparent)]

@@ -27,7 +27,7 @@ const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What is missing below [`Level::SETTINGS`].
 const WITHOUT_SETTINGS: &str = "decisions and idempotency keys are forgotten by the time in the transaction's id and by the \
-                                window in the leader's file, and a cluster that lost all data is not told apart from this one";
+                                window in the leader's file, and a cluster that lost all data is indistinguishable from this one";
 /// What is missing below [`Level::SHARED_JOURNAL`].
 const WITHOUT_SHARED_JOURNAL: &str = "services whose processes share their journal are not registered";
 
@@ -52,27 +52,27 @@ pub(crate) enum SettingError {
     Membership(#[from] MembershipError),
     /// Some members do not reply.
     #[error("{0}: start these nodes, or remove them if they are gone; nothing was changed")]
-    Silent(String),
+    UnreachableMembers(String),
     /// Not all members support the level.
     #[error(
         "{0}: run this version there first, which speaks level {highest}; nothing was changed",
         highest = Level::HIGHEST
     )]
-    NotAllSpeakIt(String),
+    UnsupportedLevel(String),
     /// The cluster has no settings yet.
     #[error(
         "the cluster is at level {}, which has no such setting: run `unanimo upgrade finish` once all nodes run this version; \
          nothing was changed",
         Level::FIRST
     )]
-    TooLow,
+    NoSettings,
     /// The cluster has no audit trail and no revoked certificates yet.
     #[error(
         "the cluster is at level {0}, and this needs level {needed}: run `unanimo upgrade finish` once all nodes run this version. \
          Until then each node only logs the commands that it receives",
         needed = Level::AUDIT
     )]
-    NotYet(Level),
+    NoAuditTrail(Level),
     /// Leaders of earlier versions do not know that the cluster replaces another one.
     #[error(
         "the cluster is at level {0}, and a leader of an earlier version could abort what the lost cluster has committed: run `unanimo \
@@ -90,7 +90,7 @@ pub(crate) enum SettingError {
     NotRevoked(SerialNumber),
     /// A cluster cannot replace itself.
     #[error(
-        "{0} is the identity of this cluster: use that of the lost one, which the errors of its participants name; nothing was changed"
+        "{0} is the identity of this cluster: use the lost cluster's identity, which its participants' errors name; nothing was changed"
     )]
     OwnIdentity(ClusterIdentity),
     /// The value is out of range.
@@ -102,14 +102,14 @@ pub(crate) enum SettingError {
          `unanimo transactions --participant {participant}` lists none, or they stay open; nothing was changed. If its data is lost, \
          see docs/operations/runbook.md, \"Lost or old participant data\""
     )]
-    StillNeeded {
+    UnacknowledgedDecision {
         participant: ParticipantId,
         transaction: TransactionId,
     },
     /// An operator reports the participant's data as lost, but the participant answers.
     #[error(
         "participant {0} answers, so its data is not lost; nothing was changed. `unanimo settle` ends a single transaction there. If another \
-         service has its address by now, stop that for this command"
+         service has taken its address, stop that service during this command"
     )]
     NotLost(ParticipantId),
 }
@@ -161,7 +161,7 @@ impl DriverState {
         if silent.is_empty() {
             Ok(members)
         } else {
-            Err(SettingError::Silent(silent.join(", ")))
+            Err(SettingError::UnreachableMembers(silent.join(", ")))
         }
     }
 
@@ -266,7 +266,7 @@ fn highest(members: &[Member]) -> Result<Level, SettingError> {
         .collect();
     match behind.is_empty() {
         true => Ok(Level::HIGHEST),
-        false => Err(SettingError::NotAllSpeakIt(behind.join(", "))),
+        false => Err(SettingError::UnsupportedLevel(behind.join(", "))),
     }
 }
 
@@ -318,7 +318,7 @@ impl Driver {
 
     async fn change(&self, setting: Setting) -> Result<(), SettingError> {
         if self.shared.replica.settings().is_none() {
-            return Err(SettingError::TooLow);
+            return Err(SettingError::NoSettings);
         }
         let applied = self.shared.propose(Command::Configure(setting)).await?;
         self.shared.configured(Some(applied));
@@ -331,13 +331,13 @@ impl Driver {
         let shared = &self.shared;
         shared.leading()?;
         if shared.replica.settings().is_none() {
-            return Err(SettingError::TooLow);
+            return Err(SettingError::NoSettings);
         }
         if !shared.replica.is_registered(&participant)? {
             return Err(DriverError::UnknownParticipant { participant }.into());
         }
         if let Some(transaction) = shared.open_at(&participant).await? {
-            return Err(SettingError::StillNeeded {
+            return Err(SettingError::UnacknowledgedDecision {
                 participant,
                 transaction,
             });
@@ -376,8 +376,8 @@ impl DriverState {
     }
 
     /// Returns the transaction, unless the participant has acknowledged its decision. A transaction's task records all acknowledgements
-    /// together once the last one arrives. This method records the acknowledgements received so far. Otherwise the next leader would repeat
-    /// the delivery to a removed participant, which it could not reach.
+    /// together once the last one arrives. This method records the acknowledgements received so far. Otherwise the next leader would
+    /// redeliver the decision to a removed participant, which it could not reach.
     async fn unless_acknowledged(
         &self,
         transaction: TransactionId,

@@ -30,7 +30,7 @@ pub(crate) enum DriverError {
         bytes: usize,
         stalled: usize,
     },
-    /// Too many calls repeat active requests, whose transactions continue (R14).
+    /// Too many calls are retries of active requests, whose transactions continue (R14).
     #[error(
         "the transaction is active, and {calls} calls with {bytes} bytes of operations wait for the outcomes of repeated requests; outcome \
          unknown, retry"
@@ -116,7 +116,7 @@ pub(crate) enum DriverError {
     /// An operator wants to abort a transaction that does not wait for votes here.
     #[error(
         "transaction {transaction} is neither decided nor active, so it is not aborted: all its members may have promised, and their \
-         votes decide as soon as one of them inquires. If none does, nothing holds locks for it"
+         votes decide as soon as one of them inquires. If no member inquires, nothing holds locks for it"
     )]
     NotVoting { transaction: TransactionId },
     /// The participant runs from an old copy of its data (R11).

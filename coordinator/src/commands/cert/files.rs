@@ -7,7 +7,7 @@ use std::path::Path;
 
 use super::error::CertError;
 
-/// Who may read a file.
+/// The read permission of a file.
 #[derive(Clone, Copy)]
 pub(super) enum Readers {
     Owner,

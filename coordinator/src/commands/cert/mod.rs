@@ -27,7 +27,7 @@ const OPERATOR: &str = "operator";
 /// The commands of `unanimo cert`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum CertCommand {
-    /// Make an authority for a cluster, and certificates for its nodes and one operator. Repeated, it makes those that are missing.
+    /// Make an authority for a cluster, and certificates for its nodes and one operator. A rerun makes only missing certificates.
     Init {
         /// The cluster's name.
         #[arg(long, required_unless_present = "config")]

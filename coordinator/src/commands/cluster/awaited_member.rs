@@ -75,7 +75,7 @@ fn needs_operator(known: &v1::TransactionStatus, member: &v1::MemberStatus) -> O
     })
 }
 
-/// The diagnosis by the participant's own report. None if the report explains nothing.
+/// The diagnosis from the participant's own report. None if the report explains nothing.
 fn of_branch(
     known: &v1::TransactionStatus,
     member: &v1::MemberStatus,
@@ -86,7 +86,7 @@ fn of_branch(
         let remedy = match &holder.holder {
             Some(Holder::Transaction(blocker)) => format!("run `unanimo why {blocker}`{deadline}"),
             Some(Holder::Other(_)) | None => {
-                format!("end what holds the lock, or wait until it has ended{deadline}")
+                format!("end the holder of the lock, or wait for its release{deadline}")
             }
         };
         let explanation = format!("{name} waits for a lock that {} holds", describe_holder(holder));
@@ -117,7 +117,8 @@ fn of_branch(
         "{name} has {work} for {:?} without an answer",
         rounded(branch.since_ms)
     );
-    let remedy = format!("see what {name} does, such as a slow query or a call to another service{deadline}");
+    let remedy =
+        format!("check what delays {name}, such as a slow query or a call to another service{deadline}");
     Some((
         Severity::Slow,
         Diagnosis::new("slow_participant", explanation, remedy),
@@ -246,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn each_cause_is_told_from_the_others() {
+    fn each_member_state_has_its_cause() {
         let blocker = || Some(Holder::Transaction("earlier".to_owned()));
         let session = || Some(Holder::Other("psql".to_owned()));
         let cases = [

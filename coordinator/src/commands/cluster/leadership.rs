@@ -98,8 +98,8 @@ impl NoLeader {
             }
             Self::OutOfReach { .. } => "if this lasts, run the command on a machine that reaches all nodes",
             Self::Silent { .. } => {
-                "the others elect another leader within seconds. If not, run the command on a machine that reaches all nodes. Restart the \
-                 process if it is paused or hangs"
+                "the other nodes elect a new leader within seconds. If not, run the command on a machine that reaches all nodes. Restart \
+                 the process if it is paused or hangs"
             }
             Self::Electing => {
                 "wait for a few seconds. If no node wins, disks or the network stall for longer than raft.election_min_ms"

@@ -75,7 +75,7 @@ fn deadlock(diagnosis: &Diagnosis, circle: &[String]) -> Diagnosis {
         ),
         _ => (
             format!(
-                "{}, and these wait for each other: {}",
+                "{}, and these transactions wait for each other: {}",
                 diagnosis.explanation,
                 circle.join(", ")
             ),
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_youngest_of_a_circle_is_to_be_aborted() {
+    fn the_deadlock_victim_is_the_youngest() {
         let diagnosis = Diagnosis::new("lock_held", "bank waits for a lock that transaction b holds", "");
         let circle = ["b", "c", "a"].map(str::to_owned);
         for (circle, youngest, advice) in [

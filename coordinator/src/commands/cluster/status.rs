@@ -246,7 +246,7 @@ impl ClusterStatus {
         }
     }
 
-    /// How many entries of the leader's log a node has yet to apply. The nodes reply at different times, so a small lag means nothing.
+    /// How many entries of the leader's log a node has yet to apply. The nodes reply at different times, so a small lag is noise.
     pub(super) fn behind(&self, status: &v1::GetStatusReply) -> u64 {
         let leader = self.view.leader().and_then(NodeView::status);
         leader.map_or(0, |leader| {

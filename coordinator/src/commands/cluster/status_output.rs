@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_text_is_shown_and_is_no_problem() {
+    fn plain_text_is_shown_but_not_a_problem() {
         let node = |node, accepts_plain_text| v1::GetStatusReply {
             node,
             leader: 1,
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deposed_leader_that_hears_itself_does_not_replace_a_dead_one() {
+    fn a_deposed_leader_does_not_mask_a_dead_leader() {
         let node = |node, leader, hears_leader| v1::GetStatusReply {
             node,
             leader,
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn one_node_at_most_is_called_leader() {
+    fn at_most_one_node_is_shown_as_leader() {
         let elected = |node, epoch, ready| v1::GetStatusReply {
             node,
             role: Role::Leader.into(),
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_leader_no_node_is_called_up_to_date() {
+    fn without_a_leader_no_lag_is_shown() {
         for (leads, log) in [(true, "3 entries behind"), (false, "4 entries applied")] {
             let answer = |node| v1::GetStatusReply {
                 node,

@@ -359,7 +359,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_that_is_cut_off_says_why() {
+    fn a_truncated_list_names_the_cause() {
         for (extent, exit_code, line) in [
             (Extent::Complete, 0, "none\n"),
             (Extent::Limited, 3, "there may be more: see --limit\n"),

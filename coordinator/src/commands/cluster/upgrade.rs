@@ -1,4 +1,4 @@
-//! `unanimo upgrade status`: how far a rolling upgrade is.
+//! `unanimo upgrade status`: the progress of a rolling upgrade.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -74,7 +74,7 @@ fn describe(view: &ClusterView, participants: &[v1::ParticipantStatus]) -> Strin
     text
 }
 
-/// A reported version as text. The first versions do not report theirs.
+/// A reported version as text. Nodes and participants of earlier versions report none.
 fn describe_version(version: &str) -> String {
     match version {
         "" => "an earlier version".to_owned(),

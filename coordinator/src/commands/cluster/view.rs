@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_answers_as_itself_and_for_its_cluster() {
+    fn a_reply_must_match_the_node_id_and_cluster() {
         let shop = ShownCluster {
             name: "shop".to_owned(),
             identity: "new".to_owned(),
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_without_a_majority_does_not_hide_the_cluster_that_replaces_its_own() {
+    fn a_leader_without_a_quorum_does_not_hide_the_replacement_cluster() {
         for (leader, nodes, shown) in [(5, 1, "new"), (0, 1, "lost"), (0, 3, "new")] {
             // Node 1 led the lost cluster, and was not deposed.
             let lost = [1, 2].map(|node| hearing(1, node, "lost"));

@@ -59,7 +59,7 @@ pub(super) fn diagnose(
     match state {
         State::Deciding => Diagnosis::new(
             "recording",
-            "all votes are there, and a majority of the nodes has yet to record the decision",
+            "all votes have arrived, and a majority of the nodes has yet to record the decision",
             "wait a moment. If it lasts, look at the disks and the network of the nodes",
         ),
         State::InDoubt => Diagnosis::new(
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_lost_cluster_may_have_committed_is_left_to_its_members_and_then_to_an_operator() {
+    fn a_lost_decision_names_the_resolve_command_unless_expired() {
         let cases = [
             (State::Voting, Member::NotVoted, "lost_decision"),
             (State::Deciding, Member::VotedYes, "lost_decision"),
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_waits_for_a_lock_is_named_before_one_that_works() {
+    fn a_blocked_member_is_named_before_a_slow_member() {
         let mut waiting = known(State::Voting, Member::NotVoted);
         let working = |lock_holders| v1::BranchStatus {
             state: Branch::Executing.into(),
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_leader_that_is_the_cause_unless_the_transaction_has_ended() {
+    fn a_missing_leader_is_the_cause_unless_the_transaction_has_ended() {
         let ended = known(State::Ended, Member::Finished);
         let waiting = known(State::Completing, Member::Unacknowledged);
         let cause = |view: &ClusterView, known| diagnose(view, &[], Some(known)).cause;

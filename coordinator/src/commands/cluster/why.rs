@@ -58,7 +58,7 @@ impl ClusterOperator {
             transaction: transaction.to_string(),
             ..Default::default()
         };
-        // The leader first: the others do not know what the members wait for.
+        // The leader first: followers do not know what the members wait for.
         let leader = view.leader();
         let others = view.answering().map(|(node, _)| node);
         let others = others.filter(|node| leader.is_none_or(|leader| leader.id != node.id));

@@ -50,7 +50,7 @@ pub(super) fn check_target(to: &Path) -> Result<(), BackupError> {
     }
 }
 
-/// Saves a backup as `to` or, if that is a folder, under a generated name in it. The file gets its name once it is checked and on disk.
+/// Saves a backup as `to` or, if that is a folder, under a generated name in it. The file gets its name once it is fsynced and checked.
 pub(super) async fn save(
     pieces: Streaming<BackupPiece>,
     to: &Path,

@@ -118,12 +118,12 @@ pub enum BackupError {
     #[error(transparent)]
     Table(#[from] TableError),
     /// The certificate of the remaining node cannot be used.
-    #[error("cannot ask the other nodes whether they run: {0}")]
+    #[error("cannot probe the other nodes: {0}")]
     Certificate(String),
     /// Other nodes of the cluster run.
     #[error(
-        "the cluster is not lost, because these nodes answer, and may have later decisions: {}. Start the others again. Only if a majority \
-         is gone for good, stop all that run, and any other service that answers at a node's address. Nothing was written",
+        "the cluster is not lost, because these nodes answer, and may have later decisions: {}. Restart the other nodes. Only if a \
+         majority is gone for good, stop all that run, and any other service that answers at a node's address. Nothing was written",
         running.join(", ")
     )]
     NotLost {

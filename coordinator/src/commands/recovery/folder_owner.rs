@@ -74,7 +74,7 @@ mod tests {
     const USER: u32 = 65_534;
 
     #[test]
-    fn a_folder_behind_a_link_is_given_with_its_files() {
+    fn chown_follows_a_symlinked_data_folder() {
         let place = tempfile::tempdir().unwrap();
         let (folder, link) = (place.path().join("disk"), place.path().join("data"));
         fs::create_dir(&folder).unwrap();

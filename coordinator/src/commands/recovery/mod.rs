@@ -34,7 +34,7 @@ pub enum RecoveryCommand {
         #[arg(long)]
         config: PathBuf,
     },
-    /// Make the data folder of the first node of a new cluster from that of a node whose cluster has lost its majority permanently.
+    /// Make the data folder of the first node of a new cluster from a surviving node's data, after the permanent loss of a majority.
     Recover {
         /// The configuration file of the remaining node, which must not run. Environment variables only set keys that the file lacks.
         #[arg(long, value_name = "FILE")]
@@ -91,7 +91,7 @@ enum BackupTask {
 pub enum OperatorDecision {
     /// All members apply their changes.
     Commit,
-    /// No member does.
+    /// All members roll back.
     Abort,
 }
 

@@ -113,8 +113,8 @@ fn certificate_error(error: NodeCertificateError) -> BackupError {
     })
 }
 
-/// The configuration of the new node, with the environment variables that it will read at its start: with another folder or id it would
-/// start without this data.
+/// The configuration of the new node, with the environment variables that it will read at its start. With another folder or id, the node
+/// would start without the restored data.
 fn load_new(file: &Path) -> Result<Config, ConfigError> {
     let draft = Draft::load(file)?;
     for replaced in draft.replaced() {

@@ -82,7 +82,7 @@ pub(super) fn describe_next_steps(
     format!(
         "Node {node} is the first of a new cluster {cluster} with identity {identity}. It has what was decided until entry {index} of \
          term {term}.\n\
-         Later changes are lost: a request that is repeated under its idempotency key runs again, and certificates that were revoked are \
+         Later changes are lost: a request that is retried under its idempotency key runs again, and certificates that were revoked are \
          accepted.\n\
          Next: {stop}. Then start node {node}, and add others. Participants that \
          look for nodes at {address} follow by themselves; clients that were given the lost identity need the new one. The log of the \

@@ -288,7 +288,7 @@ mod tests {
     use crate::driver::participant_calls::Failure;
 
     #[test]
-    fn a_refused_prepare_is_no_refused_decision() {
+    fn a_failed_prepare_is_not_a_failed_delivery() {
         let bank: ParticipantId = "bank".parse().unwrap();
         let members = Members::from([bank.clone()]);
         let failed = FailedCalls {

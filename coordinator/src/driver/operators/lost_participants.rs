@@ -14,7 +14,7 @@ impl Driver {
         let shared = &self.shared;
         shared.leading()?;
         if shared.replica.settings().is_none() {
-            return Err(SettingError::TooLow);
+            return Err(SettingError::NoSettings);
         }
         let Some(known) = shared.registration(&participant)? else {
             return Err(DriverError::UnknownParticipant { participant }.into());
