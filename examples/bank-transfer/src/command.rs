@@ -42,7 +42,7 @@ pub async fn command() -> ExitCode {
     let log = open_log(is_child);
     let result = match arguments.command {
         None => transfer(arguments.run).await,
-        Some(command) => carry_out(command).await,
+        Some(command) => run_subcommand(command).await,
     };
     result.unwrap_or_else(|error| {
         log.end_with(format_args!(
@@ -57,8 +57,7 @@ pub async fn command() -> ExitCode {
     })
 }
 
-/// Runs a subcommand.
-async fn carry_out(command: Command) -> Result<ExitCode, AnyError> {
+async fn run_subcommand(command: Command) -> Result<ExitCode, AnyError> {
     match command {
         Command::Generate { transfers, seed } => {
             generate::write(&generate::generate(transfers, seed), io::stdout().lock())?;
@@ -225,7 +224,7 @@ fn print(report: &Report, json: bool) -> Result<(), AnyError> {
 
 /// The data folder of a run.
 enum Folder {
-    /// Named by the user, who keeps it.
+    /// Given with `--data`; never removed.
     Named(PathBuf),
     /// Removed after a successful run.
     Temporary(TempDir),

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_decodes_as_it_was_encoded() {
+    fn operations_round_trip() {
         let amount = Cents::new(1250).unwrap();
         let (a, b, c) = (id("north-000001"), id("north-000002"), id("south-000001"));
         let within = operations(a, b, amount);

@@ -182,7 +182,7 @@ fn rounded(number: f64) -> f64 {
     (number * 1000.0).round() / 1000.0
 }
 
-/// Counts aborted transfers by the name of their reason, without those that have none.
+/// Counts aborted transfers by the name of their reason, skipping reasons without a name.
 fn count_aborted(
     submitted: &[SubmittedTransfer],
     name: fn(&AbortReason) -> Option<String>,

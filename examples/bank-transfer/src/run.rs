@@ -240,7 +240,7 @@ async fn conduct(cluster: &mut Cluster, options: Options, progress: &Progress) -
             None => Ok(()),
         }
     };
-    // The load always ends, and the audits with it. A failed fault injection and an alert end both early.
+    // The audits end with the load. A failed fault injection or an alert cancels the load and the audits.
     let (load, audits, injected, ()) = tokio::try_join!(
         async { Ok(load.await) },
         async { Ok(audits.await) },

@@ -47,7 +47,7 @@ pub fn audit(evidence: &Evidence) -> Audit {
     }
     let aborted_fully_prepared = audit_promises(evidence, &mut violations);
     let audits = audit_sums(evidence, &mut violations);
-    audit_unasked(evidence, &mut violations);
+    audit_unrequested(evidence, &mut violations);
     audit_accounts(evidence, &mut violations);
     for (&bank, &count) in &evidence.refused_messages {
         if count > 0 {
@@ -209,7 +209,7 @@ fn audit_promises(evidence: &Evidence, violations: &mut Vec<Violation>) -> u64 {
 }
 
 /// Checks that every ledger entry belongs to a submitted transaction.
-fn audit_unasked(evidence: &Evidence, violations: &mut Vec<Violation>) {
+fn audit_unrequested(evidence: &Evidence, violations: &mut Vec<Violation>) {
     let asked: BTreeSet<TransactionId> = evidence
         .submitted
         .iter()

@@ -49,7 +49,7 @@ pub enum Violation {
     HalfCommitted {
         /// The transfer that one bank lacks.
         culprit: TransferReference,
-        /// The bank without it.
+        /// The bank that lacks the transfer.
         missing: BankName,
     },
     /// A committed transfer was applied at no bank.
@@ -63,12 +63,12 @@ pub enum Violation {
     EffectWithoutCommit {
         /// The transfer that should have had no effect.
         culprit: TransferReference,
-        /// The bank that has it.
+        /// The bank that applied the transfer.
         bank: BankName,
         /// How the transaction ended, as text for the message.
         outcome: String,
     },
-    /// A bank applied another operation than the requested one.
+    /// A bank applied an operation other than the requested one.
     #[error("wrong effect: {culprit}: {bank} applied {found:?} instead of {expected:?}")]
     WrongEffect {
         /// The transfer that was applied wrongly.
@@ -187,7 +187,7 @@ pub enum Violation {
         "refused messages: the participant of {bank} refused {count} messages that break the protocol's rules"
     )]
     RefusedMessages {
-        /// The bank whose participant refused them.
+        /// The bank whose participant refused the messages.
         bank: BankName,
         /// How many messages were refused.
         count: u64,

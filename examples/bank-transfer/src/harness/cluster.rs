@@ -336,7 +336,7 @@ impl Cluster {
 
     fn settings(&self, node: u64) -> Table {
         let mut settings = self.tls_settings(node);
-        // A killed bank repeats its votes after its restart, which takes seconds on a busy machine.
+        // A killed bank resends its votes after its restart, which takes seconds on a busy machine.
         let limits = Table::from_iter([("voting_timeout_ms".to_owned(), 30_000.into())]);
         settings.insert("limits".to_owned(), limits.into());
         if let Some(address) = self.metrics_of(Role::Coordinator(node)) {

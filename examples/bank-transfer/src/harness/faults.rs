@@ -143,7 +143,7 @@ impl<'a> Faults<'a> {
                 self.kill(fault).await?;
             }
             if !now.over {
-                self.kill_again().await?;
+                self.kill_periodic().await?;
             }
             self.restart_due()?;
             self.cluster.check()?;
@@ -173,8 +173,8 @@ impl<'a> Faults<'a> {
         Ok(self.injected)
     }
 
-    /// Injects the repeated kills that are due, if enough other processes run.
-    async fn kill_again(&mut self) -> Result<(), FaultError> {
+    /// Injects the periodic kills that are due, if enough other processes run.
+    async fn kill_periodic(&mut self) -> Result<(), FaultError> {
         for victim in self.schedule.repeats_due(self.started.elapsed()) {
             let can_spare = match victim {
                 Victim::Leader => self.observer.all_coordinators_caught_up().await,
@@ -245,7 +245,7 @@ impl<'a> Faults<'a> {
         self.down.push((Instant::now() + downtime, killed));
     }
 
-    /// Restarts what has been down long enough. A database server restarts in a task of its own, because its recovery may last
+    /// Restarts victims after their downtime. A database server restarts in a task of its own, because its recovery may last
     /// beyond the next kill.
     fn restart_due(&mut self) -> Result<(), FaultError> {
         let now = Instant::now();

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use crate::BankName;
 
-/// Downtime of a killed coordinator: longer than an election, so that another one takes over.
+/// Downtime of a killed coordinator: longer than an election, so that a follower takes over.
 const COORDINATOR_DOWNTIME: Duration = Duration::from_millis(1500);
 /// Downtime of a killed bank or database server.
 const BANK_DOWNTIME: Duration = Duration::from_secs(1);
-/// Maximum delay of a periodic fault. A later one would come close to the next fault of another kind.
+/// Maximum delay of a periodic fault. A longer delay would move it close to the next fault of another kind.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// The process to kill.
@@ -68,11 +68,11 @@ pub struct Schedule {
     /// One-time faults with the progress in percent at which they are due, sorted.
     once: VecDeque<(u128, Fault)>,
     /// Periodic faults.
-    repeated: Vec<Repeat>,
+    repeated: Vec<PeriodicFault>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Repeat {
+struct PeriodicFault {
     /// The next victim comes first.
     victims: VecDeque<Victim>,
     every: Duration,
@@ -82,7 +82,7 @@ struct Repeat {
     delay: Duration,
 }
 
-impl Repeat {
+impl PeriodicFault {
     /// Time of the next fault, from the start of the load.
     fn due(&self) -> Duration {
         self.slot + self.delay
@@ -132,19 +132,20 @@ impl Schedule {
         ];
         let repeat = |(every, victims): (Option<Duration>, VecDeque<Victim>)| {
             let every = every.filter(|_| !victims.is_empty())?;
-            Some(Repeat {
+            Some(PeriodicFault {
                 victims,
                 every,
                 slot: every,
                 delay: Duration::ZERO,
             })
         };
-        let mut repeated: Vec<Repeat> = repeats.into_iter().filter_map(repeat).collect();
+        let mut repeated: Vec<PeriodicFault> = repeats.into_iter().filter_map(repeat).collect();
         // Kills with the same interval are spread over it, so that the effects of each can be distinguished.
         for index in 0..repeated.len() {
             let every = repeated[index].every;
-            let count =
-                |repeats: &[Repeat]| repeats.iter().filter(|other| other.every == every).count() as u32;
+            let count = |repeats: &[PeriodicFault]| {
+                repeats.iter().filter(|other| other.every == every).count() as u32
+            };
             repeated[index].slot = every * count(&repeated[..=index]) / count(&repeated);
         }
         Self {
@@ -164,7 +165,7 @@ impl Schedule {
 
     /// Time of the next periodic fault, from the start of the load.
     pub(crate) fn next_repeat(&self) -> Option<Duration> {
-        self.repeated.iter().map(Repeat::due).min()
+        self.repeated.iter().map(PeriodicFault::due).min()
     }
 
     /// The victims whose periodic fault is due.
@@ -196,8 +197,8 @@ impl Schedule {
     }
 
     /// The periodic faults that kill this victim next.
-    fn of(&mut self, victim: Victim) -> impl Iterator<Item = &mut Repeat> {
-        let is_next = move |repeat: &&mut Repeat| repeat.victims.front() == Some(&victim);
+    fn of(&mut self, victim: Victim) -> impl Iterator<Item = &mut PeriodicFault> {
+        let is_next = move |repeat: &&mut PeriodicFault| repeat.victims.front() == Some(&victim);
         self.repeated.iter_mut().filter(is_next)
     }
 }

@@ -138,7 +138,7 @@ fn the_table_shows_the_same_figures() {
 }
 
 #[test]
-fn a_run_holds_only_with_definite_outcomes_and_without_violations() {
+fn a_run_passes_only_with_definite_outcomes_and_without_violations() {
     assert!(report(outcomes(), clean()).holds());
     let mut unknown = outcomes();
     unknown[1] = SubmitOutcome::Unknown("timed out".to_owned());

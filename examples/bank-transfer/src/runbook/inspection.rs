@@ -8,7 +8,7 @@ use crate::run::Problem;
 impl Drill<'_> {
     /// Checks that `unanimo status` reports every node and both banks as healthy.
     pub(super) async fn check_status(&mut self) -> Result<(), Problem> {
-        self.say("an operator looks at the cluster");
+        self.say("an operator checks the cluster's status");
         let nodes = self.deployment.addresses();
         let status: Vec<&str> = ["status"]
             .into_iter()
@@ -25,13 +25,13 @@ impl Drill<'_> {
 
     /// Queries transactions, and the audit trail of operators' commands.
     pub(super) async fn check_queries(&mut self) -> Result<(), Problem> {
-        self.say("an operator asks about a transaction");
+        self.say("an operator inspects a transaction");
         let any = self.any_node();
         let operator = &self.operator;
         let explained = async || {
             let list = operator.ask(&["transactions", "--json", "--node", &any]).await?;
             let list = list.check(0, &[])?;
-            let oldest = list.lines().next().ok_or("no transaction is under way")?;
+            let oldest = list.lines().next().ok_or("no transaction is in flight")?;
             let oldest: Value = serde_json::from_str(oldest).map_err(|error| format!("{error}: {oldest}"))?;
             let id = oldest["transaction"].as_str().unwrap_or_default();
             let why = operator.ask(&["why", id, "--node", &any]).await?;

@@ -174,14 +174,14 @@ async fn finish_and_audit(mut drill: Drill<'_>, before: Load) -> Result<Report, 
 /// doubt, and may have another reason for the same abort, but must not have the opposite decision.
 fn complete(recorded: &mut BTreeMap<TransactionId, Decision>, submitted: &[SubmittedTransfer]) {
     for transfer in submitted {
-        let Some(told) = transfer.received.decision() else {
+        let Some(reported) = transfer.received.decision() else {
             continue;
         };
         let known = recorded
             .entry(transfer.transaction)
-            .or_insert_with(|| told.clone());
-        if known.is_commit() == told.is_commit() {
-            known.clone_from(told);
+            .or_insert_with(|| reported.clone());
+        if known.is_commit() == reported.is_commit() {
+            known.clone_from(reported);
         }
     }
 }
@@ -195,7 +195,7 @@ mod tests {
     use crate::workload::load::SubmitOutcome;
 
     #[test]
-    fn what_a_lost_cluster_has_told_counts_unless_its_successor_contradicts_it() {
+    fn a_lost_clusters_outcome_counts_unless_its_successor_contradicts_it() {
         let aborted = Decision::Abort(AbortReason::Requested);
         let presumed = Decision::Abort(AbortReason::Presumed);
         // The initiator's outcome, the recorded decision, and the expected input of the audit.
@@ -204,14 +204,14 @@ mod tests {
             (aborted.clone(), Some(presumed), aborted.clone()),
             (aborted, Some(Decision::Commit), Decision::Commit),
         ];
-        for (told, recorded, expected) in cases {
+        for (reported, recorded, expected) in cases {
             let transaction = TransactionId::new(Timestamp::from_unix_ms(1), 0);
             let submitted: Vec<SubmittedTransfer> = generate(1, SEED)
                 .into_iter()
                 .map(|transfer| SubmittedTransfer {
                     transfer,
                     transaction,
-                    received: SubmitOutcome::Decided(told.clone()),
+                    received: SubmitOutcome::Decided(reported.clone()),
                 })
                 .collect();
             let recorded = recorded.into_iter().map(|decision| (transaction, decision));

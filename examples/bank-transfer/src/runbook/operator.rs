@@ -13,7 +13,7 @@ pub(super) struct Operator {
 }
 
 /// The result of a command.
-pub(super) struct Answer {
+pub(super) struct CommandOutput {
     command: String,
     code: Option<i32>,
     output: String,
@@ -29,14 +29,14 @@ impl Operator {
     }
 
     /// Runs a command that calls a node.
-    pub(super) async fn ask(&self, arguments: &[&str]) -> Result<Answer, String> {
+    pub(super) async fn ask(&self, arguments: &[&str]) -> Result<CommandOutput, String> {
         let certificates = self.certificates.display().to_string();
         let identity: [&str; 2] = ["--certificates", &certificates];
         run(&self.program, &[identity.as_slice(), arguments].concat()).await
     }
 
     /// Runs a command that works on local files.
-    pub(super) async fn work(&self, arguments: &[&str]) -> Result<Answer, String> {
+    pub(super) async fn work(&self, arguments: &[&str]) -> Result<CommandOutput, String> {
         run(&self.program, arguments).await
     }
 
@@ -50,13 +50,13 @@ impl Operator {
 }
 
 /// Runs a program until it exits.
-pub(super) async fn run(program: &Path, arguments: &[&str]) -> Result<Answer, String> {
+pub(super) async fn run(program: &Path, arguments: &[&str]) -> Result<CommandOutput, String> {
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
     let ended = command.output().await;
     let ended = ended.map_err(|error| format!("cannot run {}: {error}", program.display()))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    Ok(Answer {
+    Ok(CommandOutput {
         command: arguments.join(" "),
         code: ended.status.code(),
         output: text(&ended.stdout),
@@ -64,7 +64,7 @@ pub(super) async fn run(program: &Path, arguments: &[&str]) -> Result<Answer, St
     })
 }
 
-impl Answer {
+impl CommandOutput {
     /// The output, if the command ended with this code and printed all these texts.
     pub(super) fn check(self, code: i32, says: &[&str]) -> Result<String, String> {
         let is_said = |text: &&str| self.output.contains(*text) || self.error.contains(*text);
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_answer_has_to_have_the_code_and_to_say_everything() {
+    async fn check_requires_the_exit_code_and_every_text() {
         let answer = async || {
             let script = "echo healthy; echo slow >&2; exit 3";
             run(Path::new("/bin/sh"), &["-c", script]).await.unwrap()

@@ -75,7 +75,7 @@ impl Drill<'_> {
             unreachable!("the cluster has three nodes")
         };
         self.say(&format!(
-            "nodes {leader}, which leads, and {lost} lose their disks"
+            "nodes {leader} (the leader) and {lost} lose their disks"
         ));
         let address = self.deployment.address(last).to_owned();
         let lost_at = self.lose(&[leader, lost])?;

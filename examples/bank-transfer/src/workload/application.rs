@@ -23,7 +23,7 @@ impl Application {
         self.client.read().await
     }
 
-    /// Restarts the application with another client: transactions under way are finished first, and new ones wait.
+    /// Restarts the application with another client: transactions in flight finish first, and new ones wait.
     pub(crate) async fn restart_with(&self, client: Client) {
         *self.client.write().await = client;
     }

@@ -132,7 +132,7 @@ mod tests {
         write(&generate(12_000, 1), &mut made).unwrap();
         assert!(
             made == SAMPLE.as_bytes(),
-            "make it again: bank-transfer generate --transfers 12000 --seed 1"
+            "the sample is stale; regenerate it: bank-transfer generate --transfers 12000 --seed 1"
         );
     }
 

@@ -69,7 +69,7 @@ impl Progress {
             .send_modify(|reached| (reached.over, reached.enough) = (false, false));
     }
 
-    /// Ends the load early. Transfers under way are finished.
+    /// Ends the load early. Transfers in flight still finish.
     pub(crate) fn request_stop(&self) {
         self.reached.send_modify(|reached| reached.enough = true);
     }

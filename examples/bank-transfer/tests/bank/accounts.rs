@@ -9,7 +9,7 @@ use unanimo_table::CheckpointStep;
 use crate::world::{ACCOUNTS, World, cents, credit, debit, id, transfer, tx};
 
 #[test]
-fn a_transfer_that_commits_changes_both_accounts_and_one_that_aborts_none() {
+fn commit_changes_both_accounts_and_abort_changes_neither() {
     let mut world = World::new([100, 0, 0]);
     assert_eq!(world.prepare(1, transfer(0, 1, 60)), None);
     assert_eq!(world.prepare(2, transfer(0, 2, 40)), None);
@@ -64,7 +64,7 @@ fn impossible_operations_are_refused_with_the_reason() {
 }
 
 #[test]
-fn a_commit_that_is_repeated_changes_nothing() {
+fn commit_is_idempotent() {
     let mut world = World::new([100, 0, 0]);
     assert_eq!(world.prepare(1, debit(0, 30)), None);
     world.commit(1, debit(0, 30));
@@ -93,7 +93,7 @@ fn holds_are_restored_after_a_restart() {
 }
 
 #[test]
-fn a_commit_lost_in_a_crash_can_be_repeated_whatever_was_prepared_meanwhile() {
+fn a_commit_lost_in_a_crash_can_be_redone_despite_concurrent_prepares() {
     // The first credit is visible, and may be lost in the crash.
     for seed in 0..16 {
         let mut world = World::new([0, 0, 0]);
@@ -111,11 +111,14 @@ fn a_commit_lost_in_a_crash_can_be_repeated_whatever_was_prepared_meanwhile() {
 }
 
 #[test]
-fn a_credit_can_be_spent_as_soon_as_it_is_on_disk() {
+fn a_credit_can_be_spent_once_it_is_durable() {
     let mut world = World::new([0, 0, 0]);
     assert_eq!(world.prepare(1, credit(0, 50)), None);
     let mut committing = world.start_commit(1, credit(0, 50));
-    assert!(world.prepare(2, debit(0, 51)).is_some(), "there is no more");
+    assert!(
+        world.prepare(2, debit(0, 51)).is_some(),
+        "the debit exceeds the balance"
+    );
     assert!(
         committing.as_mut().now_or_never().is_some(),
         "the prepare waited for the disk"
@@ -190,14 +193,14 @@ fn a_failed_checkpoint_is_not_acknowledged() {
 }
 
 #[test]
-fn loading_opens_accounts_and_changes_none() {
+fn loading_accounts_is_atomic_and_idempotent() {
     let mut world = World::new([100, 0, 0]);
     let load = |world: &mut World, accounts: &[(AccountId, Cents)]| {
         let bank = world.bank.clone();
         let mut loading = Box::pin(bank.load(accounts));
-        let at_once = loading.as_mut().now_or_never();
+        let first_poll = loading.as_mut().now_or_never();
         world.checkpoint();
-        at_once.or_else(|| loading.now_or_never()).unwrap()
+        first_poll.or_else(|| loading.now_or_never()).unwrap()
     };
     load(&mut world, &[(id(ACCOUNTS[0]), cents(100))]).unwrap();
     let refused = [
@@ -221,7 +224,7 @@ fn loading_opens_accounts_and_changes_none() {
             "{error}"
         );
     }
-    assert_eq!(world.balances(), [100, 0, 0], "all or none");
+    assert_eq!(world.balances(), [100, 0, 0], "a refused load changes nothing");
     let totals = world.bank.totals().unwrap();
     assert_eq!(
         (totals.accounts, totals.balance, totals.ledger_entries),
@@ -230,7 +233,7 @@ fn loading_opens_accounts_and_changes_none() {
 }
 
 #[test]
-fn lists_come_page_by_page() {
+fn lists_are_paginated() {
     let mut world = World::new([100, 0, 0]);
     for number in 1..=5 {
         assert_eq!(world.prepare(number, debit(0, 1)), None);

@@ -31,7 +31,7 @@ fn consistent_evidence_has_no_violations() {
 }
 
 #[test]
-fn an_unknown_outcome_is_no_violation_if_the_others_agree() {
+fn an_unknown_outcome_alone_is_not_a_violation() {
     for row in 0..3 {
         let found = planted(|evidence| {
             evidence.submitted[row].received = SubmitOutcome::Unknown("timed out".to_owned())
@@ -180,7 +180,7 @@ fn applied_twice() {
 }
 
 #[test]
-fn another_amount_than_requested() {
+fn applied_with_a_wrong_amount() {
     let found = planted(|evidence| {
         change(evidence, id("north-000001"), 10);
         change(evidence, id("south-000001"), -10);
@@ -244,7 +244,7 @@ fn money_created_and_destroyed() {
 }
 
 #[test]
-fn accounts_that_are_new_or_gone() {
+fn added_and_removed_accounts() {
     let appeared = planted(|evidence| {
         evidence.closing.insert(id("north-000077"), Cents::ZERO);
     });
@@ -274,7 +274,7 @@ fn messages_that_break_the_protocols_rules() {
 }
 
 #[test]
-fn repeated_ledger_entries_and_leftover_prepared_transactions() {
+fn duplicate_ledger_entries_and_leftover_prepared_transactions() {
     let found = planted(|evidence| {
         evidence.repeated.insert(BankName::North, [tx(1)].into());
         evidence.left_prepared.insert(BankName::North, 3);

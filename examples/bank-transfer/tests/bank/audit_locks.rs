@@ -64,7 +64,7 @@ fn an_audit_of_an_idle_bank_does_not_wait() {
     world.checkpoint();
     committing.now_or_never().unwrap().unwrap();
     assert_eq!(world.bank.audits(None, 10).unwrap(), [(tx(1), 123)]);
-    assert!(world.ledger().is_empty(), "it moved nothing");
+    assert!(world.ledger().is_empty(), "an audit moves no money");
 }
 
 #[tokio::test(start_paused = true)]
@@ -83,7 +83,7 @@ async fn an_audit_waits_for_prepared_transfers_and_blocks_later_ones() {
     assert_eq!(
         now(&mut audit),
         Some(yes_with_sum(70)),
-        "applied is enough, on disk or not"
+        "the audit reads an applied commit before it is durable"
     );
     assert_eq!(now(&mut later), None, "the audit is not decided");
     world.bank.abort(tx(2), None).await.unwrap();
@@ -94,7 +94,10 @@ async fn an_audit_waits_for_prepared_transfers_and_blocks_later_ones() {
         })
     );
     world.checkpoint();
-    assert!(world.bank.audits(None, 10).unwrap().is_empty(), "it was aborted");
+    assert!(
+        world.bank.audits(None, 10).unwrap().is_empty(),
+        "the audit was aborted"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -111,7 +114,7 @@ async fn audits_share_the_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_audit_gives_way_to_a_transfer_that_does_not_end() {
+async fn an_audit_blocked_by_a_stalled_transfer_votes_no() {
     let mut world = World::new([100, 0, 0]);
     assert_eq!(world.prepare(1, debit(0, 30)), None);
     let mut audit = start_audit(&world.bank, 2);
@@ -120,7 +123,7 @@ async fn an_audit_gives_way_to_a_transfer_that_does_not_end() {
     let started = Instant::now();
     assert_eq!(refusal(audit.await.unwrap()), "busy: transfers are in flight");
     assert!(started.elapsed() < Duration::from_secs(1));
-    assert!(now(&mut later).is_some(), "its announcement is withdrawn");
+    assert!(now(&mut later).is_some(), "the refused audit blocks no transfer");
 }
 
 #[tokio::test(start_paused = true)]
@@ -160,7 +163,7 @@ async fn a_transfer_waits_for_an_audit_up_to_its_timeout() {
     assert_eq!(refusal(transfer.await.unwrap()), "busy: an audit holds the lock");
     assert!(
         started.elapsed() < Duration::from_secs(10),
-        "its No arrives before the voting timeout"
+        "the transfer's No arrives before the voting timeout"
     );
 }
 
@@ -184,7 +187,7 @@ async fn transfers_begun_before_the_cut_still_pass() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cut_far_ahead_and_too_many_audits_are_refused() {
+async fn a_far_future_cut_and_too_many_audits_are_refused() {
     let mut world = World::new([100, 0, 0]);
     let far = Timestamp::from_unix_ms(u64::MAX / 2);
     let mut audit = start(&world.bank, 1, BankRequest::Audit { cut: far });
@@ -216,7 +219,7 @@ async fn the_lock_is_restored_after_a_restart_and_held_until_the_decision() {
     let bank = world.bank.clone();
     let mut committing = Box::pin(async move { bank.commit(tx(1), redo).await });
     assert!(committing.as_mut().now_or_never().is_none());
-    assert!(now(&mut transfer).is_some(), "decided: all have voted");
+    assert!(now(&mut transfer).is_some(), "the decision releases the lock");
     world.checkpoint();
     committing.await.unwrap();
     // Restores once more, as after a crash between the commit and its record: the audit is already applied.
@@ -231,7 +234,7 @@ async fn the_lock_is_restored_after_a_restart_and_held_until_the_decision() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_lost_in_a_crash_is_repeated_under_the_lock() {
+async fn a_commit_lost_in_a_crash_is_redone_under_the_lock() {
     let mut world = World::new([100, 0, 0]);
     assert_eq!(world.prepare(1, debit(0, 30)), None);
     drop(world.start_commit(1, debit(0, 30)));
@@ -275,7 +278,7 @@ async fn a_check_only_reads() {
         now(&mut start(&world.bank, 1, check(100))),
         Some(Preparation::ReadOnly)
     );
-    assert_eq!(world.prepare(2, debit(0, 100)), None, "it holds nothing");
+    assert_eq!(world.prepare(2, debit(0, 100)), None, "a check holds nothing");
     let reason = refusal(now(&mut start(&world.bank, 3, check(1))).unwrap());
     assert!(
         reason.starts_with("insufficient funds: north-000001 has 0.00 available"),

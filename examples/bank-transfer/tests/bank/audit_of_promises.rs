@@ -57,7 +57,7 @@ fn a_promise_at_the_deadline_may_come_too_late() {
 }
 
 #[test]
-fn an_audit_that_saw_another_total() {
+fn an_audit_that_read_a_wrong_total() {
     for (by, found) in [(-10, 390), (10, 410)] {
         let mut evidence = evidence();
         let sum = evidence

@@ -19,7 +19,7 @@ fn refused_row(row: &str) -> String {
 }
 
 #[test]
-fn rows_are_read_with_their_place() {
+fn rows_keep_their_line_number() {
     let transfers = read(GOOD.as_bytes(), "book.csv").unwrap();
     let expected = Transfer {
         row: 3,
@@ -257,7 +257,7 @@ fn a_bad_row_is_named_with_file_row_column_and_value() {
 }
 
 #[test]
-fn bytes_that_are_not_text_are_named_too() {
+fn invalid_utf8_is_reported_by_row() {
     let mut bytes = GOOD.as_bytes().to_vec();
     bytes.extend(b"north-000001,south-000002,\xff\xfe,k3\n");
     let error = refused(&bytes);
@@ -300,7 +300,7 @@ fn a_file_without_header_or_rows_is_refused() {
 }
 
 #[test]
-fn a_quote_that_is_never_closed_spoils_only_its_row() {
+fn an_unclosed_quote_invalidates_only_its_row() {
     let error = refused(GOOD.replace("k1", "\"k1"));
     assert!(
         error.ends_with("has 1 bad rows; nothing was started\n  row 2: has a quote that is never closed"),
@@ -313,7 +313,7 @@ fn a_quote_that_is_never_closed_spoils_only_its_row() {
 }
 
 #[test]
-fn a_line_without_end_is_refused() {
+fn an_overlong_line_is_refused() {
     let error = refused(format!("{GOOD}{}", "x".repeat(70_000)));
     assert!(
         error.contains("book.csv, row 4: the line is longer than 65536 bytes"),

@@ -19,7 +19,7 @@ enum Event {
         commit: bool,
     },
     /// Redelivers a commit that is not acknowledged.
-    Repeat {
+    Redeliver {
         which: usize,
     },
     Checkpoint,
@@ -45,7 +45,7 @@ fn event() -> impl Strategy<Value = Event> {
     prop_oneof![
         6 => operation().prop_map(Event::Prepare),
         6 => (any::<usize>(), prop::bool::weighted(0.7)).prop_map(|(which, commit)| Event::Decide { which, commit }),
-        1 => any::<usize>().prop_map(|which| Event::Repeat { which }),
+        1 => any::<usize>().prop_map(|which| Event::Redeliver { which }),
         2 => Just(Event::Checkpoint),
         1 => any::<u64>().prop_map(|seed| Event::Crash { seed }),
     ]
@@ -81,7 +81,7 @@ impl Journal {
     }
 }
 
-fn happen(world: World, journal: &mut Journal, number: usize, event: Event) -> World {
+fn apply_event(world: World, journal: &mut Journal, number: usize, event: Event) -> World {
     let mut world = world;
     match event {
         Event::Prepare(operation) => {
@@ -100,7 +100,7 @@ fn happen(world: World, journal: &mut Journal, number: usize, event: Event) -> W
                 }
             }
         }
-        Event::Repeat { which } => {
+        Event::Redeliver { which } => {
             if let Some(number) = Journal::pick(&journal.committing, which) {
                 let operation = journal.committing[&number].0;
                 let committing = world.start_commit(number, operation);
@@ -136,7 +136,7 @@ proptest! {
         let mut world = World::new(opening);
         let mut journal = Journal::default();
         for (number, event) in events.into_iter().enumerate() {
-            world = happen(world, &mut journal, number, event);
+            world = apply_event(world, &mut journal, number, event);
         }
         // Commits all prepared branches, and redelivers all unacknowledged commits, in random order.
         let mut rest: BTreeMap<usize, Operation> = std::mem::take(&mut journal.prepared);

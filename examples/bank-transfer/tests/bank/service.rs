@@ -15,7 +15,7 @@ use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 use tonic_reflection::pb::v1::{ServerReflectionRequest, server_reflection_response};
 
-/// The bank of the north without a coordinator, and a connection to it.
+/// The north bank without a coordinator, and a connection to it.
 async fn bank(folder: &std::path::Path) -> (tokio::task::JoinHandle<()>, Channel) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();

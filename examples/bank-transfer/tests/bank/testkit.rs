@@ -1,10 +1,10 @@
-//! The testkit's checks of a resource manager, with repeated calls and with a crash at each write.
+//! The testkit's checks of a resource manager, with duplicate calls and with a crash at each write.
 
 use bank_transfer::{AccountId, Bank, BankName, BankRequest, Cents, Operation};
 use bytes::Bytes;
 use unanimo_testkit::{OpenError, Operations, Service, Storage};
 
-struct North;
+struct NorthBank;
 
 fn account() -> AccountId {
     AccountId::new(BankName::North, 1)
@@ -16,7 +16,7 @@ fn debit(amount: u64) -> Bytes {
     Operation::Debit { account, amount }.encode()
 }
 
-impl Service for North {
+impl Service for NorthBank {
     type Manager = Bank;
 
     async fn open(&self, storage: &Storage) -> Result<Bank, OpenError> {
@@ -48,8 +48,8 @@ impl Service for North {
 }
 
 #[test]
-fn the_bank_keeps_every_rule_of_the_test_kit() {
-    let matrix = unanimo_testkit::test(|| North);
+fn the_bank_passes_every_testkit_check() {
+    let matrix = unanimo_testkit::test(|| NorthBank);
     println!("{matrix}");
     matrix.assert_all_passed();
 }

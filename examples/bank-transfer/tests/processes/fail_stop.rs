@@ -62,7 +62,7 @@ async fn a_bank_exits_and_recovers(call: &str) {
     let calls = failed.len();
     failed.sort_unstable();
     failed.dedup();
-    assert_eq!(failed.len(), calls, "a call was repeated: {failed:?}");
+    assert_eq!(failed.len(), calls, "a failed call was retried: {failed:?}");
     // A participant that is down does not vote, so none of these committed.
     assert!(
         during.iter().all(|(_, decision)| !decision.is_commit()),

@@ -59,7 +59,7 @@ fn coordinator(address: &str, data: &Path) {
     });
 }
 
-async fn a_folder_opens_whole(format: u32) {
+async fn assert_opens_without_loss(format: u32) {
     let folder = TempDir::new().unwrap();
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/formats/{format}.tar.gz"));
     let unpacked = Command::new("tar")
@@ -135,6 +135,6 @@ async fn a_folder_opens_whole(format: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn format_1_opens_whole() {
-    a_folder_opens_whole(1).await;
+async fn format_1_opens_without_loss() {
+    assert_opens_without_loss(1).await;
 }

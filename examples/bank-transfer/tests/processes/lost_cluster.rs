@@ -1,4 +1,4 @@
-//! Coordinators that start with empty folders form a new cluster under the old name. It must not repeat committed transactions.
+//! Coordinators that start with empty folders form a new cluster under the old name. It must not duplicate committed transactions.
 
 use std::io::ErrorKind;
 use std::path::Path;

@@ -139,8 +139,8 @@ async fn until_fired(prometheus: &PrometheusServer, alerts: &[&str]) {
         );
         sleep(Duration::from_millis(100)).await;
     }
-    let told = ask(prometheus, "alerts").unwrap().to_string();
-    assert!(!told.contains("error expanding template"), "{told}");
+    let reply_text = ask(prometheus, "alerts").unwrap().to_string();
+    assert!(!reply_text.contains("error expanding template"), "{reply_text}");
 }
 
 /// Runs transfers until no alert has fired for a while. An alert that fires after the cluster has settled fails the test, unless the
@@ -193,7 +193,7 @@ fn check_rules(prometheus: &PrometheusServer) {
     }
 }
 
-/// Checks that each graph of the dashboard has data, except those that only show what is wrong.
+/// Checks that each graph of the dashboard has data, except graphs that only show failures.
 async fn check_dashboard(prometheus: &PrometheusServer) {
     let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
     let panels = dashboard["panels"].as_array().unwrap().iter();

@@ -45,7 +45,7 @@ fn kill_database(bank: &str, database: &str, folder: &Path, further: &[&str]) ->
 }
 
 #[test]
-fn a_killed_postgresql_loses_and_repeats_nothing() {
+fn a_killed_postgresql_loses_and_duplicates_nothing() {
     let folder = TempDir::new().unwrap();
     kill_database("bank-north", "postgres", folder.path(), &[]);
     let server = folder.path().join("bank-north-postgres");
@@ -53,7 +53,7 @@ fn a_killed_postgresql_loses_and_repeats_nothing() {
 }
 
 #[test]
-fn a_killed_mariadb_loses_and_repeats_nothing() {
+fn a_killed_mariadb_loses_and_duplicates_nothing() {
     let folder = TempDir::new().unwrap();
     let audits = ["--audit-every", "500ms"];
     let report = kill_database("bank-south", "mariadb", folder.path(), &audits);
@@ -61,9 +61,9 @@ fn a_killed_mariadb_loses_and_repeats_nothing() {
 }
 
 #[test]
-fn a_bank_goes_on_when_one_of_its_processes_is_killed() {
-    let goes_on = (0..ATTEMPTS).any(|_| kills_of_bank_processes_abort_no_transfer());
-    assert!(goes_on, "kills aborted transfers in every attempt");
+fn a_bank_stays_available_when_one_process_is_killed() {
+    let is_available = (0..ATTEMPTS).any(|_| kills_of_bank_processes_abort_no_transfer());
+    assert!(is_available, "kills aborted transfers in every attempt");
 }
 
 fn kills_of_bank_processes_abort_no_transfer() -> bool {
@@ -98,9 +98,9 @@ fn kills_of_bank_processes_abort_no_transfer() -> bool {
         reasons.all(|reason| ["insufficient funds", "unknown account", "busy"].contains(&reason.as_str()));
     // Only locks of other transfers make a bank busy, not the death of one of its processes.
     let mut obstacles = report["busy_by_obstacle"].as_object().unwrap().keys();
-    let goes_on = is_usual && obstacles.all(|obstacle| obstacle.to_lowercase().contains("lock"));
-    if !goes_on {
+    let is_available = is_usual && obstacles.all(|obstacle| obstacle.to_lowercase().contains("lock"));
+    if !is_available {
         eprintln!("some transfers aborted for other reasons: {report}");
     }
-    goes_on
+    is_available
 }

@@ -73,7 +73,7 @@ pub enum InputError {
         file: String,
         /// How many rows are bad in all; `bad` may list fewer.
         count: usize,
-        /// The first of them.
+        /// The first bad rows.
         bad: Vec<BadRow>,
     },
 }

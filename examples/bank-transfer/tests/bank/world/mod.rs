@@ -56,7 +56,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// The bank of the north with these balances.
+    /// The north bank with these balances.
     pub(crate) fn new(balances: [u64; 3]) -> Self {
         let mut world = Self::over(MemoryTable::new());
         let accounts: Vec<_> = ACCOUNTS.into_iter().map(id).zip(balances.map(cents)).collect();
@@ -64,7 +64,7 @@ impl World {
         let mut loading = Box::pin(bank.load(&accounts));
         assert!(
             loading.as_mut().now_or_never().is_none(),
-            "it answers only when the accounts are on disk"
+            "the load returned before its checkpoint"
         );
         world.checkpoint();
         loading.now_or_never().unwrap().unwrap();
@@ -110,7 +110,7 @@ impl World {
                 None
             }
             Preparation::No { reason } => Some(reason),
-            Preparation::ReadOnly => panic!("no operation only reads"),
+            Preparation::ReadOnly => panic!("unexpected ReadOnly vote"),
         }
     }
 
@@ -119,10 +119,10 @@ impl World {
         let bank = self.bank.clone();
         let mut committing: CommitFuture =
             Box::pin(async move { bank.commit(tx(number), operation.encode()).await });
-        let at_once = committing.as_mut().now_or_never();
+        let first_poll = committing.as_mut().now_or_never();
         assert!(
-            at_once.is_none(),
-            "a commit is not acknowledged before it is on disk: {at_once:?}"
+            first_poll.is_none(),
+            "a commit is not acknowledged before it is on disk: {first_poll:?}"
         );
         committing
     }
