@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_killed_server_starts_again_and_leaves_nothing_behind() {
+    fn a_killed_server_restarts_and_drop_removes_its_folder() {
         let folder = std::env::temp_dir().join(format!("unanimo-nats-server-{}", std::process::id()));
         let mut server = NatsServer::start(&folder, &[("max_payload", "1000")]).unwrap();
         let address = server.address();

@@ -55,7 +55,7 @@ impl PostgresServer {
     pub fn start(folder: &Path, settings: &[(&str, &str)]) -> Result<Self, ServerError> {
         let server = Self::create(folder, settings)?;
         let mut create = server.command("initdb");
-        // Without syncs, because the new cluster need not survive a power loss.
+        // No fsync, because the new cluster need not survive a power loss.
         create.args([
             "--username=postgres",
             "--auth=trust",
@@ -205,7 +205,7 @@ mod tests {
     use crate::process_tree::{children_of, is_running};
 
     #[test]
-    fn a_killed_server_starts_again_and_leaves_nothing_behind() {
+    fn a_killed_server_restarts_and_drop_removes_its_folder() {
         // Only its owner, who may be root, has access to a temporary folder.
         let temporary = tempfile::tempdir().unwrap();
         fs::create_dir(temporary.path().join("run")).unwrap();

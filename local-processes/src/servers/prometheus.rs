@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_names_a_faulty_rule_and_leaves_nothing_behind() {
+    fn a_faulty_rule_is_reported_and_drop_removes_the_folder() {
         let folder = std::env::temp_dir().join(format!("unanimo-prometheus-{}", std::process::id()));
         let rules = |expression: &str| {
             format!("groups: [{{name: test, rules: [{{alert: Test, expr: \"{expression}\"}}]}}]")

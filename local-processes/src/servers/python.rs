@@ -12,7 +12,7 @@ use std::process::Command;
 pub(crate) fn python_with(packages: &[&str], folder: &Path) -> io::Result<PathBuf> {
     let name = packages.join("-").replace("==", "-");
     fs::create_dir_all(folder)?;
-    // Another test program may be installing them.
+    // Another test program may be installing the same packages.
     let lock = File::create(folder.join(format!("{name}.lock")))?;
     lock.lock()?;
     let folder = folder.join(name);

@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_leaves_nothing_behind() {
+    fn stop_closes_ports_and_drop_removes_the_folder() {
         let folder = std::env::temp_dir().join(format!("unanimo-rabbitmq-server-{}", std::process::id()));
         let mut server = RabbitMqServer::start(&folder).unwrap();
         let addresses = [AMQP, ERLANG_DISTRIBUTION, NAME_SERVICE].map(|place| server.ports().address(place));

@@ -8,7 +8,7 @@ use std::process::Command;
 use super::server::{Product, Server, find_program};
 use crate::ServerError;
 
-/// A server that syncs each write to its disk. It listens on the loopback interface, and accepts every client.
+/// A server that fsyncs each write. It listens on the loopback interface, and accepts every client.
 pub type RedisServer = Server<Redis>;
 
 /// Redis, with the server's program.
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_killed_server_starts_again_and_leaves_nothing_behind() {
+    fn a_killed_server_restarts_and_drop_removes_its_folder() {
         let folder = std::env::temp_dir().join(format!("unanimo-redis-server-{}", std::process::id()));
         let mut server = RedisServer::start(&folder, &[("maxmemory", "100mb")]).unwrap();
         let address = server.address();

@@ -20,7 +20,7 @@ const DEBIAN: &str = "/usr/sbin";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A shell that reads process ids until this process ends for any reason. Then it sends them a signal, and deletes the server's
+/// A shell that reads process ids until this process ends for any reason. Then it signals those processes, and deletes the server's
 /// folder.
 const GUARD: &str = r#"while read -r id; do ids="$ids $id"; done; kill -"$1" $ids
 for id in $ids; do while kill -0 "$id" 2>/dev/null; do sleep 0.1; done; done; rm -rf "$2""#;
