@@ -93,7 +93,7 @@ impl BrokerArguments {
         }
         if feature == "sqs" && certificates.is_some() {
             return Err(
-                "--broker-certificates is not for SQS, whose issuers are those of the operating system"
+                "--broker-certificates is not for SQS, which uses the operating system's CA certificates"
                     .into(),
             );
         }

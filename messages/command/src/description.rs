@@ -64,7 +64,7 @@ pub(crate) fn describe(letter: &Letter) -> String {
         Ok(payload) => text + "payload\n" + &printable_lines(payload) + "\n",
         Err(_) => {
             text + &format!(
-                "payload      {} bytes that are no text; --json has them in base64\n",
+                "payload      {} bytes of binary data; --json has them in base64\n",
                 payload.len()
             )
         }
@@ -113,7 +113,7 @@ fn remedy(letter: &Letter) -> String {
         }
         (Ok(_), None, Some(saga)) => stuck_saga_remedy(&id, saga),
         (Ok(_), None, None) => format!(
-            "correct the cause, then run `unanimo messages retry {id}`; or give it up with `unanimo messages drop {id} --reason TEXT`"
+            "correct the cause, then run `unanimo messages retry {id}`; or discard it with `unanimo messages drop {id} --reason TEXT`"
         ),
     }
 }

@@ -125,10 +125,10 @@ impl<D: Database + Clone> Letters<D> {
         let letter = self.find(id).await?;
         let sagas = self.sagas(&letter);
         let found = sagas.zip(letter.saga);
-        found.ok_or_else(|| format!("{id} drives no saga: retry or drop it").into())
+        found.ok_or_else(|| format!("{id} is not a saga's command: retry or drop it").into())
     }
 
-    /// Retries a message, and then those behind it.
+    /// Retries a message, and then the later messages of its key.
     pub(crate) async fn retry(&mut self, id: LetterId) -> Result<(), BoxError> {
         let is_known = match (id, &self.inbox, &mut self.outbox) {
             (LetterId::Inbox(number), Some(inbox), _) => inbox.retry(number).await.map(|()| true)?,
@@ -158,7 +158,7 @@ impl<D: Database + Clone> Letters<D> {
         Ok(count)
     }
 
-    /// Deletes a message. The relay or the consumer continues with those behind it.
+    /// Deletes a message. The relay or the consumer continues with the later messages of its key.
     pub(crate) async fn discard(&mut self, id: LetterId) -> Result<(), BoxError> {
         let is_known = match (id, &self.inbox, &mut self.outbox) {
             (LetterId::Inbox(number), Some(inbox), _) => inbox.discard(number).await.map(|()| true)?,

@@ -36,7 +36,7 @@ pub(crate) enum OperatorCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Retry a message, and then those behind it, or the step of a saga.
+    /// Retry a message, which unblocks its key, or the step of a saga.
     Retry {
         /// The message's id in the list, or saga/SAGA/ID.
         #[arg(required_unless_present = "all")]
@@ -45,7 +45,7 @@ pub(crate) enum OperatorCommand {
         #[arg(long, conflicts_with = "id")]
         all: bool,
     },
-    /// Continue a saga as if its step had succeeded, or its compensation. For work that was done by hand.
+    /// Continue a saga as if its step or compensation had succeeded. For work that was done by hand.
     Skip {
         /// The id of the saga's message in the list, or saga/SAGA/ID.
         id: SagaId,
@@ -54,7 +54,7 @@ pub(crate) enum OperatorCommand {
         #[arg(long)]
         step: Option<String>,
     },
-    /// Give up the step of a saga, and compensate the effects of the saga.
+    /// Abandon the current step of a saga, and compensate the saga's effects.
     Compensate {
         /// The id of the saga's message in the list, or saga/SAGA/ID.
         id: SagaId,
@@ -139,11 +139,14 @@ impl OperatorCommand {
                         sagas.retry(&saga.id).await?;
                     }
                 }
-                print(&format!("{} is retried\n", printable(&id.to_string())))?;
+                print(&format!(
+                    "{} is scheduled for retry\n",
+                    printable(&id.to_string())
+                ))?;
             }
             Self::Retry { id: None, .. } => {
                 let count = letters.retry_all().await?;
-                print(&format!("messages that are retried: {count}\n"))?;
+                print(&format!("messages scheduled for retry: {count}\n"))?;
             }
             Self::Skip { id, step } => {
                 let (sagas, saga) = letters.saga(&id).await?;
@@ -165,7 +168,7 @@ impl OperatorCommand {
                 let letter = letters.find(id).await?;
                 if let Some(saga) = &letter.saga {
                     return Err(format!(
-                        "{id} is not dropped, because its saga would never end: {}",
+                        "{id} was not dropped, because its saga would never end: {}",
                         saga_remedy(&id, saga)
                     )
                     .into());
@@ -174,7 +177,7 @@ impl OperatorCommand {
                 record["reason"] = reason.into();
                 if !print(&(printable_json(&record) + "\n"))? {
                     return Err(
-                        format!("{id} is not dropped, because its content could not be printed").into(),
+                        format!("{id} was not dropped, because its content could not be printed").into(),
                     );
                 }
                 letters.discard(id).await?;

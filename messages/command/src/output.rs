@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_terminal_shows_texts_and_interprets_none() {
+    fn control_characters_are_escaped() {
         let text = "Zoë's \"1\\2\"\r\n\t\u{1b}[31m\u{9b}2J\u{202e}";
         assert_eq!(
             printable(text),

@@ -44,7 +44,7 @@ impl RelayArguments {
             version = VERSION,
             commit = COMMIT,
             source = self.source,
-            "relay starts"
+            "relay starting"
         );
         let relay = tokio::select! {
             started = Relay::start(options, broker) => started?,

@@ -94,7 +94,7 @@ pub(crate) fn check_step(id: &SagaId, saga: &Instance, seen: Option<&str>) -> Re
         return Ok(());
     }
     Err(format!(
-        "no step is skipped, because {id} is at the step {step}: to skip this one, run `unanimo messages skip {id} --step {step}`"
+        "no step was skipped, because {id} is at the step {step}: to skip that step, run `unanimo messages skip {id} --step {step}`"
     )
     .into())
 }

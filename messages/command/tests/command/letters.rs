@@ -70,7 +70,7 @@ pub(crate) async fn list(database: &str) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn operators_settle_what_the_broker_and_a_consumer_refuse() {
+async fn operators_retry_a_dead_letter_and_drop_a_refused_message() {
     let world = World::new(Dialect::Postgres, "letters").await;
     // The server trusts local connections, and ignores the password.
     let database = world.url.replace("postgres@", "postgres:hidden@");

@@ -76,7 +76,7 @@ impl RelayProcess {
         page
     }
 
-    /// Ends it with SIGTERM, and returns its log.
+    /// Stops the relay with SIGTERM, and returns its log.
     pub(crate) async fn stop(mut self) -> String {
         self.processes.terminate("relay").unwrap();
         let ended = self.processes.wait_for_exit("relay", TIMEOUT).await.unwrap();

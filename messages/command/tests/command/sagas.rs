@@ -98,7 +98,7 @@ async fn deliver(_: &mut Session, _: &mut u32) -> Result<Progress, BoxError> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn operators_end_a_saga_whose_message_never_comes() {
+async fn operators_end_a_saga_that_waits_for_a_message() {
     const DELIVERIES: &str = "deliveries";
     let world = World::new(Dialect::Postgres, "saga_waits").await;
     let mut sql = world.connect().await;
@@ -148,7 +148,7 @@ async fn operators_end_a_saga_whose_message_never_comes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_step_that_the_operator_has_not_seen_is_not_skipped() {
+async fn skip_refuses_a_missing_or_stale_step_name() {
     for world in World::both("skipped_steps").await {
         let mut sql = world.connect().await;
         Outbox::create_tables(&mut sql).await.unwrap();
@@ -179,7 +179,7 @@ async fn a_step_that_the_operator_has_not_seen_is_not_skipped() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sagas_that_have_not_ended_are_listed() {
-    for world in World::both("sagas_under_way").await {
+    for world in World::both("running_sagas").await {
         let none = run(&world.url, &["sagas"]).await;
         assert_eq!(none.output, "no saga is in progress\n", "{none:?}");
         let mut sql = world.connect().await;
