@@ -55,7 +55,7 @@ pub(crate) fn of_topic(error: &KrafkaError, topic: &str) -> Failure {
             "Kafka does not permit the use of {topic} ({error}): give the user this permission with kafka-acls.sh"
         )),
         ErrorCode::InvalidSessionTimeout => Failure::Refused(format!(
-            "the option `redeliver_after` is outside of what the brokers accept ({error}): 6 s to 30 min, unless \
+            "the option `redeliver_after` is outside the range that the brokers accept ({error}): 6 s to 30 min, unless \
              group.min.session.timeout.ms and group.max.session.timeout.ms say otherwise"
         )),
         _ => Failure::Unavailable(format!(
@@ -85,14 +85,14 @@ pub(crate) fn is_lost(error: &KrafkaError) -> bool {
     }
 }
 
-/// Whether the group is rebalancing. The next poll joins again.
+/// Whether the group is rebalancing. The next poll rejoins.
 pub(crate) fn is_rebalance(error: &KrafkaError) -> bool {
     match error {
         KrafkaError::Broker { code, .. } => matches!(
             code,
             ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration | ErrorCode::UnknownMemberId
         ),
-        // The client has not joined again yet.
+        // The client has not rejoined yet.
         KrafkaError::IllegalState { .. } => true,
         _ => false,
     }

@@ -1,7 +1,7 @@
 //! Messages through Kafka.
 //!
 //! [`KafkaPublisher`] returns when all in-sync replicas have a message. [`KafkaSubscriber`] is a member of a consumer group with
-//! at-least-once delivery: it gets a message again until it is acknowledged, or its offset is stored with its effects. Both
+//! at-least-once delivery: a message is redelivered until it is acknowledged, or its offset is stored with its effects. Both
 //! connect at their first use, and reconnect after a lost connection.
 //!
 //! ```no_run

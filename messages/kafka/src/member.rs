@@ -26,8 +26,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(5);
 /// heartbeat.
 const MAX_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Timeout of the last commit before a partition goes to another member. If the commit fails, that member receives acknowledged messages
-/// again.
+/// Timeout of the last commit before a partition goes to another member. If the commit fails, acknowledged messages are redelivered
+/// to that member.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for leaving the group.
@@ -218,7 +218,7 @@ impl<'a> Member<'a> {
         Ok(())
     }
 
-    /// Returns when a broker cannot be reached. The client itself would only log that, and reconnect with outdated passwords and
+    /// Returns when a broker cannot be reached. The client itself would only log that, and reconnect with stale passwords and
     /// certificates.
     pub(crate) async fn watch(&self) -> Failure {
         let mut turn = 0_usize;

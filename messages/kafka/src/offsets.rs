@@ -35,7 +35,7 @@ pub(crate) async fn assigned(consumer: &Consumer, topic: &str) -> Vec<i32> {
     consumer.assignment().await.remove(topic).unwrap_or_default()
 }
 
-/// Returns the first offsets of a new group, and nothing if the group has offsets. Refuses a subscription that could repeat messages.
+/// Returns the first offsets of a new group, and nothing if the group has offsets. Refuses a subscription that could reprocess messages.
 /// Called before the member joins the group, because each attempt to join causes a rebalance.
 pub(crate) async fn check(
     consumer: &Consumer,

@@ -29,7 +29,7 @@ pub struct KafkaOptions {
     pub start: Option<Start>,
     /// Maximum unacknowledged deliveries. Their total size is limited to 32 MiB. Default 256.
     pub prefetch: usize,
-    /// Time until other processes receive the messages of one that died: the session timeout of the group, for which brokers accept 6 s to
+    /// Time until the messages of a dead process are redelivered: the session timeout of the group, for which brokers accept 6 s to
     /// 30 min. Default 10 s.
     pub redeliver_after: Duration,
 }

@@ -34,7 +34,7 @@ pub struct KafkaReceipt {
 }
 
 impl KafkaReceipt {
-    /// Acknowledges the delivery. Has no effect if the partition was reassigned: its new member receives the message again.
+    /// Acknowledges the delivery. Has no effect if the partition was reassigned: the message is redelivered to its new member.
     pub(crate) fn acknowledge(self) {
         let (partition, offset) = self.hold.position();
         if let Some(partition) = self.progress.partitions().get_mut(partition) {
@@ -143,13 +143,13 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_comes_back_begins_anew() {
+    fn a_reassigned_partition_starts_with_fresh_state() {
         let progress = Arc::new(Progress::default());
         let receipt = progress.deliver(0, 7, 0).unwrap();
         progress.forget([0].into_iter());
         assert!(
             progress.deliver(0, 7, 0).is_none(),
-            "message delivered again while its receipt is held"
+            "message redelivered while its receipt is held"
         );
         let next = progress.deliver(0, 8, 0).unwrap();
         next.acknowledge();
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_receipt_is_found_and_delivered_again() {
+    fn a_message_whose_receipt_is_dropped_is_redelivered() {
         let progress = Arc::new(Progress::default());
         let [first, second, third] = [1, 2, 3].map(|offset| progress.deliver(0, offset, 0).unwrap());
         drop(second);

@@ -28,7 +28,7 @@ const LONGEST_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 /// holds these messages, too.
 const BUFFER: usize = 2 * 1024 * 1024 * 1024;
 
-/// Publishes to the topics of the messages. Messages with the same key go to one partition, in their order.
+/// Publishes to the topics of the messages. Messages with the same key go to one partition, in order.
 #[derive(Debug)]
 pub struct KafkaPublisher {
     options: KafkaOptions,
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_message_that_went_alone_is_refused_for_its_size() {
+    fn only_an_unbatched_message_is_refused_for_its_size() {
         let error = KrafkaError::broker(ErrorCode::MessageTooLarge, "");
         for (size, is_refused) in [(BATCH, true), (BATCH - 1, false)] {
             let refusal = refusal(&error, "orders", size);

@@ -74,7 +74,7 @@ impl StoredOffsets {
         Ok(false)
     }
 
-    /// Seeks to the stored offset of a partition. Without one it stores `position`, which is the group's offset. Returns the
+    /// Seeks to the stored offset of a partition. If there is none, stores `position`, which is the group's offset. Returns the
     /// new position.
     pub(crate) async fn resume(
         &self,
@@ -162,7 +162,7 @@ pub(crate) fn report_lost(topic: &str, (partition, next): Position, first: i64) 
         partition,
         from = next,
         to = first,
-        "messages lost: the topic no longer has the next one; continuing with its first one"
+        "messages lost: the next offset is out of range; resuming at the earliest offset"
     );
 }
 

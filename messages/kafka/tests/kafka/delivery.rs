@@ -1,4 +1,4 @@
-//! Deliveries: content, repetition and order.
+//! Deliveries: content, redelivery and order.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -45,7 +45,7 @@ async fn a_message_arrives_as_it_was_sent() {
 }
 
 #[tokio::test]
-async fn messages_come_again_from_the_first_that_is_not_acknowledged() {
+async fn redelivery_starts_at_the_first_unacknowledged_message() {
     let (name, network) = ("again", network().await);
     topic(name, 1).await;
     let publisher = KafkaPublisher::new(options(&network));
@@ -83,7 +83,7 @@ async fn a_dropped_receipt_brings_the_message_again() {
 }
 
 #[tokio::test]
-async fn messages_that_come_while_a_new_group_forms_arrive() {
+async fn messages_published_while_a_group_forms_are_delivered() {
     let (name, network) = ("forming", network().await);
     topic(name, 1).await;
     let publisher = KafkaPublisher::new(options(&network));
@@ -99,7 +99,7 @@ async fn messages_that_come_while_a_new_group_forms_arrive() {
 
 /// After the crash of a process Kafka makes a new member wait, because the dead one stays a member for `redeliver_after`.
 #[tokio::test]
-async fn a_member_waits_for_others_for_longer_than_a_request() {
+async fn joining_a_group_may_outlast_the_request_timeout() {
     let (name, network) = ("waiting", network().await);
     topic(name, 1).await;
     let closed = network.groups.gate.lock().await;
@@ -177,7 +177,7 @@ async fn processes_share_a_topic_and_keep_the_order_of_each_key() {
 }
 
 #[tokio::test]
-async fn messages_of_others_are_read_or_delivered_as_unreadable() {
+async fn foreign_messages_are_parsed_or_delivered_as_unreadable() {
     let (name, network) = ("foreign", network().await);
     topic(name, 1).await;
     let producer = client().await.producer().build().await.unwrap();

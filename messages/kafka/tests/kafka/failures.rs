@@ -74,7 +74,7 @@ async fn a_broker_with_a_full_disk_stops_only_its_own_topics() {
 }
 
 #[tokio::test]
-async fn brokers_that_cannot_be_reached_are_named() {
+async fn errors_name_unreachable_brokers() {
     // A bound port that refuses connections, because the socket does not listen.
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();

@@ -24,13 +24,13 @@ const FETCH_PAUSE: Duration = Duration::from_millis(5);
 pub(crate) struct Network {
     /// The address of the proxy.
     pub(crate) address: String,
-    pub(crate) groups: Arc<Groups>,
+    pub(crate) groups: Arc<JoinGate>,
     cuts: watch::Sender<()>,
 }
 
 /// Delays members that join a group, like Kafka's initial rebalance delay, which this broker lacks.
 #[derive(Default)]
-pub(crate) struct Groups {
+pub(crate) struct JoinGate {
     /// A test locks it to make members wait.
     pub(crate) gate: Mutex<()>,
     /// Notified when a member waits.
@@ -43,14 +43,14 @@ struct Route {
     tls: Option<TlsAcceptor>,
     /// The broker's own address, which its replies contain, and the proxy's address, which replaces it and has the same length.
     names: [Vec<u8>; 2],
-    groups: Arc<Groups>,
+    groups: Arc<JoinGate>,
 }
 
 impl Network {
     pub(crate) async fn to(broker: &KafkaServer, tls: Option<TlsAcceptor>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let groups = Arc::new(Groups::default());
+        let groups = Arc::new(JoinGate::default());
         let route = Arc::new(Route {
             broker: broker.address(),
             tls,
@@ -120,12 +120,12 @@ impl Route {
     }
 }
 
-/// The encoding of a host and its port in answers.
+/// The encoding of a host and its port in replies.
 fn name(host: &str, port: u16) -> Vec<u8> {
     [host.as_bytes(), &u32::from(port).to_be_bytes()].concat()
 }
 
-/// Reads a request or an answer, which begins with its length.
+/// Reads a request or a reply, which begins with its length.
 async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let length = stream.read_u32().await?;
     let mut frame = length.to_be_bytes().to_vec();

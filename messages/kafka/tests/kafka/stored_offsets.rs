@@ -145,7 +145,7 @@ async fn a_restored_database_gets_the_messages_since_its_backup() {
 }
 
 #[tokio::test]
-async fn messages_since_a_backup_that_the_topic_lacks_are_reported() {
+async fn messages_deleted_since_a_backup_are_reported_as_lost() {
     log::start();
     let service = Service::new("outdated").await;
     service.restore_backup().await;
