@@ -33,7 +33,7 @@ pub(crate) async fn find(connection: &Connection, source: &Source) -> Result<Pul
             create(connection, &stream, new_config(source, start)).await
         }
         None | Some(ConsumerInfoErrorKind::InvalidName) => Err(Failure::Refused(format!(
-            "{name:?} cannot be the consumer ({error}): choose another name"
+            "{name:?} is not a valid consumer name ({error}): choose another name"
         ))),
         Some(_) => Err(unavailable(&*error)),
     }

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_tells_equal_ids_of_two_sources_apart() {
+    fn the_deduplication_id_includes_the_source() {
         let id = |source: &str| {
             let source = source.to_owned();
             let headers = write(&Message { source, ..message() });

@@ -1,18 +1,18 @@
 //! Detects whether the deliveries of a lease may be out of order.
 
-/// The state of the check. The server numbers its deliveries, including repeated ones.
+/// The state of the check. The server numbers its deliveries, including redeliveries.
 #[derive(Debug, Default)]
 pub(crate) struct Order {
     last: Option<u64>,
     /// False if an earlier message may still arrive.
-    pub(crate) is_kept: bool,
+    pub(crate) is_intact: bool,
 }
 
 impl Order {
     /// Checks the number of a delivery. A gap means that a delivery was lost in transit: the server will redeliver it after later messages.
     pub(crate) fn note(&mut self, number: u64) {
         let has_gap = self.last.is_some_and(|last| number != last + 1);
-        self.is_kept &= !has_gap;
+        self.is_intact &= !has_gap;
         self.last = Some(number);
     }
 }
@@ -22,14 +22,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lost_delivery_ends_the_order() {
+    fn a_gap_in_deliveries_is_detected() {
         let mut order = Order::default();
         order.note(7);
-        assert!(!order.is_kept, "earlier messages may be with another process");
-        order.is_kept = true;
+        assert!(!order.is_intact, "earlier messages may be with another process");
+        order.is_intact = true;
         order.note(8);
-        assert!(order.is_kept);
+        assert!(order.is_intact);
         order.note(10);
-        assert!(!order.is_kept);
+        assert!(!order.is_intact);
     }
 }

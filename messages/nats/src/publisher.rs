@@ -66,7 +66,7 @@ impl NatsPublisher {
                 Failure::Refused("its headers are larger than 64 KiB: shorten its key".to_owned())
             }
             (_, Some(ErrorCode::STREAM_STORE_FAILED)) => Failure::Unavailable(format!(
-                "the stream of {topic} is full ({error}): let its messages be consumed, or raise its limits"
+                "the stream of {topic} is full ({error}): consume its messages, or raise its limits"
             )),
             (PublishErrorKind::TimedOut, _) => Failure::Unavailable(format!(
                 "NATS has not confirmed a message within {:?}: look at the server's log and its disk",

@@ -50,7 +50,7 @@ pub(crate) struct Reader {
 }
 
 /// Why this process does not read.
-enum End {
+enum PullOutcome {
     /// The connection was lost.
     Lost,
     /// No process reads, but the last reader may be about to renew its request.
@@ -84,12 +84,12 @@ impl Reader {
             let ended = self.pull().await;
             self.source.lease.send_replace(None);
             match ended {
-                Ok(End::Lost) => {
+                Ok(PullOutcome::Lost) => {
                     sleep(GAP_CHECK_DELAY).await;
                     continue;
                 }
-                Ok(End::Vacant) => {}
-                Ok(End::OtherReader) => {
+                Ok(PullOutcome::Vacant) => {}
+                Ok(PullOutcome::OtherReader) => {
                     if !self.stands_by {
                         let (topic, name) = (&self.source.topic, &self.source.name);
                         tracing::info!(
@@ -113,16 +113,16 @@ impl Reader {
     }
 
     /// Requests and delivers messages while this process is the reader.
-    async fn pull(&mut self) -> Result<End, Failure> {
+    async fn pull(&mut self) -> Result<PullOutcome, Failure> {
         let connection = self.source.connection().await?;
         let consumer = consumer::find(&connection, &self.source).await?;
         if !self.begin_lease(&connection, consumer.cached_info()).await? {
-            return Ok(End::Vacant);
+            return Ok(PullOutcome::Vacant);
         }
         let mut messages = request(&connection, &consumer).await?;
         let (mut order, mut heard_at) = (Order::default(), Instant::now());
         loop {
-            let is_waiting = !order.is_kept && !self.early.is_empty();
+            let is_waiting = !order.is_intact && !self.early.is_empty();
             let message = tokio::select! {
                 biased;
                 message = messages.next() => message,
@@ -136,15 +136,15 @@ impl Reader {
                     continue;
                 }
                 () = sleep(GAP_CHECK_DELAY), if is_waiting => {
-                    order.is_kept = self.holds_all_pending(&connection, &consumer).await?;
-                    if order.is_kept {
+                    order.is_intact = self.holds_all_pending(&connection, &consumer).await?;
+                    if order.is_intact {
                         self.deliver_early().await;
                     }
                     continue;
                 }
             };
             let Some(message) = message else {
-                return Ok(End::Lost);
+                return Ok(PullOutcome::Lost);
             };
             heard_at = Instant::now();
             match (message.status, message.description.as_deref()) {
@@ -152,13 +152,13 @@ impl Reader {
                     if let Some(number) = self.take(&connection, message) {
                         order.note(number);
                     }
-                    if order.is_kept {
+                    if order.is_intact {
                         self.deliver_early().await;
                     }
                 }
                 (Some(StatusCode::IDLE_HEARTBEAT), _) => {}
                 (Some(StatusCode::TIMEOUT), _) => messages = request(&connection, &consumer).await?,
-                (Some(_), Some("Exceeded MaxWaiting")) => return Ok(End::OtherReader),
+                (Some(_), Some("Exceeded MaxWaiting")) => return Ok(PullOutcome::OtherReader),
                 (Some(status), description) => {
                     let (name, description) = (&self.source.name, description.unwrap_or_default());
                     return Err(Failure::Unavailable(format!(

@@ -83,8 +83,7 @@ impl Source {
         if is_complete {
             return Ok(());
         }
-        let reason =
-            "this process is no longer the reader of the subscription; NATS delivers the message again";
+        let reason = "this process is no longer the reader of the subscription; NATS redelivers the message";
         Err(Failure::Unavailable(reason.to_owned()))
     }
 }

@@ -14,7 +14,7 @@ use crate::source::{NatsReceipt, Source};
 /// place when it ends.
 ///
 /// The deadline of a delivery is extended until it is acknowledged, or its receipt is dropped. If the connection is lost first, or another
-/// process reads, the message is delivered again.
+/// process reads, the message is redelivered.
 #[derive(Debug)]
 pub struct NatsSubscriber {
     source: Arc<Source>,
@@ -66,7 +66,7 @@ mod tests {
     use crate::source::{LatestDelivery, Lease};
 
     #[tokio::test]
-    async fn a_message_is_not_held_while_the_server_learns_of_its_end() {
+    async fn a_hold_is_released_before_its_acknowledgement_is_sent() {
         let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let options = NatsOptions::new(format!("nats://{}", server.local_addr().unwrap()));
         let mut subscriber = NatsSubscriber::new(options, "orders", "billing");

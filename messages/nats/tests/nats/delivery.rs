@@ -1,4 +1,4 @@
-//! Deliveries: content, repetition and order.
+//! Deliveries: content, redelivery and order.
 
 use async_nats::jetstream::stream::Config;
 use tokio::time::sleep;
@@ -17,7 +17,7 @@ async fn a_message_arrives_as_it_was_sent() {
     let sent = promises::whole_message(topic);
     let publisher = NatsPublisher::new(options.clone());
     publish(&publisher, &sent).await;
-    // A repeated message is confirmed, but stored once.
+    // A duplicate is confirmed, but stored once.
     publish(&publisher, &sent).await;
     assert_eq!(stream.info().await.unwrap().state.messages, 1);
 
@@ -66,13 +66,13 @@ async fn the_deadline_of_a_slow_handler_is_extended() {
         publish(&publisher, &message(topic, "a", n)).await;
         let delivery = promises::receive_nth(n, &mut subscriber).await;
         sleep(options.redeliver_after * 2).await;
-        let was_repeated = stream.consumer_info("billing").await.unwrap().num_redelivered > 0;
+        let was_redelivered = stream.consumer_info("billing").await.unwrap().num_redelivered > 0;
         subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
-        if !was_repeated {
+        if !was_redelivered {
             return;
         }
     }
-    panic!("each message was delivered again while it was handled");
+    panic!("each message was redelivered while it was handled");
 }
 
 #[tokio::test]

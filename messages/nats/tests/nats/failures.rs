@@ -73,7 +73,7 @@ async fn a_full_stream_takes_messages_when_it_has_room() {
 }
 
 #[tokio::test]
-async fn a_server_that_cannot_be_used_is_named_with_its_remedy() {
+async fn errors_of_an_unusable_server_name_the_remedy() {
     let message = message("orders", "a", 1);
     let mut server = NatsServer::start(&fresh_folder(), &[("jetstream", "disabled")]).unwrap();
     let publisher = NatsPublisher::new(options(&server.url()));

@@ -14,7 +14,7 @@ use crate::server::{SERVER, redelivering, stream};
 use crate::support::{message, receive};
 
 #[tokio::test]
-async fn messages_wait_for_an_earlier_one_that_the_former_reader_still_has() {
+async fn a_late_acknowledgement_of_the_former_reader_does_not_reorder() {
     let (url, topic) = (SERVER.url(), "handover");
     let stream = stream(&url, topic, Config::default()).await;
     let network = Network::to(SERVER.address()).await;
@@ -35,7 +35,7 @@ async fn messages_wait_for_an_earlier_one_that_the_former_reader_still_has() {
     let delivered = info().await.delivered.consumer_sequence;
     let mut next = NatsSubscriber::new(redelivering(&url), topic, "billing");
     publish(&publisher, &message(topic, "a", 2)).await;
-    // The first message is delivered again. The deadline of the second one is extended until then.
+    // The first message is redelivered. The deadline of the second one is extended until then.
     let client = async_nats::connect(&url).await.unwrap();
     while info().await.delivered.consumer_sequence < delivered + 2 {
         let second = "$JS.ACK.handover.billing.1.2.2.0.0";

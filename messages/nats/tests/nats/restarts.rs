@@ -1,4 +1,4 @@
-//! A server that is killed while messages pass.
+//! A server that is killed while messages are in flight.
 
 use async_nats::jetstream::stream::Config;
 use local_processes::NatsServer;

@@ -42,7 +42,7 @@ async fn a_changed_password_needs_no_restart() {
 }
 
 #[tokio::test]
-async fn servers_and_clients_prove_who_they_are() {
+async fn tls_authenticates_servers_and_clients() {
     let mut server = NatsServer::start(&fresh_folder(), &[]).unwrap();
     stream(&server.url(), "orders", Config::default()).await;
     make_certificates(server.folder()).unwrap();
@@ -60,7 +60,7 @@ async fn servers_and_clients_prove_who_they_are() {
     let error = publish("tls://localhost", "trusted").await;
     assert!(
         error.contains("does not offer it"),
-        "it does not fall back to plain text: {error}"
+        "the client must not fall back to plain text: {error}"
     );
     for (verifies, cases) in [
         (

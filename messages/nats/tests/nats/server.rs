@@ -23,7 +23,7 @@ pub(crate) fn options(url: &str) -> NatsOptions {
     options
 }
 
-/// Options for a test whose messages are delivered again after a deadline.
+/// Options for a test whose messages are redelivered after a deadline.
 pub(crate) fn redelivering(url: &str) -> NatsOptions {
     NatsOptions {
         redeliver_after: Duration::from_secs(1),
