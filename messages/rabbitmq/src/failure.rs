@@ -20,7 +20,7 @@ pub(crate) fn of_connecting(error: &Error, address: &str, user: &str) -> Failure
     }
 }
 
-/// Translates an error of a publication.
+/// Translates an error of a publish.
 pub(crate) fn of_publishing(error: &Error) -> Failure {
     match reply(error) {
         Some((AMQPErrorKind::Soft(AMQPSoftError::PRECONDITIONFAILED), text)) => Failure::Refused(format!(

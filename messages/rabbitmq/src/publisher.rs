@@ -77,7 +77,7 @@ impl RabbitMqPublisher {
             }
             Confirmation::Nack(None) | Confirmation::NotRequested => format!(
                 "the queue for {topic} takes no more messages: it is full (max-length with overflow=reject-publish) or has failed. \
-                 Have it consumed, or raise its limit"
+                 Consume its messages, or raise its limit"
             ),
         };
         // These errors concern the whole topic, not this message.

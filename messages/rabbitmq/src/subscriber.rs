@@ -124,7 +124,7 @@ impl Subscriber for RabbitMqSubscriber {
             .find_map(|acknowledged| match acknowledged {
                 Ok(true) => None,
                 Ok(false) => Some(Failure::Unavailable(
-                    "the connection on which the message came is lost; RabbitMQ delivers it again".to_owned(),
+                    "the connection of this delivery was lost; RabbitMQ redelivers the message".to_owned(),
                 )),
                 Err(error) => Some(failure::of_consuming(&error, &self.queue)),
             });

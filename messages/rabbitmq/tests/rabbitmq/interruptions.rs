@@ -1,4 +1,4 @@
-//! The server stops, blocks its publishers, or changes a password while messages pass.
+//! The server stops, blocks its publishers, or changes a password while messages are in flight.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -101,9 +101,9 @@ async fn nothing_is_lost_when_the_server_is_killed() {
             }
         }
         println!("{repeated} messages were delivered twice");
-        assert!(repeated > 0, "the unacknowledged one was not redelivered");
+        assert!(repeated > 0, "the unacknowledged message was not redelivered");
         let error = subscriber.acknowledge(vec![old.unwrap()]).await.unwrap_err();
-        assert!(error.to_string().contains("delivers it again"), "{error}");
+        assert!(error.to_string().contains("redelivers the message"), "{error}");
     };
     let all = async { tokio::join!(publish, interrupt, consume) };
     drop(timeout(TIMEOUT, all).await.unwrap());
@@ -116,7 +116,7 @@ async fn a_publisher_reports_a_memory_alarm_and_continues_after_it() {
     let publisher = publisher(&server);
     publisher.publish(&message("memory", "a", 0)).await.unwrap();
     server.control(&["set_vm_memory_high_watermark", "0"]).unwrap();
-    // The server blocks a connection at its next publication. The connection may be lost before that, because the command has
+    // The server blocks a connection at its next publish. The connection may be lost before that, because the command has
     // blocked this thread, and with it the client's heartbeats.
     let until_refused = async {
         loop {

@@ -1,4 +1,4 @@
-//! The format of messages, and their repetition.
+//! The message format, and redelivery.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant, SystemTime};
@@ -103,7 +103,7 @@ async fn messages_of_other_producers_are_read_or_delivered_as_unreadable() {
 }
 
 #[tokio::test]
-async fn unacknowledged_messages_come_again_in_their_order() {
+async fn unacknowledged_messages_are_redelivered_in_order() {
     let server = SERVER.read().await;
     let admin = Admin::connect(&server).await;
     admin.declare("again", &[]).await;
@@ -136,7 +136,7 @@ async fn unacknowledged_messages_come_again_in_their_order() {
 }
 
 #[tokio::test]
-async fn hundreds_are_in_flight() {
+async fn hundreds_of_publishes_are_in_flight() {
     let server = SERVER.read().await;
     let admin = Admin::connect(&server).await;
     admin.declare("many", &[]).await;

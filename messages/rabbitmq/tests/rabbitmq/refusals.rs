@@ -24,7 +24,7 @@ fn unavailable(result: Result<(), PublishError>) -> String {
 }
 
 #[tokio::test]
-async fn an_error_is_reported_for_its_own_message_among_hundreds() {
+async fn an_error_fails_only_its_own_concurrent_publish() {
     let server = SERVER.read().await;
     let admin = Admin::connect(&server).await;
     admin.declare("among", &[]).await;
@@ -63,7 +63,7 @@ async fn an_error_is_reported_for_its_own_message_among_hundreds() {
 }
 
 #[tokio::test]
-async fn what_amqp_cannot_carry_is_refused_alone() {
+async fn a_message_beyond_amqp_limits_is_refused() {
     let server = SERVER.read().await;
     let admin = Admin::connect(&server).await;
     admin.declare("limits", &[]).await;
@@ -137,7 +137,7 @@ async fn a_full_queue_takes_messages_when_it_has_room() {
 }
 
 #[tokio::test]
-async fn a_wrong_address_name_or_password_is_no_fault_of_a_message() {
+async fn a_wrong_address_name_or_password_is_a_retryable_error() {
     let server = SERVER.read().await;
     let (url, address) = (server.url(), server.address());
     // A reserved port without a server.
@@ -171,7 +171,7 @@ async fn a_wrong_address_name_or_password_is_no_fault_of_a_message() {
 }
 
 #[tokio::test]
-async fn a_subscription_that_is_refused_says_why() {
+async fn a_refused_subscription_names_the_cause() {
     let server = SERVER.read().await;
     let admin = Admin::connect(&server).await;
     let mut subscriber = subscriber(&server, "later");
@@ -189,7 +189,7 @@ async fn a_subscription_that_is_refused_says_why() {
     let first = message("later", "a", 1);
     publisher(&server).publish(&first).await.unwrap();
     let delivery = receive(&mut subscriber).await;
-    assert_eq!(delivery.message.unwrap(), first, "the next call tries again");
+    assert_eq!(delivery.message.unwrap(), first, "the next call resubscribes");
     admin
         .0
         .queue_delete("later".into(), Default::default())
