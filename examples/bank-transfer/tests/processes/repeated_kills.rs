@@ -60,14 +60,14 @@ fn some_branches_are_in_doubt_when_leaders_die() -> bool {
 
 #[test]
 fn banks_are_killed_in_turn_while_audits_run() {
-    let in_time = (0..ATTEMPTS).any(|_| all_votes_are_in_time_while_banks_are_killed());
+    let in_time = (0..ATTEMPTS).any(|_| no_vote_times_out_while_banks_are_killed());
     assert!(
         in_time,
         "votes were late, or no bank was killed, in every attempt"
     );
 }
 
-fn all_votes_are_in_time_while_banks_are_killed() -> bool {
+fn no_vote_times_out_while_banks_are_killed() -> bool {
     let output = run(&[
         "--seconds",
         "6",
