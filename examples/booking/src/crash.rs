@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_plan_is_read_or_refused() {
+    fn a_plan_is_parsed_or_refused() {
         for point in CrashPoint::ALL {
             assert_eq!(point.to_string().parse::<CrashPlan>().unwrap().point, Some(point));
         }

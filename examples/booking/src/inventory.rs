@@ -2,7 +2,7 @@
 //! interactive transactions.
 //!
 //! A seat and a room can be claimed once, a card up to its limit. `prepare` holds a claim in memory; `commit` writes it to the
-//! ledger. The ledger is keyed by transaction, so a repeated commit finds its entry and changes nothing.
+//! ledger. The ledger is keyed by transaction, so `commit` is idempotent.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -57,7 +57,7 @@ pub enum InventoryError {
     Damaged {
         /// The service that owns the ledger.
         service_kind: ServiceKind,
-        /// What was found that should be impossible.
+        /// A description of the damage.
         what: String,
     },
 }
@@ -159,7 +159,7 @@ impl Inventory {
         Ok(claim)
     }
 
-    /// Writes the claim to the ledger, once.
+    /// Writes the claim to the ledger. Idempotent.
     fn take(&self, transaction: TransactionId, claim: Claim) -> Result<(), InventoryError> {
         let mut state = self.lock();
         state.held.remove(&transaction);

@@ -45,7 +45,7 @@ pub enum ServiceError {
     Listen {
         /// The listen address, as configured.
         address: String,
-        /// Why the operating system refused to listen there.
+        /// The error of `bind`.
         source: std::io::Error,
     },
     /// The data folder cannot be created, or a thread cannot be started.

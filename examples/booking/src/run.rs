@@ -48,7 +48,7 @@ pub enum RunError {
     /// A service does not return its ledger.
     #[error("cannot read the ledger of {service_kind}: {source}")]
     Silent {
-        /// The service that was asked for its ledger.
+        /// The service whose call failed.
         service_kind: ServiceKind,
         /// The status of the call.
         source: Status,
@@ -66,7 +66,7 @@ impl RunClient {
     /// Connects lazily to these addresses.
     pub fn new(addresses: &Addresses) -> Result<Self, RunError> {
         let mut options = ClientOptions::new(CLUSTER.parse()?, addresses.coordinators().iter().cloned());
-        // Long, so that votes that wait for a stalled disk or a restarted service count.
+        // Long, so that a stalled disk or a service's restart does not time out a vote.
         options.voting_timeout = Some(VOTING_TIMEOUT);
         let client = Client::new(options, &TcpConnector::default())?;
         let mut ledgers = BTreeMap::new();
@@ -255,7 +255,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_without_a_booked_journey_does_not_hold() {
+    fn a_run_without_a_booking_fails_the_audit() {
         let id = TransactionId::new(Timestamp::from_unix_ms(1), 0);
         let refused = Report {
             outcomes: vec![Outcome::Refused(id, ServiceKind::Payment)],

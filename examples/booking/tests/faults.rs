@@ -18,10 +18,10 @@ use tokio::time::{Instant, sleep};
 /// Journeys in each case; the service crashes during one of them.
 const JOURNEYS: usize = 6;
 const CONCURRENCY: usize = 3;
-/// Attempts of each case: on a busy machine a coordinator may repeat an earlier call, which then triggers the crash instead of
+/// Attempts of each case: on a busy machine a coordinator may retry an earlier call, which then triggers the crash instead of
 /// the second journey's call.
 const ATTEMPTS: usize = 5;
-/// Timeout of a service's crash.
+/// How long the test waits for a service to crash.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Orders with unused cards.
@@ -43,7 +43,7 @@ async fn restart_after_crash(cluster: &mut Cluster, service_kind: ServiceKind, w
     cluster.restart(service_kind, None).unwrap();
 }
 
-/// Crashes a service at a point. Returns false if another attempt is needed: a repeated call may have triggered the crash before
+/// Crashes a service at a point. Returns false if another attempt is needed: a retried call may have triggered the crash before
 /// the second journey had a prepared branch.
 async fn crash_at_point(
     cluster: &mut Cluster,
@@ -57,7 +57,7 @@ async fn crash_at_point(
         .restart(service_kind, Some(&format!("{point}:2")))
         .unwrap();
     if let Err(error) = travel.until_ready(cluster).await {
-        // No journey has begun: calls that a coordinator repeated for earlier ones triggered the crash.
+        // No journey has begun: a coordinator's retries for earlier journeys triggered the crash.
         assert!(cluster.was_killed(service_kind), "{what}: {error}");
         cluster.restart(service_kind, None).unwrap();
         travel.until_at_rest(cluster).await.unwrap();
@@ -95,7 +95,7 @@ async fn crash_at_point(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_service_dies_at_every_step() {
+async fn journeys_are_atomic_at_every_crash_point() {
     let folder = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(Path::new(env!("CARGO_BIN_EXE_booking")), folder.path()).unwrap();
     let travel = RunClient::new(cluster.addresses()).unwrap();
@@ -127,7 +127,7 @@ async fn every_service_dies_at_every_step() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn journeys_are_booked_or_refused_and_nothing_else() {
+async fn without_faults_journeys_are_booked_or_refused() {
     let folder = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(Path::new(env!("CARGO_BIN_EXE_booking")), folder.path()).unwrap();
     let travel = RunClient::new(cluster.addresses()).unwrap();

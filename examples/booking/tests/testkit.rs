@@ -48,7 +48,7 @@ impl Service for Payment {
 }
 
 #[test]
-fn an_inventory_keeps_every_rule_of_the_test_kit() {
+fn the_inventory_passes_the_testkit() {
     let matrix = unanimo_testkit::test(|| Payment);
     println!("{matrix}");
     matrix.assert_all_passed();
