@@ -37,7 +37,7 @@ pub struct OrderServiceSettings {
     /// The URL of NATS.
     #[arg(long)]
     broker: String,
-    /// Where the mail service takes mails.
+    /// The URL of the mail service.
     #[arg(long)]
     mails: String,
     /// The address of the shop.

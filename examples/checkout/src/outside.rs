@@ -1,5 +1,5 @@
-//! External services: a payment provider and a mail service. Like most of their kind they accept an idempotency key, and ignore
-//! repeated calls.
+//! External services: a payment provider and a mail service. Like most real ones, they accept an idempotency key and
+//! deduplicate requests.
 
 use std::error::Error;
 
@@ -17,7 +17,7 @@ use unanimo_http::{
 const CHARGES: &str = "create table if not exists charges (customer text not null, cents bigint not null)";
 const MAILS: &str = "create table if not exists mails (customer text not null, content text not null)";
 
-/// The settings of such a service.
+/// The settings of an external service.
 #[derive(Debug, clap::Args)]
 pub struct ExternalServiceSettings {
     /// Its PostgreSQL database.

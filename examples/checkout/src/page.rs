@@ -23,17 +23,17 @@ enum Content {
 pub struct Progress {
     /// The customer's name.
     pub customer: String,
-    /// The name of what is ordered.
+    /// The ordered item.
     pub item: String,
     /// The number of items.
     pub quantity: i32,
-    /// What the order costs, in cents.
+    /// The order's price, in cents.
     pub cents: i64,
     /// When the order was recorded.
     pub placed: String,
     /// When the payment provider charged it.
     pub paid: Option<String>,
-    /// When the mail service took the mail.
+    /// When the mail service accepted the mail.
     pub mailed: Option<String>,
 }
 

@@ -41,7 +41,7 @@ pub struct PaymentServiceSettings {
     /// The URL of NATS.
     #[arg(long)]
     broker: String,
-    /// Where the payment provider takes charges.
+    /// The URL of the payment provider.
     #[arg(long)]
     charges: String,
 }

@@ -67,7 +67,7 @@ impl Basket {
     }
 }
 
-/// The routes of the shop. A repeated order gets the response of the first one.
+/// The routes of the shop. A duplicate request gets the stored response.
 pub fn router(shop: Shop) -> Router {
     // The page chooses random keys, so no customer can guess the key of another.
     let layer = Idempotency::new(shop.database.clone(), Caller::anonymous());
@@ -114,7 +114,7 @@ pub async fn answer(client: &Client, key: &IdempotencyKey, basket: &Basket) -> R
             (StatusCode::SERVICE_UNAVAILABLE, reason.to_string()).into_response()
         }
         Ok((_, Decision::Abort(_))) if order.is_none() => {
-            let choice = "name yourself in at most 100 characters, and choose 1 to 10 of: lamp, chair, table";
+            let choice = "enter a name of at most 100 characters, and choose 1 to 10 of: lamp, chair, table";
             (StatusCode::BAD_REQUEST, choice).into_response()
         }
         Ok((_, Decision::Abort(reason))) => (StatusCode::CONFLICT, refusal(reason)).into_response(),
@@ -170,7 +170,7 @@ async fn place(
     let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     let mut attempt = 1;
     loop {
-        // The outcome of a key is final, even if a service was only busy. So each attempt has its own key, and a repeated request
+        // The outcome of a key is final, even if a service was only busy. So each attempt has its own key, and a retried request
         // gets the same outcomes in the same order.
         let key = IdempotencyKey::new(&format!("{key} {attempt}"))?;
         let left = deadline.saturating_duration_since(Instant::now());
@@ -186,7 +186,7 @@ async fn place(
 }
 
 /// The backoff after an attempt that may succeed later. Transaction ids rise with time, so an id before `begun` belongs to an
-/// earlier request, which has backed off already. If a repeated request backed off for each of them again, it might never reach a
+/// earlier request, which has backed off already. If a retry backed off again for each old attempt, it might never reach a
 /// new attempt.
 pub fn pause_after(attempt: TransactionId, begun: TransactionId, backoff: &mut Backoff) -> Duration {
     match attempt < begun {

@@ -21,7 +21,7 @@ use unanimo_client::TransactionId;
 use unanimo_core::participant::Backoff;
 
 #[test]
-fn a_repeated_click_has_its_effects_once_and_without_its_key_twice() {
+fn a_double_click_is_deduplicated_only_with_keys() {
     let output = Command::new(env!("CARGO_BIN_EXE_checkout"))
         .args([
             "--json",
@@ -97,7 +97,7 @@ fn the_audit_finds_every_violation() {
 }
 
 #[test]
-fn a_repeated_request_passes_earlier_attempts_without_a_pause() {
+fn a_retried_request_skips_the_backoff_of_earlier_attempts() {
     let id = |time: u32| -> TransactionId {
         let text = format!("019b4a51-{time:04}-7000-8000-000000000001");
         text.parse().unwrap()
@@ -109,7 +109,7 @@ fn a_repeated_request_passes_earlier_attempts_without_a_pause() {
 }
 
 #[test]
-fn text_of_customers_is_escaped() {
+fn customer_input_is_escaped() {
     let progress = Progress {
         customer: "<script>alert('&')</script>".to_owned(),
         mailed: Some("12:00:00.000".to_owned()),

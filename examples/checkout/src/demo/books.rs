@@ -17,7 +17,7 @@ const UNCHARGED: &str = "select count(*) from payments where charged is null";
 const WITHOUT_MAIL: &str = "select count(*) from orders where mailed is null";
 
 /// Counts goods that are neither free nor sold.
-const SET_ASIDE: &str = "select cast((select sum(total - free) from stock) \
+const RESERVED: &str = "select cast((select sum(total - free) from stock) \
      - (select coalesce(sum(quantity), 0) from deliveries) as signed)";
 
 /// The number of each effect for one customer.
@@ -76,7 +76,7 @@ pub(super) async fn read(deployment: &mut Deployment) -> Result<Books, BoxError>
             number(&orders, PREPARED).await?,
             number(&payments, UNCHARGED).await?,
             number(&orders, WITHOUT_MAIL).await?,
-            number(&stock, SET_ASIDE).await?,
+            number(&stock, RESERVED).await?,
         ])
     };
     let has_ended = async || match count_unfinished().await {

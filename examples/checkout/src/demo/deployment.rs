@@ -113,7 +113,7 @@ impl Deployment {
         self.mariadb.url("main")
     }
 
-    /// Kills a process with SIGKILL, and starts it again. Waits for all others first, because a service that starts while its
+    /// Kills a process with SIGKILL, and restarts it. Waits for all other processes first, because a service that starts while its
     /// database is down exits.
     pub async fn restart(&mut self, process: Process) -> Result<(), BoxError> {
         let addresses: Vec<_> = Process::value_variants()

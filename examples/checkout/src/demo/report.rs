@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::demo::audit::Findings;
 
-/// Maximum violations that are printed, of the run with keys. The JSON has all of both runs.
+/// Maximum printed violations of the run with keys. The JSON has every violation of both runs.
 const MAX_VIOLATIONS_SHOWN: usize = 5;
 
 /// The results of the same clicks and kills, with and without idempotency keys. Its JSON has the same fields.
@@ -14,7 +14,7 @@ const MAX_VIOLATIONS_SHOWN: usize = 5;
 pub struct Report {
     /// The run with the layer for idempotency keys.
     pub with_keys: RunResult,
-    /// The run without it.
+    /// The run without the layer.
     pub without_keys: RunResult,
 }
 
@@ -29,9 +29,9 @@ pub struct RunResult {
     pub refused: usize,
     /// Duration of the run, in seconds.
     pub seconds: f64,
-    /// The processes that were killed and started again.
+    /// The processes that were killed and restarted.
     pub killed: Vec<String>,
-    /// What the audit has found.
+    /// The audit's findings.
     pub findings: Findings,
 }
 

@@ -107,7 +107,7 @@ async fn a_click_or_reload_after_the_answer_places_no_second_order() {
 
 /// A proxy does not know whether an earlier attempt has placed the order.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_order_that_a_proxy_refuses_is_repeated_with_its_key() {
+async fn an_order_that_a_proxy_refuses_is_retried_with_its_key() {
     let shop = Arc::new(Shop {
         refusals: Mutex::new(vec![StatusCode::FORBIDDEN, StatusCode::TOO_MANY_REQUESTS]),
         ..Shop::default()
@@ -122,7 +122,7 @@ async fn an_order_that_a_proxy_refuses_is_repeated_with_its_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_order_that_may_have_been_placed_is_not_denied_and_keeps_its_key() {
+async fn an_unknown_outcome_is_shown_as_unknown_and_keeps_the_key() {
     let shop = Arc::new(Shop {
         has_new_prices: true,
         ..Shop::default()

@@ -17,7 +17,7 @@ use unanimo_postgres::Postgres;
 use crate::until::{TIMEOUT, until};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_placed_order_is_not_denied_after_its_item_leaves_the_price_list() {
+async fn a_retry_for_a_delisted_item_is_a_mismatch_not_a_bad_request() {
     let (folder, ports) = (tempfile::tempdir().unwrap(), PortBlock::claim().unwrap());
     let [coordinator, service] = [0, 1].map(|place| ports.address(place));
     let config = NodeConfig {
@@ -26,7 +26,7 @@ async fn a_placed_order_is_not_denied_after_its_item_leaves_the_price_list() {
         listen: &coordinator,
         data: &folder.path().join("coordinator"),
         peers: vec![(1, coordinator.clone())],
-        // Long, so that votes that wait for a stalled disk count.
+        // Long, so that a stalled disk does not time out a vote.
         settings: "limits.voting_timeout_ms = 60000".parse().unwrap(),
     };
     let processes = Processes::<&str>::new(folder.path());
