@@ -19,7 +19,7 @@ pub struct CustomerOrder {
     pub number: i64,
     /// The customer's name.
     pub customer: String,
-    /// The name of what is ordered.
+    /// The ordered item.
     pub item: String,
     /// The number of items.
     pub quantity: u32,
@@ -47,12 +47,12 @@ pub async fn place(client: &Client, order: &CustomerOrder) -> Result<Decision, B
     let (begun, deadline) = (client.new_transaction(), Instant::now() + TIMEOUT);
     let (mut attempt, mut pause) = (1, Duration::from_millis(10));
     loop {
-        // The outcome of a key is final, so each attempt has its own.
+        // The outcome of a key is final, so each attempt has its own key.
         let key = IdempotencyKey::new(&format!("order {}, attempt {attempt}", order.number))?;
         let (id, decision) = client.submit_with_key(&key, branches.clone(), TIMEOUT).await?;
         match decision {
             Decision::Abort(reason) if reason.may_succeed_later() && Instant::now() < deadline => {
-                // Transaction ids rise with time, so a higher one belongs to this call. Attempts of an earlier call have backed off
+                // Transaction ids rise with time, so a higher id belongs to this call. Attempts of an earlier call have backed off
                 // already; if this call backed off for each of them again, it might never reach a new attempt.
                 if id > begun {
                     tokio::time::sleep(pause).await;

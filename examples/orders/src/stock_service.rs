@@ -85,8 +85,8 @@ async fn migrate(database: &str) -> Result<(), BoxError> {
         let find = "select name from migrations where name = ?";
         let found: Option<String> = sql.exec_first(find, (name,)).await?;
         if found.is_none() {
-            // MariaDB commits each `create table` separately. After a crash here the file runs again, so its statements allow for
-            // existing tables.
+            // MariaDB commits each `create table` separately. After a crash here the file runs again, so its statements have to be
+            // idempotent.
             sql.query_drop(statements).await?;
             sql.exec_drop("insert into migrations values (?)", (name,))
                 .await?;

@@ -13,7 +13,7 @@ use unanimo_client::{AbortReason, Decision};
 const PROGRAM: &str = env!("CARGO_BIN_EXE_orders");
 
 #[test]
-fn recorded_orders_have_their_goods_and_no_others_do() {
+fn orders_and_stock_agree_despite_kills() {
     let output = Command::new(PROGRAM)
         .arg("--json")
         .stdin(Stdio::null())
@@ -56,7 +56,7 @@ async fn a_sold_out_item_leaves_no_order() {
     };
     let lamps = shop.books().await.unwrap().free["lamp"];
     let all = u32::try_from(lamps).unwrap();
-    // A repeated call returns the outcome of the first one.
+    // A retry returns the first call's outcome.
     for _ in 0..2 {
         assert_eq!(place(&client, &order(1, all)).await.unwrap(), Decision::Commit);
     }

@@ -77,7 +77,7 @@ impl Shop {
         (0..NODES).map(|place| self.ports.address(place)).collect()
     }
 
-    /// Sends SIGKILL to a process, and starts it again.
+    /// Sends SIGKILL to a process, and restarts it.
     pub fn restart(&mut self, process: Process) -> Result<(), ProcessError> {
         self.processes.kill(process)?;
         self.processes.start(process)

@@ -20,7 +20,7 @@ pub struct Report {
     pub seconds: f64,
     /// The remaining stock of each item.
     pub left: BTreeMap<String, i64>,
-    /// The services that were killed and started again.
+    /// The services that were killed and restarted.
     pub killed: Vec<String>,
     /// The violations that the audit found.
     pub violations: Vec<String>,
