@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn released_segments_are_read_as_well() {
+    fn released_segments_are_read() {
         let started = Record::Started {
             cluster: "simulated".parse().unwrap(),
             generation: Generation::of_start(1, 7),

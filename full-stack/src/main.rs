@@ -77,7 +77,7 @@ pub(crate) struct Seeds {
 /// A build without deterministic scheduling refuses to run.
 fn require_seeds(is_seeded: bool) -> Result<(), &'static str> {
     is_seeded.then_some(()).ok_or(
-        "this build cannot repeat a run, because tokio takes no seed in it. Build it with\n\
+        "this build is not deterministic: tokio cannot be seeded. Rebuild with\n\
          RUSTFLAGS='--cfg tokio_unstable' cargo run --release -p unanimo-full-stack --target-dir target/full-stack -- ...",
     )
 }

@@ -15,7 +15,7 @@ const MAX_VIOLATIONS: usize = 20;
 pub(crate) struct Violation {
     /// Its kind, such as `half_committed`.
     pub(crate) kind: String,
-    /// What was observed that breaks the invariant.
+    /// The observation that breaks the invariant.
     pub(crate) what: String,
 }
 

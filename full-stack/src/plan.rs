@@ -60,7 +60,7 @@ pub(crate) enum Fault {
     PowerLossEverywhere,
     /// Cuts the machine's power after this many operations of its disk.
     PowerCut { host: String, operations: u64 },
-    /// Fails the n-th next sync of a part of the storage, counted from 1.
+    /// Fails a part of the storage at its n-th sync from the injection, counted from 1.
     FailedSync {
         host: String,
         part: Part,

@@ -313,7 +313,8 @@ impl Run {
             _ => None,
         };
         if host.as_ref().is_some_and(gone) {
-            self.notes.trace("", format!("{fault:?} has no running process"));
+            self.notes
+                .trace("", format!("{fault:?} skipped: the host is down"));
             return;
         }
         self.notes
@@ -334,7 +335,7 @@ impl Run {
             Fault::Cut(one, other) => self.links.disturb(&self.sim, number, one, other, LinkFault::Cut),
             Fault::OneWay(from, to) => {
                 self.links
-                    .disturb(&self.sim, number, from, to, LinkFault::FirstIsMute);
+                    .disturb(&self.sim, number, from, to, LinkFault::DropFromFirst);
             }
             Fault::Held(one, other) => self.links.disturb(&self.sim, number, one, other, LinkFault::Held),
             Fault::SlowNetwork { most_ms } => {

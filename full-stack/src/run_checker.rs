@@ -451,7 +451,7 @@ mod tests {
             self
         }
 
-        fn tell(&mut self, answer: Answer) -> &mut Self {
+        fn report(&mut self, answer: Answer) -> &mut Self {
             self.ledger.answer("i1", self.transaction, answer);
             self
         }
@@ -476,22 +476,22 @@ mod tests {
     }
 
     #[test]
-    fn effects_that_match_the_reported_outcome_and_the_decision_are_right() {
+    fn effects_that_match_the_outcome_and_the_decision_pass() {
         let mut case = Case::new();
         case.decide(Decision::Commit)
             .apply_effect("p1", 95)
             .apply_effect("p2", 105);
         assert_eq!(
-            case.tell(Answer::Committed).violation_kinds(),
+            case.report(Answer::Committed).violation_kinds(),
             Vec::<String>::new()
         );
         let mut case = Case::new();
-        case.decide(abort()).tell(Answer::Aborted("no".to_owned()));
+        case.decide(abort()).report(Answer::Aborted("no".to_owned()));
         assert_eq!(case.violation_kinds(), Vec::<String>::new());
         // The outcome is unknown, so both commit and abort are valid.
         let mut case = Case::new();
         assert_eq!(
-            case.tell(Answer::Unknown("late".to_owned())).violation_kinds(),
+            case.report(Answer::Unknown("late".to_owned())).violation_kinds(),
             Vec::<String>::new()
         );
     }
@@ -506,7 +506,7 @@ mod tests {
     #[test]
     fn a_lost_commit_is_found() {
         let mut case = Case::new();
-        case.decide(Decision::Commit).tell(Answer::Committed);
+        case.decide(Decision::Commit).report(Answer::Committed);
         assert_eq!(
             case.violation_kinds(),
             ["lost_commit", "decision_and_effect_differ"]
@@ -516,7 +516,7 @@ mod tests {
     #[test]
     fn an_effect_of_a_reported_abort_is_found() {
         let mut case = Case::new();
-        case.decide(abort()).tell(Answer::Aborted("no".to_owned()));
+        case.decide(abort()).report(Answer::Aborted("no".to_owned()));
         case.apply_effect("p1", 95).apply_effect("p2", 105);
         assert_eq!(
             case.violation_kinds(),
@@ -539,8 +539,8 @@ mod tests {
         case.decide(Decision::Commit)
             .apply_effect("p1", 95)
             .apply_effect("p2", 105);
-        case.tell(Answer::Committed)
-            .tell(Answer::Aborted("no".to_owned()));
+        case.report(Answer::Committed)
+            .report(Answer::Aborted("no".to_owned()));
         assert_eq!(
             case.violation_kinds(),
             ["received_before_decided", "two_answers", "aborted_with_effect"]
@@ -553,7 +553,7 @@ mod tests {
         case.decide(Decision::Commit)
             .apply_effect("p1", 95)
             .apply_effect("p2", 105);
-        case.tell(Answer::Refused("BUSY".to_owned()));
+        case.report(Answer::Refused("BUSY".to_owned()));
         assert_eq!(case.violation_kinds(), ["refused_with_effect"]);
     }
 }

@@ -1,6 +1,6 @@
 //! The service of each participant: accounts in a table that loses unsynced changes in a crash. Unlike the reference bank
 //! (`bank-transfer`), it draws its pauses and its group commit from the seed, and records each application of a change, so that the run
-//! detects repeated ones.
+//! detects duplicates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_decode_as_they_were_encoded() {
+    fn changes_round_trip() {
         let changes = Changes(BTreeMap::from([(0, -5), (3, 5)]));
         assert_eq!(Changes::decode(&changes.encode()), Some(changes));
         assert_eq!(Changes::decode(b""), Some(Changes::default()));

@@ -87,7 +87,7 @@ impl History {
     }
 }
 
-/// A call without an answer.
+/// A call in flight.
 pub(crate) struct Invocation {
     process: usize,
     call: Value,
@@ -243,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn effects_have_the_number_of_their_applications() {
+    fn effects_count_duplicate_applications() {
         let transaction = TransactionId::new(Timestamp::from_unix_ms(1), 1);
         let changes = |by| Changes(BTreeMap::from([(0, by)]));
         let found = ParticipantState {

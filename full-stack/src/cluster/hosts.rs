@@ -68,7 +68,7 @@ async fn run_coordinator(
         connector: Arc::new(SimulatedConnector),
         credentials: None,
         clock: Arc::new(machine.clock.clone()),
-        ids: Arc::new(DrawnIds(Mutex::new(draw))),
+        ids: Arc::new(SeededIds(Mutex::new(draw))),
         background: DiskExecutor::SlowTasks(plan.disk_pause.0),
     };
     let config = config(&machine.name, plan)?;
@@ -160,9 +160,9 @@ async fn run_participant(
 }
 
 /// Generates ids from the seed.
-struct DrawnIds(Mutex<Draw>);
+struct SeededIds(Mutex<Draw>);
 
-impl IdSource for DrawnIds {
+impl IdSource for SeededIds {
     fn random(&self) -> u128 {
         let mut draw = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         u128::from(draw.number()) << 64 | u128::from(draw.number())

@@ -45,8 +45,8 @@ pub(crate) struct Initiator {
 type Branches = BTreeMap<ParticipantId, Changes>;
 
 impl Initiator {
-    /// Submits transactions until the faults are over, then retries most of those with an unknown outcome, and submits new ones until
-    /// one commits.
+    /// Submits transactions until the faults are over, then retries most of those with an unknown outcome, and submits new transactions
+    /// until one commits.
     pub(crate) async fn work(self) -> Result<(), Box<dyn Error>> {
         let mut draw = Draw::new(self.plan.seed, &self.name);
         let mut hosts = self.plan.coordinator_hosts();

@@ -139,8 +139,8 @@ impl Machine {
         }
     }
 
-    /// Stops all writes to the disks. Called before the process is dropped, because its destructors write, unlike those of a
-    /// killed process.
+    /// Stops all writes to the disks. Called before the process is dropped, because its destructors would write, which a
+    /// killed process cannot.
     pub(crate) fn stop_disks(&self) {
         for disk in self.disks() {
             disk.power_off_at_operation(0);

@@ -14,7 +14,7 @@ use crate::environment::network::{SimulatedConnector, address};
 use crate::notes::Notes;
 use crate::plan::Plan;
 
-const EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Polls every coordinator until the end of the run.
 pub(crate) async fn observe(
@@ -36,7 +36,7 @@ pub(crate) async fn observe(
                 omit_participants: true,
                 participants_after: String::new(),
             };
-            let Ok(Ok(reply)) = tokio::time::timeout(EVERY, node.get_status(request)).await else {
+            let Ok(Ok(reply)) = tokio::time::timeout(POLL_INTERVAL, node.get_status(request)).await else {
                 continue;
             };
             let status = reply.into_inner();
@@ -61,6 +61,6 @@ pub(crate) async fn observe(
                 Some(_) => {}
             }
         }
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

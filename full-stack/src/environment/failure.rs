@@ -1,4 +1,4 @@
-//! Injected storage failures. A process has to exit after one (R10).
+//! Injected storage failures, after which a process has to fail stop (R10).
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

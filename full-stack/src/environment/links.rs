@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use turmoil::Sim;
 
-/// A disturbance of the link between two hosts.
+/// A fault of the link between two hosts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum LinkFault {
     /// Messages of the first host are lost.
-    FirstIsMute,
+    DropFromFirst,
     /// Messages of the second host are lost.
-    SecondIsMute,
+    DropFromSecond,
     /// Messages are delayed until the end of the fault.
     Held,
     /// All messages are lost.
@@ -20,13 +20,13 @@ pub(crate) enum LinkFault {
 /// All links with their active faults.
 #[derive(Default)]
 pub(crate) struct Links {
-    /// The active disturbances by pair of hosts, whose names are sorted, and by fault.
+    /// The active faults, by sorted pair of hosts and by fault number.
     wanted: BTreeMap<(String, String), BTreeMap<u64, LinkFault>>,
     standing: BTreeMap<(String, String), LinkFault>,
 }
 
 impl Links {
-    /// Disturbs the link between two hosts.
+    /// Injects a fault into the link between two hosts.
     pub(crate) fn disturb(&mut self, sim: &Sim<'_>, fault: u64, from: &str, to: &str, link_fault: LinkFault) {
         let (pair, link_fault) = ordered(from, to, link_fault);
         self.wanted
@@ -49,7 +49,7 @@ impl Links {
         }
     }
 
-    /// Applies the worst active disturbance of a link. The network supports one at a time, so the previous one is removed
+    /// Applies the worst active fault of a link. The network supports one at a time, so the previous one is removed
     /// first.
     fn settle(&mut self, sim: &Sim<'_>, pair: &(String, String)) {
         let worst = |faults: &BTreeMap<u64, LinkFault>| faults.values().max().copied();
@@ -61,15 +61,15 @@ impl Links {
         let (first, second) = (pair.0.as_str(), pair.1.as_str());
         match standing {
             None => {}
-            Some(LinkFault::FirstIsMute) => sim.repair_oneway(first, second),
-            Some(LinkFault::SecondIsMute) => sim.repair_oneway(second, first),
+            Some(LinkFault::DropFromFirst) => sim.repair_oneway(first, second),
+            Some(LinkFault::DropFromSecond) => sim.repair_oneway(second, first),
             Some(LinkFault::Held) => sim.release(first, second),
             Some(LinkFault::Cut) => sim.repair(first, second),
         }
         match wanted {
             None => {}
-            Some(LinkFault::FirstIsMute) => sim.partition_oneway(first, second),
-            Some(LinkFault::SecondIsMute) => sim.partition_oneway(second, first),
+            Some(LinkFault::DropFromFirst) => sim.partition_oneway(first, second),
+            Some(LinkFault::DropFromSecond) => sim.partition_oneway(second, first),
             Some(LinkFault::Held) => sim.hold(first, second),
             Some(LinkFault::Cut) => sim.partition(first, second),
         }
@@ -85,8 +85,8 @@ fn ordered(from: &str, to: &str, link_fault: LinkFault) -> ((String, String), Li
         return ((from.to_owned(), to.to_owned()), link_fault);
     }
     let link_fault = match link_fault {
-        LinkFault::FirstIsMute => LinkFault::SecondIsMute,
-        LinkFault::SecondIsMute => LinkFault::FirstIsMute,
+        LinkFault::DropFromFirst => LinkFault::DropFromSecond,
+        LinkFault::DropFromSecond => LinkFault::DropFromFirst,
         LinkFault::Held | LinkFault::Cut => link_fault,
     };
     ((to.to_owned(), from.to_owned()), link_fault)
@@ -98,14 +98,14 @@ mod tests {
 
     #[test]
     fn the_direction_is_independent_of_the_order_of_names() {
-        let muted = |from, to| ordered(from, to, LinkFault::FirstIsMute);
+        let muted = |from, to| ordered(from, to, LinkFault::DropFromFirst);
         assert_eq!(
             muted("a", "b"),
-            (("a".into(), "b".into()), LinkFault::FirstIsMute)
+            (("a".into(), "b".into()), LinkFault::DropFromFirst)
         );
         assert_eq!(
             muted("b", "a"),
-            (("a".into(), "b".into()), LinkFault::SecondIsMute)
+            (("a".into(), "b".into()), LinkFault::DropFromSecond)
         );
     }
 }
