@@ -63,7 +63,7 @@ enum Database {
 
 #[derive(Debug, Subcommand)]
 enum Promise {
-    /// Concurrent equal requests have one effect and equal responses.
+    /// Concurrent duplicate requests have one effect and identical responses.
     Equal {
         #[arg(long, default_value_t = 1000, value_parser = value_parser!(i64).range(1..))]
         keys: i64,
@@ -71,12 +71,12 @@ enum Promise {
         #[arg(long, default_value_t = 64, value_parser = value_parser!(u16).range(1..=128))]
         requests: u16,
     },
-    /// A request that is dropped at any of its awaits can be repeated, and has one effect.
+    /// A request that is dropped at any of its awaits can be retried, and has one effect.
     Dropped {
         #[arg(long, default_value_t = 10_000, value_parser = value_parser!(i64).range(100..))]
         times: i64,
     },
-    /// A request whose process is killed can be repeated, and has one effect.
+    /// A request whose process is killed can be retried, and has one effect.
     Killed {
         #[arg(long, default_value_t = 20, value_parser = value_parser!(i64).range(1..))]
         times: i64,
