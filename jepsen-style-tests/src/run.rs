@@ -72,7 +72,7 @@ pub enum RunError {
     /// The network or its threads are unavailable.
     #[error("cannot create the network: {source}")]
     Place {
-        /// Why the operating system could not provide them.
+        /// The error that the operating system reported.
         source: std::io::Error,
     },
     /// Interrupted by SIGINT or SIGTERM.
@@ -183,7 +183,7 @@ async fn run_in_namespace(mut plan: Plan, place: Place, addresses: Addresses) ->
     clients.join_all().await;
     if let Some(call) = plan.workload.at_the_end(plan.layout) {
         // Branches in doubt keep their locks until they have inquired. If the call never commits, the checkers report that.
-        repeat_until_committed(&executor, &recorder, &call).await;
+        retry_until_committed(&executor, &recorder, &call).await;
     }
     let history = recorder.finish(&history_file)?;
     let mut evidence = collect(&mut cluster, opening, &history).await;
@@ -274,7 +274,7 @@ async fn open(cluster: &Cluster, data: &Path, opening: &[Step]) -> Result<(), Ru
             steps,
         };
         // Refused until the participants have registered.
-        if !repeat_until_committed(&executor, &scratch, &call).await {
+        if !retry_until_committed(&executor, &scratch, &call).await {
             return Err(RunError::Opening(name));
         }
     }
@@ -322,7 +322,7 @@ fn start_clients(
 }
 
 /// Retries a call until it commits. False after a timeout.
-async fn repeat_until_committed(executor: &Executor, recorder: &Recorder, call: &Call) -> bool {
+async fn retry_until_committed(executor: &Executor, recorder: &Recorder, call: &Call) -> bool {
     let deadline = Instant::now() + START;
     let mut process = recorder.new_process();
     loop {
@@ -346,7 +346,7 @@ struct FaultInjector {
     problems: Vec<String>,
 }
 
-/// Injects the faults in sequence until the time is over and each was injected once. The first and the last seconds of a run
+/// Injects the faults in sequence until the deadline has passed and each was injected once. The first and the last seconds of a run
 /// (`QUIET`) have no fault.
 async fn disturb(
     plan: &mut Plan,
@@ -492,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_without_a_visible_effect_counts_only_if_it_may_have_none_and_had_one_once() {
+    fn a_fault_needs_evidence_each_time_or_once_if_it_may_pass_unnoticed() {
         let planned = crate::nemesis::all();
         let (cut, kill) = ("partition-clients", "kill-leader");
         let missed = |injected: &[InjectedFault]| missed(&planned, injected);

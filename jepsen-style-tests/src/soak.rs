@@ -109,7 +109,6 @@ fn clean_up(folder: &Path) -> Result<(), SoakError> {
 }
 
 impl SoakResult {
-    /// Adds the result of a run.
     fn add(&mut self, summary: &Summary) {
         self.verdict = self.verdict.max(Some(summary.verdict));
         *self.runs.entry(summary.workload.clone()).or_default() += 1;

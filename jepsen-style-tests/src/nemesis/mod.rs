@@ -31,7 +31,7 @@ pub use draw::draw;
 pub use error::NemesisError;
 pub use fault::{Fault, InjectedFault};
 
-/// All faults, except those of databases.
+/// All faults, except database faults.
 pub fn all() -> Vec<Box<dyn Fault>> {
     unless_idle(real())
 }
@@ -41,8 +41,8 @@ pub fn of_databases() -> Vec<Box<dyn Fault>> {
     unless_idle(database::all())
 }
 
-/// The faults for runs in which participants have no data folders: those of databases, and kills. Of a participant's
-/// two processes, the kills affect only the first.
+/// The faults for runs in which participants have no data folders: database faults and kills. A kill affects only
+/// the first of a participant's two processes.
 pub fn without_folders() -> Vec<Box<dyn Fault>> {
     unless_idle(kill::all().into_iter().chain(database::all()).collect())
 }

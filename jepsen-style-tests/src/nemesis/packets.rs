@@ -46,7 +46,7 @@ impl PacketFault {
             Self::Delay => {
                 let delay = Duration::from_millis(random.random_range(5..150));
                 let jitter = delay.mul_f64(random.random_range(0.1..1.0));
-                let what = format!("every packet late by {delay:?}, and by up to {jitter:?} more");
+                let what = format!("every packet delayed by {delay:?}, with up to {jitter:?} of jitter");
                 (
                     Rule {
                         delay,
@@ -63,7 +63,7 @@ impl PacketFault {
             }
             Self::Duplication => {
                 let duplication = random.random_range(0.05..0.5);
-                let what = format!("{:.0} % of all packets twice", duplication * 100.0);
+                let what = format!("{:.0} % of all packets duplicated", duplication * 100.0);
                 (Rule { duplication, ..rule }, what)
             }
             Self::Reordering => {

@@ -25,15 +25,15 @@ enum Shape {
     Halves,
     /// The leader is isolated, in both directions.
     Leader,
-    /// A minority of the nodes is separated; they reach each other.
+    /// A minority of the nodes is partitioned from the other hosts.
     Minority,
-    /// Each node reaches only its two neighbours; of three, the leader and another node do not reach each other.
+    /// Each node reaches only its two neighbours. With three nodes, the link between the leader and one follower is cut.
     Ring,
     /// The leader receives, but cannot send.
     OneWay,
     /// The clients do not reach some of the nodes, including the leader.
     Clients,
-    /// A participant is separated from all but the clients.
+    /// A participant is partitioned from all hosts but the clients.
     Participants,
     /// The leader and the other nodes do not reach each other. Participants and clients reach all.
     Raft,

@@ -30,7 +30,7 @@ fn is_symmetric(links: &BTreeSet<Link>) -> bool {
 }
 
 #[test]
-fn halves_cut_every_pair_across_and_none_within() {
+fn halves_cut_only_the_links_between_the_sides() {
     for seed in 0..20 {
         let (links, what) = links(Shape::Halves, 3, seed);
         assert!(is_symmetric(&links));
@@ -68,7 +68,7 @@ fn a_minority_never_has_a_quorum() {
 }
 
 #[test]
-fn a_node_in_a_ring_of_five_reaches_two_neighbours_and_a_ring_of_three_is_open_at_the_leader() {
+fn a_ring_links_only_neighbours_and_with_three_nodes_is_open_at_the_leader() {
     let (five, what) = links(Shape::Ring, 5, 1);
     assert!(is_symmetric(&five));
     for node in layout_nodes(5) {

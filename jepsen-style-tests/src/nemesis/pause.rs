@@ -1,4 +1,4 @@
-//! Stops some processes (SIGSTOP) for longer than an election. When they resume, their view of the cluster is outdated.
+//! Stops some processes (SIGSTOP) for longer than an election. When they resume, their view of the cluster is stale.
 
 use std::time::Duration;
 

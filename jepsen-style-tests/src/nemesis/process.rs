@@ -10,7 +10,7 @@ pub(super) fn state_of(process: u32) -> Option<char> {
     stat.rsplit_once(") ")?.1.chars().next()
 }
 
-/// Its open file descriptors.
+/// The open file descriptors of a process.
 pub(super) fn open_files(process: u32) -> io::Result<Vec<u64>> {
     let mut numbers = Vec::new();
     for entry in fs::read_dir(format!("/proc/{process}/fd"))? {
@@ -25,7 +25,7 @@ pub(super) fn open_files(process: u32) -> io::Result<Vec<u64>> {
     Ok(numbers)
 }
 
-/// Its limit of open files.
+/// The soft limit on open files of a process.
 pub(super) fn file_limit(process: u32) -> Option<String> {
     let limits = fs::read_to_string(format!("/proc/{process}/limits")).ok()?;
     let line = limits

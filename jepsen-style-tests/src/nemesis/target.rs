@@ -17,11 +17,11 @@ pub(super) const ELECTION: Duration = Duration::from_secs(180);
 pub(super) enum Target {
     /// The coordinator node that currently leads.
     Leader,
-    /// Another node.
+    /// A node other than the leader.
     Follower,
     /// One process among the participants.
     Participant,
-    /// Two or more, nodes and participants.
+    /// At least one node and one participant.
     Several,
     /// Every process.
     All,

@@ -76,7 +76,7 @@ mod tests {
     use crate::member::Member;
 
     #[test]
-    fn our_connections_are_those_of_the_clients() {
+    fn connections_of_this_process_belong_to_the_clients() {
         let server = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let to = server.local_addr().unwrap();
         let stream = TcpStream::connect(to).unwrap();

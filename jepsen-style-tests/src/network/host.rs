@@ -15,7 +15,7 @@ pub enum Host {
 }
 
 impl Host {
-    /// Its address, the same in every run: each run has its own namespaces.
+    /// The host's address, the same in every run: each run has its own namespaces.
     pub fn address(self) -> Ipv4Addr {
         let last = |number: u64| match u8::try_from(number) {
             Ok(number @ 1..=254) => number,

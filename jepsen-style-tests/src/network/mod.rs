@@ -4,8 +4,8 @@
 //!
 //! Needs root, /dev/net/tun and iproute2, but neither bridges nor packet filters.
 //!
-//! Machines without these have a proxy in front of each process instead. It identifies the process that connects, so links can be
-//! cut, delayed and made to flap; faults of single packets are not supported.
+//! Where namespaces are unavailable, each process has a proxy in front instead. The proxy identifies the connecting process, so links
+//! can be cut, delayed and made to flap; packet-level faults are not supported.
 
 mod dialler;
 mod host;
@@ -56,7 +56,7 @@ pub fn unavailable() -> Option<String> {
     tried.clone()
 }
 
-/// The reason why this machine does not support faults of packets. None if it does.
+/// The reason why this machine does not support packet-level faults. None if it does.
 pub fn packets_unavailable() -> Option<String> {
     unavailable().map(|reason| format!("proxies carry streams and have no packets; {reason}"))
 }

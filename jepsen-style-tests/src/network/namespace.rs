@@ -76,7 +76,7 @@ fn ip(commands: &str) -> io::Result<()> {
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()
-        .map_err(|error| io::Error::new(error.kind(), format!("cannot run the command ip: {error}")))?;
+        .map_err(|error| io::Error::new(error.kind(), format!("cannot run ip (iproute2): {error}")))?;
     if let Some(mut input) = process.stdin.take() {
         input.write_all(commands.as_bytes())?;
     }
@@ -85,7 +85,7 @@ fn ip(commands: &str) -> io::Result<()> {
         Ok(())
     } else {
         Err(io::Error::other(format!(
-            "the command ip failed: {}",
+            "ip -batch failed: {}",
             String::from_utf8_lossy(&output.stderr).trim()
         )))
     }

@@ -301,13 +301,13 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn data_on_a_cut_link_arrives_after_its_restoration() {
+    async fn data_on_a_cut_link_arrives_once_the_link_heals() {
         let (proxies, mut stream) = echo().await;
         ask(&mut stream).await;
         for link in [THERE, BACK] {
             proxies.set(&[link], Rule::cut());
             let asked = timeout(Duration::from_millis(300), ask(&mut stream)).await;
-            assert!(asked.is_err(), "nothing passes");
+            assert!(asked.is_err(), "a cut link must block data");
             let is_cut = async {
                 while proxies.counts(link).cut == 0 {
                     tokio::time::sleep(Duration::from_millis(5)).await;

@@ -85,7 +85,6 @@ fn lock(traffic: &Mutex<Traffic>) -> MutexGuard<'_, Traffic> {
     traffic.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The state of the thread.
 struct RouterThread {
     traffic: Arc<Mutex<Traffic>>,
     new_devices: Receiver<(Host, SyncDevice)>,
@@ -178,7 +177,7 @@ impl RouterThread {
                 && let Err(error) = device.send(&packet)
             {
                 // TCP retransmits it, as after a loss in a real network.
-                tracing::debug!(%to, %error, "a packet was lost");
+                tracing::debug!(%to, %error, "packet dropped");
             }
         }
     }

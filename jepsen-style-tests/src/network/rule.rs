@@ -26,9 +26,9 @@ pub struct Rule {
 /// The phases of a flapping link. It starts down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flapping {
-    /// Duration of the phase without packets.
+    /// How long the link drops packets.
     pub down: Duration,
-    /// Duration of the phase with packets.
+    /// How long the link passes packets.
     pub up: Duration,
 }
 
@@ -59,7 +59,7 @@ impl Rule {
         self.cut || flaps_down
     }
 
-    /// Remaining time without packets, at this time after the rule's start. None if it lasts as long as the rule.
+    /// The remaining downtime, at this time after the rule's start. None if the link is cut.
     pub(super) fn down_for(&self, after: Duration) -> Option<Duration> {
         if self.cut {
             return None;
@@ -87,9 +87,9 @@ pub struct Counts {
     pub cut: u64,
     /// Dropped randomly.
     pub lost: u64,
-    /// Delayed.
+    /// Packets that were delayed.
     pub delayed: u64,
-    /// Duplicated.
+    /// Packets that were duplicated.
     pub duplicated: u64,
     /// Delivered after a later packet.
     pub overtaken: u64,

@@ -65,7 +65,6 @@ impl Traffic {
             .map_or_else(Counts::default, |state| state.counts)
     }
 
-    /// Adds a packet.
     pub(super) fn arrive(&mut self, link: Link, packet: &[u8], now: Instant) {
         let number = self.next;
         self.next += 1;

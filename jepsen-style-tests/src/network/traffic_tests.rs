@@ -49,7 +49,7 @@ fn without_a_rule_packets_pass_immediately_and_in_order() {
         .map(|(_, packet)| packet[0])
         .collect();
     assert_eq!(order, (0..10).collect::<Vec<u8>>());
-    assert_eq!(traffic.due(), None, "nothing to wake up for");
+    assert_eq!(traffic.due(), None, "no packet is queued");
     assert_eq!(
         traffic.counts(link()),
         Counts {
@@ -100,7 +100,7 @@ fn a_flapping_link_alternates_and_starts_down() {
 }
 
 #[test]
-fn a_delay_makes_packets_late_and_leaves_their_order() {
+fn delay_and_jitter_preserve_packet_order() {
     let (mut traffic, start) = traffic(Rule {
         delay: MS * 20,
         jitter: MS * 50,
@@ -153,7 +153,7 @@ fn duplicates_are_delivered_twice_and_counted() {
     let counts = traffic.counts(link());
     assert_eq!(order.len() as u64, 200 + counts.duplicated);
     assert!((60..140).contains(&counts.duplicated), "{counts}");
-    assert_eq!(counts.overtaken, 0, "a copy does not count as reordered");
+    assert_eq!(counts.overtaken, 0, "a duplicate does not count as reordered");
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn packets_that_are_held_back_count_only_if_overtaken() {
     let (mut busy, start) = traffic(rule);
     send(&mut busy, start, 200);
     let order = delivered(&mut busy, start);
-    assert_eq!(order.len(), 200, "none is lost");
+    assert_eq!(order.len(), 200, "no packet is lost");
     assert!(!order.is_sorted());
     let counts = busy.counts(link());
     let mut newest = 0;

@@ -16,7 +16,7 @@ use crate::nemesis::InjectedFault;
 pub(super) struct Context<'a> {
     pub(super) checker: &'a str,
     pub(super) violation: &'a Violation,
-    /// It and related operations, in the order of their invocations.
+    /// The bad operation and related operations, in the order of their invocations.
     pub(super) around: Vec<RelatedOperation<'a>>,
 }
 
@@ -26,15 +26,15 @@ pub(super) struct RelatedOperation<'a> {
     pub(super) why: Relation,
 }
 
-/// The relation of an operation to the bad one.
+/// The relation of an operation to the bad operation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Relation {
-    /// It is the bad one.
+    /// The bad operation itself.
     Bad,
     /// It has the same transaction, or the violation names its transaction.
-    Named,
+    SameTransaction,
     /// It uses the same cells.
-    Shares(Vec<String>),
+    SharedCells(Vec<String>),
 }
 
 /// The name of the plot's file.
@@ -111,8 +111,8 @@ fn around<'a>(seen: &RunView<'a>, bad: usize, violation: &Violation) -> Vec<Rela
         let shared: Vec<String> = cells(operation).intersection(&own_cells).cloned().collect();
         let why = match () {
             () if place == bad => Relation::Bad,
-            () if is_named(operation) => Relation::Named,
-            () if !shared.is_empty() => Relation::Shares(shared),
+            () if is_named(operation) => Relation::SameTransaction,
+            () if !shared.is_empty() => Relation::SharedCells(shared),
             () => continue,
         };
         let (from, until) = span(seen, operation);
@@ -124,11 +124,11 @@ fn around<'a>(seen: &RunView<'a>, bad: usize, violation: &Violation) -> Vec<Rela
     let (mut sharing, mut named) = (0, 0);
     found.retain(|(_, _, why)| match why {
         Relation::Bad => true,
-        Relation::Named => {
+        Relation::SameTransaction => {
             named += 1;
             named <= MAX_NAMED
         }
-        Relation::Shares(_) => {
+        Relation::SharedCells(_) => {
             sharing += 1;
             sharing <= MAX_SHARING
         }
@@ -175,7 +175,7 @@ impl Context<'_> {
         for (_, class, text) in ENDS {
             plot.explain(class, text);
         }
-        plot.explain("bad", "the bad one");
+        plot.explain("bad", "bad operation");
         for (place, near) in self.around.iter().enumerate() {
             let y = plot.top() + (place as f64 + 0.5) * row;
             plot.name_row(y + 4.0, &(place + 1).to_string());
@@ -233,10 +233,10 @@ impl Context<'_> {
 impl Relation {
     pub(super) fn text(&self) -> String {
         match self {
-            Self::Bad => "the bad one".to_owned(),
-            Self::Named => "same transaction".to_owned(),
-            Self::Shares(cells) if cells.len() > 4 => format!("{} cells in common", cells.len()),
-            Self::Shares(cells) => cells.join(", "),
+            Self::Bad => "bad operation".to_owned(),
+            Self::SameTransaction => "same transaction".to_owned(),
+            Self::SharedCells(cells) if cells.len() > 4 => format!("{} cells in common", cells.len()),
+            Self::SharedCells(cells) => cells.join(", "),
         }
     }
 }

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn pixels_have_one_digit_at_most() {
+    fn pixels_are_rounded_to_tenths() {
         let written: Vec<_> = [1.0, 1.04, 1.06, -0.01]
             .iter()
             .map(|px| Px(*px).to_string())

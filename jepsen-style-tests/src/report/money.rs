@@ -96,7 +96,6 @@ fn is_audit(seen: &RunView<'_>, call: &Call) -> bool {
     !read.is_empty() && opening.all(|step| read.contains(&words::cell(step)))
 }
 
-/// Draws the sums over time.
 pub(super) fn draw(seen: &RunView<'_>, size: Size) -> Option<Markup> {
     let opened = opened_with(seen)?;
     let audits = audits(seen);
@@ -107,7 +106,7 @@ pub(super) fn draw(seen: &RunView<'_>, size: Size) -> Option<Markup> {
     let room = ((most - least) as f64 * 0.15).max(opened as f64 * 0.005).max(2.0);
     let axis = Axis::between(least as f64 - room, most as f64 + room);
     let mut plot = seen.plot(size, "Money: the totals of the audits", 150.0, axis);
-    plot.explain("ok", format!("all of it, {}", number(opened)));
+    plot.explain("ok", format!("expected total, {}", number(opened)));
     plot.explain("bad", "too much or too little");
     plot.explain("open", "read, but the audit did not commit");
     plot.explain("final", "in the accounts at the end");

@@ -67,7 +67,7 @@ impl Page<'_> {
             list(page, &self.reasons());
         }
         page.close("div");
-        page.raw("<p class=\"soft\">The same plan again (real processes never run the same way twice):</p>");
+        page.raw("<p class=\"soft\">To rerun this plan (real processes are not deterministic):</p>");
         page.element("pre", &[], &self.result.command);
     }
 
@@ -95,7 +95,6 @@ impl Page<'_> {
         }
     }
 
-    /// A summary of the run.
     fn describe_run(&self) -> String {
         let (result, summary) = (self.result, self.summary);
         let happened = summary.faults.values().sum();
@@ -162,7 +161,7 @@ impl Page<'_> {
             (true, "#faults", "Faults"),
             (true, "#checkers", "Checkers"),
             (true, "#logs", "Logs"),
-            (true, "#words", "Words and files"),
+            (true, "#words", "Terms and files"),
         ];
         for (_, place, name) in links.iter().filter(|(there, ..)| *there) {
             page.element("a", &[("href", place)], name);
@@ -437,7 +436,7 @@ impl Page<'_> {
     }
 
     fn write_words(&self, page: &mut Markup) {
-        page.raw("<h2 id=\"words\">Words and files</h2>\n<ul>\n")
+        page.raw("<h2 id=\"words\">Terms and files</h2>\n<ul>\n")
             .raw("<li><span class=\"k ok\">ok</span> it took effect, and the client received the outcome.</li>\n")
             .raw("<li><span class=\"k fail\">fail</span> it did not happen and will not: it was refused or aborted.</li>\n")
             .raw("<li><span class=\"k info\">info</span> the client received no outcome. It may have happened, or happen later.</li>\n")

@@ -196,7 +196,6 @@ impl<'a> Plot<'a> {
         );
     }
 
-    /// Renders the plot.
     pub(super) fn finish(self) -> Markup {
         let (width, height) = (self.size.width(), self.bottom() + 24.0);
         let mut svg = Markup::default();

@@ -30,7 +30,6 @@ impl Shapes {
         }
     }
 
-    /// Adds a point.
     pub(super) fn point(&mut self, x: f64, y: f64) {
         if self
             .drawn

@@ -114,7 +114,7 @@ impl StoredRun {
     fn members(&self) -> impl Iterator<Item = Member> {
         let layout = self.evidence.layout.unwrap_or(self.result.layout);
         let last = layout.replaced.saturating_add(layout.coordinators);
-        // Limited, because a damaged file may contain billions of processes.
+        // Limited, because a damaged file may claim billions of processes.
         let nodes = (1..=last.min(1_000)).map(Member::Coordinator);
         nodes.chain((1..=layout.participants.min(1_000)).map(Member::Participant))
     }

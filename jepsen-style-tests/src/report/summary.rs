@@ -36,7 +36,7 @@ pub struct Summary {
     pub violations: Vec<ReportedViolation>,
     /// Missing evidence, and problems of the harness.
     pub missing: Vec<String>,
-    /// Time in doubt of participants, except those whose clocks were changed. Absent if no others remain.
+    /// Time in doubt at participants whose clocks were not changed. Absent if there is no such participant.
     pub in_doubt_ms: Option<Quantiles>,
     /// Time from the removal of a fault's cause to the next commit.
     pub recovery_ms: Option<Quantiles>,
@@ -71,7 +71,7 @@ pub struct Quantiles {
 }
 
 impl Summary {
-    /// Summarises a run with this page.
+    /// Summarises a run. `report` is the path of its HTML page.
     pub(super) fn of(result: &RunResult, history: &History, report: &Path) -> Self {
         let mut counts: [u64; 3] = [0; 3];
         let operations = history.operations();

@@ -294,7 +294,7 @@ fn money_that_is_missing_is_drawn_as_bad() {
 }
 
 #[test]
-fn the_page_describes_the_run_and_escapes_foreign_text() {
+fn the_page_describes_the_run_and_escapes_untrusted_text() {
     let folder = tempfile::tempdir().unwrap();
     let summary = ReportInput::new().write(folder.path());
     let page = std::fs::read_to_string(folder.path().join("report.html")).unwrap();
@@ -332,7 +332,7 @@ fn the_page_describes_the_run_and_escapes_foreign_text() {
 }
 
 #[test]
-fn the_last_line_has_the_documented_fields() {
+fn the_json_summary_has_the_documented_fields() {
     let folder = tempfile::tempdir().unwrap();
     let mut made = ReportInput::new();
     let counted = [("ms p50", 5), ("ms p99", 900), ("ms max", 1_000)].map(|(name, ms)| (name.to_owned(), ms));
@@ -363,7 +363,7 @@ fn the_last_line_has_the_documented_fields() {
 }
 
 #[test]
-fn a_stored_run_is_judged_again() {
+fn a_stored_run_can_be_rechecked() {
     let folder = tempfile::tempdir().unwrap();
     ReportInput::new().write(folder.path());
     let mut stored = StoredRun::read(folder.path()).unwrap();

@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_have_separators_of_thousands() {
+    fn numbers_have_thousands_separators() {
         assert_eq!(number(1_234_567_i64), "1,234,567");
         assert_eq!(number(-500_i64), "−500");
         assert_eq!(

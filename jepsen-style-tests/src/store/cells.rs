@@ -303,7 +303,7 @@ impl ResourceManager for Cells {
 
     async fn commit(&self, transaction: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {
         self.apply(transaction, decode_redo(&redo)?)?;
-        // Released after the sync: otherwise the next prepare could rely on a change that a crash undoes.
+        // The locks are released after the sync: otherwise the next prepare could rely on a change that a crash undoes.
         self.checkpointer.wait_durable().await.map_err(CellsError::from)?;
         self.release_locks(transaction);
         Ok(Durable::Already)

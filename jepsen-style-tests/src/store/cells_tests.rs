@@ -1,4 +1,4 @@
-//! Calls of the resource manager, with repetitions and restarts.
+//! Calls of the resource manager, with retries and restarts.
 
 use std::path::Path;
 use std::thread::JoinHandle;
@@ -88,7 +88,7 @@ fn open(folder: &Path) -> (Cells, JoinHandle<()>) {
     let deadline = Instant::now() + Duration::from_secs(60);
     let opened = loop {
         match SledTable::open(folder.join("cells"), SledOptions::new("cells")) {
-            // Threads of the last owner hold the table's lock until they have written, which takes long while the disk stalls.
+            // Threads of the last owner hold the table's lock until their writes finish, which a disk stall delays.
             Err(TableError::Locked { .. }) if Instant::now() < deadline => std::thread::yield_now(),
             opened => break opened.unwrap(),
         }
@@ -138,7 +138,7 @@ fn read() -> Step {
 }
 
 #[tokio::test]
-async fn a_repeated_commit_is_applied_once_across_a_restart() {
+async fn commit_is_idempotent_across_a_restart() {
     let store = Store::with_account().await;
     let redo = store.promise(tx(2), vec![add(-3), append(7)]).await;
     assert_eq!(store.account(), 10, "nothing is visible before the commit");
@@ -147,7 +147,7 @@ async fn a_repeated_commit_is_applied_once_across_a_restart() {
         assert_eq!((store.account(), store.cells.holding()), (7, 0));
     }
     let store = store.restart();
-    // The participant lost the record of the commit, so it restores the branch and repeats the commit.
+    // The participant lost the record of the commit, so it restores the branch and retries the commit.
     store.cells.restore(tx(2), redo.clone()).await.unwrap();
     assert_eq!(store.cells.holding(), 0);
     store.cells.commit(tx(2), redo).await.unwrap();
@@ -180,7 +180,7 @@ async fn a_restored_branch_holds_its_locks() {
     let redo = store.promise(tx(2), vec![add(-10)]).await;
     let store = store.restart();
     assert_eq!(store.cells.holding(), 0);
-    // Repeated, as after a failed call.
+    // Retried, as after a failed call.
     for _ in 0..2 {
         store.cells.restore(tx(2), redo.clone()).await.unwrap();
         assert_eq!((store.account(), store.cells.holding()), (10, 1));

@@ -39,8 +39,8 @@ impl Locks {
         true
     }
 
-    /// Restores a lock that a transaction held before a restart, even if another one holds it: both held it if the abort of the
-    /// first was applied and not yet recorded.
+    /// Restores a lock that a transaction held before a restart, even if it conflicts: the previous holder is restored
+    /// too if its abort was applied but not yet recorded.
     pub(super) fn hold(&mut self, transaction: TransactionId, cell: &str, want: LockMode) {
         self.cells
             .entry(cell.to_owned())
@@ -105,7 +105,7 @@ impl Lock {
             LockMode::Read => others_write,
             LockMode::Write => others_write || others_read,
         };
-        // An upgrade ignores the queue: the others in it may wait for this transaction's read lock.
+        // An upgrade ignores the queue: queued transactions may be waiting for this transaction's read lock.
         let has_it = self.writers.contains(&transaction) || self.readers.contains(&transaction);
         let mut before = self
             .waiting
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_share_and_a_writer_is_alone() {
+    fn read_locks_are_shared_and_write_locks_exclusive() {
         let [a, b] = transactions();
         let mut locks = Locks::default();
         assert!(locks.take_or_wait(a, "x", LockMode::Read));
@@ -151,14 +151,14 @@ mod tests {
         assert!(!locks.take_or_wait(c, "x", LockMode::Write));
         assert!(!locks.take_or_wait(d, "x", LockMode::Read));
         locks.release(a);
-        assert!(locks.waits_for_older(c, "x"), "b is before it in the queue");
+        assert!(locks.waits_for_older(c, "x"), "b precedes c in the queue");
         assert!(!locks.waits_for_older(b, "x"));
         // b is first, and c precedes d.
         assert!(!locks.take_or_wait(c, "x", LockMode::Write));
         assert!(!locks.take_or_wait(d, "x", LockMode::Read));
         assert!(locks.take_or_wait(b, "x", LockMode::Read));
         assert!(!locks.take_or_wait(d, "x", LockMode::Read));
-        // b has a read lock, and its upgrade passes the queue.
+        // b has a read lock, and its upgrade bypasses the queue.
         assert!(locks.take_or_wait(b, "x", LockMode::Write));
         locks.release(b);
         locks.give_up(c);

@@ -33,7 +33,7 @@ pub(crate) const CELLS: &str = "cells";
 pub struct StoreConfig {
     /// The id under which the store takes part in transactions.
     pub name: ParticipantId,
-    /// The cluster it belongs to.
+    /// The store's cluster.
     pub cluster: ClusterId,
     /// Listen address, as `host:port`.
     pub listen: String,
@@ -43,11 +43,11 @@ pub struct StoreConfig {
     pub coordinators: Vec<String>,
     /// The folder for the state that survives a restart.
     pub data: PathBuf,
-    /// The file in which it records its replies, on another disk than its data.
+    /// The file in which the store records its replies, on a different disk from its data.
     pub said: PathBuf,
-    /// The folder with its certificate. None for plain text.
+    /// The folder with the store's certificate. None for plain text.
     pub certificates: Option<PathBuf>,
-    /// The connection string of the database with its cells. Without one they are in its data folder.
+    /// The connection string of the database that holds the cells. None keeps the cells in the data folder.
     pub database: Option<String>,
     /// Whether the participant keeps its journal in that database, too, where several processes share it.
     pub without_folder: bool,

@@ -20,7 +20,7 @@ pub(super) struct DecisionTimes<M> {
 
 #[warn(
     clippy::missing_trait_methods,
-    reason = "a default would replace what the inner one does"
+    reason = "a default method would bypass the wrapped implementation"
 )]
 impl<M: ResourceManager> ResourceManager for DecisionTimes<M> {
     async fn prepare(
@@ -101,13 +101,13 @@ impl<M: ResourceManager> ResourceManager for DecisionTimes<M> {
 struct RecordingJournal {
     journal: Arc<dyn SharedJournal>,
     replies: Arc<ReplyLog>,
-    /// The number of the last generation that it has recorded.
+    /// The number of the last generation recorded in the reply log.
     start: AtomicU32,
 }
 
 #[warn(
     clippy::missing_trait_methods,
-    reason = "a default would replace what the inner one does"
+    reason = "a default method would bypass the wrapped implementation"
 )]
 impl SharedJournal for RecordingJournal {
     fn promise(

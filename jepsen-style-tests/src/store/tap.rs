@@ -51,12 +51,12 @@ struct TappedCall {
 
 /// What happens to a call.
 enum Arrival {
-    /// Forwarded; recorded under this number, if at all.
-    Through(Option<u64>),
+    /// Has the number under which the call is recorded, if it is.
+    Forwarded(Option<u64>),
     /// Held; the caller receives an error.
     Refused,
     /// Held; the caller receives no reply.
-    Silence,
+    Unanswered,
 }
 
 /// The participant's service behind the tap.
@@ -100,7 +100,7 @@ impl Tap {
 
     fn arrive<M: Message>(&self, method: &str, transaction: &str, request: &Request<M>) -> Arrival {
         if request.metadata().contains_key(LATE) {
-            return Arrival::Through(None);
+            return Arrival::Forwarded(None);
         }
         let call = tap::Call {
             method: method.to_owned(),
@@ -124,7 +124,7 @@ impl TapState {
         call.held = self.holds(transaction, &call.method);
         let (held, silent) = (call.held, self.hold.silent);
         if !held && !self.samples(transaction) {
-            return Arrival::Through(None);
+            return Arrival::Forwarded(None);
         }
         let number = self.next;
         self.next += 1;
@@ -138,9 +138,9 @@ impl TapState {
             self.halve_sample();
         }
         match (held, silent) {
-            (false, _) => Arrival::Through(Some(number)),
+            (false, _) => Arrival::Forwarded(Some(number)),
             (true, false) => Arrival::Refused,
-            (true, true) => Arrival::Silence,
+            (true, true) => Arrival::Unanswered,
         }
     }
 
@@ -211,9 +211,9 @@ impl Participant for TappedService {
     ) -> Result<Response<v1::PrepareReply>, Status> {
         let transaction = request.get_ref().transaction.clone();
         let number = match self.tap.arrive("Prepare", &transaction, &request) {
-            Arrival::Through(number) => number,
+            Arrival::Forwarded(number) => number,
             Arrival::Refused => return held(false).await,
-            Arrival::Silence => return held(true).await,
+            Arrival::Unanswered => return held(true).await,
         };
         let reply = self.inner.clone().prepare(request).await;
         let answer = reply.map(Response::into_inner);
@@ -226,9 +226,9 @@ impl Participant for TappedService {
     async fn commit(&self, request: Request<v1::CommitRequest>) -> Result<Response<v1::CommitReply>, Status> {
         let transaction = request.get_ref().transaction.clone();
         let number = match self.tap.arrive("Commit", &transaction, &request) {
-            Arrival::Through(number) => number,
+            Arrival::Forwarded(number) => number,
             Arrival::Refused => return held(false).await,
-            Arrival::Silence => return held(true).await,
+            Arrival::Unanswered => return held(true).await,
         };
         let reply = self.inner.clone().commit(request).await;
         let reaction = Reaction::to_decision(&reply);
@@ -240,9 +240,9 @@ impl Participant for TappedService {
     async fn abort(&self, request: Request<v1::AbortRequest>) -> Result<Response<v1::AbortReply>, Status> {
         let transaction = request.get_ref().transaction.clone();
         let number = match self.tap.arrive("Abort", &transaction, &request) {
-            Arrival::Through(number) => number,
+            Arrival::Forwarded(number) => number,
             Arrival::Refused => return held(false).await,
-            Arrival::Silence => return held(true).await,
+            Arrival::Unanswered => return held(true).await,
         };
         let reply = self.inner.clone().abort(request).await;
         self.tap.answered(number, &Reaction::to_decision(&reply));
@@ -298,7 +298,7 @@ mod tests {
     }
 
     fn passes(state: &mut TapState, transaction: &str, method: &str) -> bool {
-        matches!(state.arrive(transaction, call(method)), Arrival::Through(_))
+        matches!(state.arrive(transaction, call(method)), Arrival::Forwarded(_))
     }
 
     #[test]
@@ -314,7 +314,10 @@ mod tests {
         assert!(passes(&mut state, "a", "Abort"));
         assert!(!passes(&mut state, "a", "Prepare"));
         assert!(passes(&mut state, "b", "Prepare"));
-        assert!(!passes(&mut state, "a", "Prepare"), "a repeated one");
+        assert!(
+            !passes(&mut state, "a", "Prepare"),
+            "a retried Prepare is held too"
+        );
         assert!(!passes(&mut state, "b", "Commit"));
         assert!(passes(&mut state, "b", "Commit"));
         assert_eq!(state.held, 2);

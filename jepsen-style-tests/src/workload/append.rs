@@ -23,7 +23,7 @@ const MAX_STEPS: u64 = 2;
 /// Percentage of each kind of operation. The rest is interactive, participant by participant.
 const ONE_SHOT: u32 = 35;
 const SNAPSHOTS: u32 = 12;
-const COMES_BACK: u32 = 8;
+const REVISITS: u32 = 8;
 /// At the first participant, one in this many choices is forced to the hot list.
 const HOT_IN: u32 = 6;
 /// One in this many reads uses the previous list.
@@ -75,8 +75,8 @@ impl Work for Writer {
             self.one_shot()
         } else if lot.is(SNAPSHOTS) {
             self.snapshot()
-        } else if lot.is(COMES_BACK) {
-            self.comes_back()
+        } else if lot.is(REVISITS) {
+            self.revisit()
         } else {
             let names = self.some_names();
             transact(Style::Interactive, self.visits(&names))
@@ -104,7 +104,7 @@ impl Writer {
     }
 
     /// Calls the first participant again after the others, which extends its branch.
-    fn comes_back(&mut self) -> Call {
+    fn revisit(&mut self) -> Call {
         let mut names = self.some_names();
         if names.len() > 1 {
             names.push(names[0].clone());

@@ -1,5 +1,5 @@
-//! Transfers between accounts of one to five participants, which never become negative; and audits, which read all accounts and have to
-//! find a constant total.
+//! Transfers between accounts at one to five participants, and audits. No balance may become negative, and every audit of all accounts
+//! has to find the same total.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ const MAX_MEMBERS: usize = 5;
 /// Percentage of each kind of operation. The rest is one-shot transfers. An audit locks all accounts, so audits are rare.
 const AUDITS: u32 = 1;
 const REFUSED: u32 = 6;
-const AT_HOME: u32 = 10;
+const LOCAL: u32 = 10;
 const INTERACTIVE: u32 = 12;
 const UNANSWERED: u32 = 2;
 const AFTER_BEGIN: u32 = 1;
@@ -63,7 +63,7 @@ impl Work for BankClient {
             audit(self.layout).into()
         } else if lot.is(REFUSED) {
             self.refused().into()
-        } else if lot.is(AT_HOME) {
+        } else if lot.is(LOCAL) {
             self.local_transfer().into()
         } else if lot.is(INTERACTIVE) {
             self.interactive().into()

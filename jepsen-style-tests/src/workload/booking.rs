@@ -15,7 +15,7 @@ use crate::history::{Answer, Call, Step, Style};
 const PLACES: u64 = 8;
 /// Seats on each flight and rooms in each hotel.
 const FREE: i64 = 20;
-/// Opening balance of each card, except the last one, which has nothing, so that its payments are always refused.
+/// Opening balance of each card, except the last card, which is empty so that its payments are always refused.
 const CREDIT: i64 = 100;
 /// Maximum price of a journey.
 const MAX_PRICE: i64 = 10;
@@ -50,8 +50,8 @@ struct Journey {
 }
 
 enum PendingOperation {
-    ToBook(Journey),
-    ToCancel(Journey),
+    Purchase(Journey),
+    Cancellation(Journey),
     Nothing,
 }
 
@@ -127,15 +127,18 @@ impl Work for Traveller {
             std::mem::replace(&mut self.pending, PendingOperation::Nothing),
             answer,
         ) {
-            (PendingOperation::ToBook(journey), Some(Answer::Committed))
+            (PendingOperation::Purchase(journey), Some(Answer::Committed))
                 if self.booked.len() < REMEMBERED =>
             {
                 self.booked.push(journey);
             }
             // The journey is still booked.
-            (PendingOperation::ToCancel(journey), Some(Answer::Aborted(_))) => self.booked.push(journey),
+            (PendingOperation::Cancellation(journey), Some(Answer::Aborted(_))) => self.booked.push(journey),
             // There is no booking, its outcome is unknown, or the client remembers enough others.
-            (PendingOperation::ToBook(_) | PendingOperation::ToCancel(_) | PendingOperation::Nothing, _) => {}
+            (
+                PendingOperation::Purchase(_) | PendingOperation::Cancellation(_) | PendingOperation::Nothing,
+                _,
+            ) => {}
         }
     }
 }
@@ -149,14 +152,14 @@ impl Traveller {
             card: self.random.random_range(0..PLACES),
             price: self.random.random_range(1..=MAX_PRICE),
         };
-        self.pending = PendingOperation::ToBook(journey);
+        self.pending = PendingOperation::Purchase(journey);
         transact(Style::Interactive, self.parts.steps(journey, 1))
     }
 
     fn cancel(&mut self) -> Call {
         let place = self.random.random_range(0..self.booked.len());
         let journey = self.booked.swap_remove(place);
-        self.pending = PendingOperation::ToCancel(journey);
+        self.pending = PendingOperation::Cancellation(journey);
         transact(Style::Interactive, self.parts.steps(journey, -1))
     }
 }

@@ -21,7 +21,7 @@ use crate::cluster::{Addresses, CLUSTER, Caller, Cluster, Connections, Member};
 use crate::history::{Action, Answer, Call, PendingCall, Process, Recorder, Step, Style, Tx};
 use crate::wire::{Add, Read, Steps, step};
 
-/// Timeout of a call to a single node, before the others are called or the client continues. Shorter than the allowed recovery
+/// Timeout of a call to a single node, before the client fails over to other nodes or continues. Shorter than the allowed recovery
 /// time, so that clients of a failed node do not look like an outage.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -124,7 +124,7 @@ impl Executor {
         Ok(())
     }
 
-    /// Executes the next operations of a client. Returns the process as which it continues.
+    /// Executes the next operations of a client. Returns the process for its next operation.
     pub async fn turn(&self, process: Process, work: &mut dyn Work) -> Process {
         match work.next() {
             Request::One(ask) => {
@@ -144,7 +144,7 @@ impl Executor {
         }
     }
 
-    /// Executes a call as this process. Returns the process as which the client continues, the call as sent, and the answer.
+    /// Executes a call as this process. Returns the process for the next call, the call as sent, and the answer.
     pub async fn perform(&self, process: Process, call: Call) -> (Process, Call, Option<Answer>) {
         self.ask(process, call.into()).await
     }
@@ -264,7 +264,7 @@ impl Executor {
         }
     }
 
-    /// Submits through one node; if that does not answer, has no leader, or is overloaded, through any.
+    /// Submits through one node, and fails over to any node if the first does not answer, has no leader, or is overloaded.
     async fn submit_through(
         &self,
         submission: &Submission,

@@ -26,9 +26,9 @@ use crate::nemesis::{Fault, NemesisError};
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The start of a TLS handshake of 1,024 bytes.
 const TLS_RECORD: &[u8] = &[22, 3, 1, 4, 0];
-/// Time for a process to close a malformed connection, before the fault does.
+/// Time for a process to close a malformed connection, before the fault closes it.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
-/// A field of 127 bytes without content.
+/// A protobuf field that declares 127 bytes and has none.
 const TRUNCATED: &[u8] = &[0x0a, 0x7f];
 /// Timeout of the health check.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -167,7 +167,6 @@ async fn raw(address: &str, bytes: &[u8]) -> Reaction {
     }
 }
 
-/// Calls a method with this message.
 async fn call(channel: Channel, path: PathAndQuery, body: Bytes) -> Reaction {
     let call = async {
         let mut grpc = Grpc::new(channel);

@@ -32,7 +32,7 @@ pub(super) struct Hold {
 
 struct ActiveHold {
     at: Member,
-    /// Draws the order of delivery.
+    /// Randomises the order of delivery.
     random: StdRng,
     restart: bool,
     memory: RecordedCalls,
@@ -97,7 +97,7 @@ impl Fault for Hold {
                 return Ok(None);
             };
             holding.collect_held(cluster).await?;
-            holding.give_up_some(cluster).await?;
+            holding.abort_some(cluster).await?;
             holding.collect_held(cluster).await?;
             // Stops holding further calls.
             send_hold(cluster, holding.at, HoldRequest::default()).await?;
@@ -137,7 +137,6 @@ impl Fault for Hold {
 }
 
 impl ActiveHold {
-    /// Collects the calls held so far.
     async fn collect_held(&mut self, cluster: &Cluster) -> Result<(), NemesisError> {
         for kept in super::recorded_calls::take(cluster, self.at).await? {
             if kept.held {
@@ -151,7 +150,7 @@ impl ActiveHold {
 
     /// Aborts some transactions before their Prepare arrives, as if their initiators had timed out. Committed ones are
     /// unaffected.
-    async fn give_up_some(&mut self, cluster: &Cluster) -> Result<(), NemesisError> {
+    async fn abort_some(&mut self, cluster: &Cluster) -> Result<(), NemesisError> {
         let other = |error: &dyn std::fmt::Display| NemesisError::Other(error.to_string());
         let name = CLUSTER
             .parse()

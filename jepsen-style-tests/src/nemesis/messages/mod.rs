@@ -1,4 +1,4 @@
-//! Late, repeated and misdirected messages.
+//! Late, duplicate and misdirected messages.
 //!
 //! The stores record the calls of coordinators and hold some of them. Faults replay the recorded calls: to the original receiver
 //! and to others, in any order, before and after a restart. Every reply is counted and checked.
@@ -24,7 +24,7 @@ use crate::cluster::{Caller, Cluster, Member};
 
 /// Timeout of one message.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout for the first recorded Commit. On a busy machine a process may get no processor for seconds.
+/// Timeout for the first recorded Commit. On a busy machine a process may be starved of CPU for seconds.
 const FIRST_COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Messages in flight.
 const CONCURRENT: usize = 16;

@@ -74,7 +74,7 @@ impl Message {
 pub(super) struct SharedCalls(Arc<Mutex<RecordedCalls>>);
 
 impl SharedCalls {
-    /// Swaps the recorded calls with `memory`. A fault takes them out with one call, and puts them back with a second one.
+    /// Swaps the recorded calls with `memory`. A fault calls this twice: to borrow the calls and to return them.
     pub(super) fn swap(&self, memory: &mut RecordedCalls) {
         // Each swap is atomic, so a panic elsewhere leaves a consistent state.
         std::mem::swap(
@@ -168,7 +168,7 @@ impl RecordedCalls {
         delivery: DeliveryKind,
         process: u32,
     ) -> MessageSituation {
-        // If two requests have the same id, a refusal of one does not show the outcome of the other.
+        // If two requests have the same id, the refusal of one says nothing about the other's outcome.
         let key = (to, transaction);
         let clear = !self.contested.contains(&transaction) && !self.only_read.contains(&key);
         let (ended, said_by) = match self.ends.get(&key).filter(|_| clear) {
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn it_records_decisions_and_their_sources() {
+    fn decisions_are_recorded_with_their_sources() {
         let p1 = Member::Participant(1);
         let mut memory = RecordedCalls::default();
         let commit = v1::CommitRequest {

@@ -20,7 +20,7 @@ use crate::nemesis::{Fault, HEALTHY_TIMEOUT, NemesisError};
 /// Recorded calls that are replayed in one round.
 const ROUND: usize = 60;
 /// Transactions whose messages are replayed to coordinators in one round.
-const REPEATED_TRANSACTIONS: usize = 8;
+const REPLAYED_TRANSACTIONS: usize = 8;
 /// A retention that expires during a run.
 const WINDOW: Duration = Duration::from_secs(20);
 /// Timeout for the first transaction to expire at every participant. Far above [`WINDOW`], because expiry follows cluster time, which stands
@@ -57,7 +57,6 @@ impl Replay {
         }
     }
 
-    /// Selects the calls to replay.
     fn choose(&self, cluster: &Cluster, random: &mut StdRng) -> Vec<RecordedCall> {
         let kept = self.memory.kept();
         let eligible: Vec<&RecordedCall> = kept
@@ -131,7 +130,7 @@ impl Replay {
             .iter()
             .filter(|kept| matches!(kept.message, Message::Prepare(_)));
         let mut envelopes: Vec<_> = prepares
-            .take(REPEATED_TRANSACTIONS)
+            .take(REPLAYED_TRANSACTIONS)
             .flat_map(|kept| to_coordinators::about(&self.memory, kept, watermark))
             .collect();
         envelopes.extend(to_coordinators::earlier_registrations(cluster).await);
@@ -141,7 +140,7 @@ impl Replay {
     }
 
     /// Sends the messages of one round. Returns the description of the fault.
-    async fn send_again(
+    async fn replay_round(
         &mut self,
         cluster: &mut Cluster,
         random: &mut StdRng,
@@ -173,8 +172,8 @@ impl Replay {
         self.answers.absorb(answers);
         let kept = self.memory.kept().len();
         Ok(format!(
-            "repeated some of {kept} recorded calls, also to wrong receivers; then killed and restarted {restarted}, and \
-             repeated some to it"
+            "replayed some of {kept} recorded calls, also to wrong receivers; then killed and restarted {restarted}, and \
+             replayed some to it"
         ))
     }
 }
@@ -203,7 +202,7 @@ impl Fault for Replay {
     ) -> BoxFuture<'a, Result<String, NemesisError>> {
         async move {
             self.shared.swap(&mut self.memory);
-            let begun = self.send_again(cluster, random).await;
+            let begun = self.replay_round(cluster, random).await;
             self.shared.swap(&mut self.memory);
             begun
         }

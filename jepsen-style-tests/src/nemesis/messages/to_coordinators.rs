@@ -123,13 +123,13 @@ fn reaction_of(reply: v1::InquireReply) -> Reaction {
     }
 }
 
-/// Sends each message to every node, in random order, with some concurrency.
+/// Sends each message to every node, in random order, with bounded concurrency.
 pub(super) async fn send(
     cluster: &Cluster,
     envelopes: &[CoordinatorEnvelope],
     random: &mut StdRng,
 ) -> Result<Vec<MessageAnswer>, NemesisError> {
-    let mut under_way: Vec<BoxFuture<'_, MessageAnswer>> = Vec::new();
+    let mut in_flight: Vec<BoxFuture<'_, MessageAnswer>> = Vec::new();
     for node in nodes(cluster) {
         let mut channels = BTreeMap::new();
         for envelope in envelopes {
@@ -141,11 +141,11 @@ pub(super) async fn send(
                     new.insert(channel)
                 }
             };
-            under_way.push(deliver(node, channel.clone(), envelope.clone()).boxed());
+            in_flight.push(deliver(node, channel.clone(), envelope.clone()).boxed());
         }
     }
-    under_way.shuffle(random);
-    let answers = stream::iter(under_way).buffer_unordered(CONCURRENT);
+    in_flight.shuffle(random);
+    let answers = stream::iter(in_flight).buffer_unordered(CONCURRENT);
     Ok(answers.collect().await)
 }
 

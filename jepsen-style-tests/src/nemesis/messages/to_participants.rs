@@ -25,18 +25,18 @@ pub(super) struct ParticipantEnvelope {
     pub(super) kept: RecordedCall,
 }
 
-/// Sends all messages, in random order, with some concurrency. The replies are unordered.
+/// Sends all messages, in random order, with bounded concurrency. The replies are unordered.
 pub(super) async fn send(
     cluster: &Cluster,
     mut envelopes: Vec<ParticipantEnvelope>,
     random: &mut StdRng,
 ) -> Result<Vec<MessageAnswer>, NemesisError> {
     envelopes.shuffle(random);
-    let mut under_way = Vec::new();
+    let mut in_flight = Vec::new();
     for envelope in envelopes {
-        under_way.push(deliver(channel(cluster, &Caller::Node, envelope.to)?, envelope));
+        in_flight.push(deliver(channel(cluster, &Caller::Node, envelope.to)?, envelope));
     }
-    let answers = stream::iter(under_way).buffer_unordered(CONCURRENT);
+    let answers = stream::iter(in_flight).buffer_unordered(CONCURRENT);
     Ok(answers.collect().await)
 }
 

@@ -61,7 +61,7 @@ mod tests {
     use crate::wire::{Step, step};
 
     #[test]
-    fn lists_are_read_back() {
+    fn lists_round_trip() {
         for list in [vec![], vec![7], vec![1, u64::MAX]] {
             assert_eq!(list_from_text(&list_to_text(&list)).unwrap(), list);
         }
