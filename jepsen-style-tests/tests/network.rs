@@ -22,7 +22,7 @@ use jepsen_style_tests::random::Seed;
 const MESSAGE: usize = 200_000;
 /// Time after which a connection without packets fails.
 const SILENCE: Duration = Duration::from_millis(700);
-/// Timeout of every other condition: the router may get no processor for seconds.
+/// Timeout of every other condition: the router may be starved of CPU for seconds.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 const ONE: Host = Host::Member(Member::Coordinator(1));
@@ -81,25 +81,25 @@ fn ask(network: &Network, timeout: Duration) -> io::Result<Duration> {
         let mut back = Vec::new();
         connection.read_to_end(&mut back)?;
         assert_eq!(back.len(), message.len());
-        assert!(back == message, "the message is unchanged");
+        assert!(back == message, "the echo differs from the message");
         Ok(begun.elapsed())
     })
 }
 
-fn there_and_back() -> [Link; 2] {
+fn both_directions() -> [Link; 2] {
     [Link { from: ONE, to: TWO }, Link { from: TWO, to: ONE }]
 }
 
 /// Sends a message under this rule. Returns the result and the packet counters.
 fn send_under(network: &Network, rule: Rule) -> (io::Result<Duration>, network::Counts) {
-    network.set(&there_and_back(), rule);
+    network.set(&both_directions(), rule);
     // Counted from here: packets of earlier connections may pass until the rule takes effect.
-    let before = network.counts(&there_and_back());
+    let before = network.counts(&both_directions());
     let asked = ask(network, if rule.cut { SILENCE } else { TIMEOUT });
-    let counts = || network.counts(&there_and_back()) - before;
+    let counts = || network.counts(&both_directions()) - before;
     until("the router has seen a packet", || counts().sent > 0);
     let counts = counts();
-    network.set(&there_and_back(), Rule::default());
+    network.set(&both_directions(), Rule::default());
     (asked, counts)
 }
 
@@ -125,7 +125,7 @@ fn rules_apply_to_connections_through_the_router() {
     ask(&network, TIMEOUT).unwrap();
 
     // A cut in one direction is enough to break a connection.
-    let [there, back] = there_and_back();
+    let [there, back] = both_directions();
     let before = network.counts(&[back]);
     network.set(&[back], Rule::cut());
     let asked = ask(&network, SILENCE);
@@ -166,7 +166,7 @@ fn rules_apply_to_connections_through_the_router() {
 
     let held = Duration::from_millis(5);
     let reordering = Some(Reordering { share: 0.2, held });
-    let before = network.counts(&there_and_back());
+    let before = network.counts(&both_directions());
     let (asked, _) = send_under(
         &network,
         Rule {
@@ -177,7 +177,7 @@ fn rules_apply_to_connections_through_the_router() {
     asked.unwrap();
     // TCP retransmits held packets, so the exchange may end before the first of them arrives.
     until("a packet is overtaken", || {
-        (network.counts(&there_and_back()) - before).overtaken > 0
+        (network.counts(&both_directions()) - before).overtaken > 0
     });
 
     let flapping = Some(Flapping {
@@ -186,7 +186,7 @@ fn rules_apply_to_connections_through_the_router() {
     });
     let before = Instant::now();
     network.set(
-        &there_and_back(),
+        &both_directions(),
         Rule {
             flapping,
             ..Rule::default()
@@ -201,7 +201,7 @@ fn rules_apply_to_connections_through_the_router() {
 }
 
 #[test]
-fn an_idle_router_costs_nothing() {
+fn an_idle_router_does_not_spin() {
     let _alone = alone();
     if !allowed() {
         return;
@@ -253,8 +253,8 @@ fn left_behind(folder: &str) -> Vec<String> {
         .collect()
 }
 
-/// Waits until nothing of a cluster in this folder is left. The kernel releases a loop device late if another program looks at it.
-fn nothing_is_left(folder: &str) {
+/// Waits until nothing of a cluster in this folder is left. The kernel releases a loop device late if another program has it open.
+fn wait_for_cleanup(folder: &str) {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         let left = left_behind(folder);
@@ -299,14 +299,14 @@ fn nothing_is_left_behind_after_a_success_or_a_panic() {
     };
     assert!(there.len() >= 2 + 2 * disks, "{there:#?}");
     drop(cluster);
-    nothing_is_left(&path);
+    wait_for_cleanup(&path);
 
     let panicked = catch_unwind(AssertUnwindSafe(|| {
         let _cluster = start(folder.path());
-        panic!("as planned");
+        panic!("injected panic");
     }));
     assert!(panicked.is_err());
-    nothing_is_left(&path);
+    wait_for_cleanup(&path);
 }
 
 #[test]
@@ -338,7 +338,7 @@ fn a_disk_keeps_its_data_and_can_be_unmounted_and_made_read_only() {
     cluster.discard_disks().unwrap();
     drop(cluster);
     assert!(!image.exists());
-    nothing_is_left(folder.path().to_str().unwrap());
+    wait_for_cleanup(folder.path().to_str().unwrap());
 }
 
 #[test]
@@ -369,7 +369,7 @@ fn an_interrupted_or_killed_run_is_cleaned_up() {
         path
     };
     let interrupted = run("interrupted", "-INT");
-    nothing_is_left(&interrupted);
+    wait_for_cleanup(&interrupted);
     // SIGKILL prevents a cleanup: the processes end with their parent, and the next run unmounts the disks.
     let killed = run("killed", "-KILL");
     until("its processes are gone", || {

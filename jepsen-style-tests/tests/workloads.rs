@@ -28,11 +28,11 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const CLIENTS: usize = 3;
 /// Number of requests of each client.
 const TURNS: usize = 25;
-/// The reason of a No after an election: the new leader repeats Prepare without the operation, which the former leader had not delivered.
+/// The reason of a No after an election: the new leader resends Prepare without the operation, which the former leader had not delivered.
 const UNREACHED: &str = "this participant never saw its operation";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn most_of_every_workload_commits_and_nothing_is_unknown() {
+async fn every_workload_mostly_commits_and_no_outcome_is_unknown() {
     let folder = tempfile::tempdir().unwrap();
     let executable = Path::new(env!("CARGO_BIN_EXE_jepsen-style-tests"));
     let cluster = Cluster::start(executable, folder.path(), LAYOUT).unwrap();
@@ -53,7 +53,7 @@ async fn epoch(cluster: &Cluster) -> u64 {
     cluster.wait_for_status(leader, DEADLINE).await.unwrap().epoch
 }
 
-/// Commits the opening state. Refused until the participants have registered.
+/// Commits the opening state. Retries, because the cluster refuses it until the participants have registered.
 async fn open(cluster: &Cluster, path: &Path, opening: Vec<Step>) {
     let recorder = Recorder::create(path).unwrap();
     let executor = Executor::new(cluster, recorder.clone(), TIMEOUT).unwrap();
@@ -71,7 +71,10 @@ async fn open(cluster: &Cluster, path: &Path, opening: Vec<Step>) {
             if answer == Some(Answer::Committed) {
                 break;
             }
-            assert!(Instant::now() < deadline, "{name} is not opened: {answer:?}");
+            assert!(
+                Instant::now() < deadline,
+                "opening state of {name} not committed: {answer:?}"
+            );
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
@@ -104,10 +107,10 @@ fn judge(name: &str, history: &History, is_elected: bool) {
         let what = match event.kind {
             _ if left => "left",
             // One node did not answer in time, and the cluster refused the retry.
-            Kind::Info if is_to_fail(invoked, history) && says(event, "; then it was refused: ") => "refused",
+            Kind::Info if may_fail(invoked, history) && says(event, "; then it was refused: ") => "refused",
             Kind::Info => panic!("{name}: unknown outcome of {event:?}"),
             Kind::Ok => "ok",
-            Kind::Fail if is_refused(event) || is_to_fail(invoked, history) => "refused",
+            Kind::Fail if is_refused(event) || may_fail(invoked, history) => "refused",
             // The query goes to a single node, with a short timeout.
             Kind::Fail
                 if matches!(invoked.call, Call::Query { .. }) && says(event, "no coordinator answered") =>
@@ -120,7 +123,7 @@ fn judge(name: &str, history: &History, is_elected: bool) {
         };
         *completed.entry(what).or_default() += 1;
         if event.kind == Kind::Ok {
-            all_was_read(name, event);
+            assert_reads_filled(name, event);
         }
     }
     println!("{name}: {completed:?}");
@@ -149,7 +152,7 @@ fn says(event: &Event, what: &str) -> bool {
 }
 
 /// Whether the transaction may fail: a client aborts it, or its id or key belongs to another request.
-fn is_to_fail(invoked: &Event, history: &History) -> bool {
+fn may_fail(invoked: &Event, history: &History) -> bool {
     let Call::Transact { transaction, key, .. } = &invoked.call else {
         return false;
     };
@@ -172,7 +175,7 @@ fn is_to_fail(invoked: &Event, history: &History) -> bool {
 }
 
 /// Checks that a committed interactive transaction has a value for each of its reads.
-fn all_was_read(name: &str, event: &Event) {
+fn assert_reads_filled(name: &str, event: &Event) {
     let Call::Transact {
         style: Style::Interactive,
         steps,

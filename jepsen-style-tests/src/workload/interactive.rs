@@ -11,12 +11,12 @@ use crate::history::{Action, Answer, Step, Tx};
 use crate::wire::ExecuteRequest;
 use crate::wire::store_client::StoreClient;
 
-/// The deadline of an interactive transaction, as a part of the timeout of an operation: 5 of 10 s.
-const DEADLINE_PART: u32 = 2;
+/// Divides the operation timeout to give an interactive transaction's deadline: 5 of 10 s.
+const DEADLINE_DIVISOR: u32 = 2;
 /// Deadline of a transaction whose client disappears: other clients wait for its locks until then.
 const ABANDONED_DEADLINE: Duration = Duration::from_millis(500);
-/// The timeout of one call to a participant, as a part of the timeout of an operation: 2 of 10 s.
-const CALL_PART: u32 = 5;
+/// Divides the operation timeout to give the timeout of one call to a participant: 2 of 10 s.
+const CALL_DIVISOR: u32 = 5;
 
 impl Executor {
     /// Executes `Begin`, the calls and `Commit`, or the part before the client disappears.
@@ -28,7 +28,7 @@ impl Executor {
     ) -> Outcome {
         let (time, is_abandoned) = match leaves {
             Some(Leaves::AfterBegin | Leaves::AfterCalls) => (ABANDONED_DEADLINE, true),
-            Some(Leaves::Unanswered(_)) | None => (self.timeout / DEADLINE_PART, false),
+            Some(Leaves::Unanswered(_)) | None => (self.timeout / DEADLINE_DIVISOR, false),
         };
         let interactive = match self.client.begin(time).await {
             Ok(interactive) => interactive,
@@ -68,7 +68,7 @@ impl Executor {
             };
             let asked = visit.iter().map(to_wire).collect();
             let mut request = tonic::Request::new(ExecuteRequest { steps: asked });
-            request.set_timeout(self.timeout / CALL_PART);
+            request.set_timeout(self.timeout / CALL_DIVISOR);
             let mut store = StoreClient::new(transaction.channel(channel.clone()));
             let reply = store
                 .execute(request)
@@ -88,7 +88,7 @@ impl Executor {
 
 /// Without a Commit request the transaction cannot commit. The participants release their locks at its deadline.
 fn abandon(transaction: InteractiveTransaction, when: &str) -> Outcome {
-    // Dropping the transaction would send an Abort, which a crashed client does not.
+    // Dropping the transaction would send an Abort, which a crashed client cannot send.
     std::mem::forget(transaction);
     Outcome::Fail(None, format!("the client went away {when}"))
 }

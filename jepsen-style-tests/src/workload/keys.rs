@@ -17,11 +17,11 @@ use crate::history::{Call, Step, Style};
 /// Keys that a client remembers in order to reuse them.
 const REMEMBERED: usize = 16;
 /// Percentage of each kind of operation. The rest is new keys with two equal concurrent requests.
-const ALONE: u32 = 15;
-const AGAIN: u32 = 25;
-const OTHER: u32 = 8;
-const TWO_DIFFERENT: u32 = 5;
-const UNANSWERED: u32 = 4;
+const SINGLE: u32 = 15;
+const RETRY: u32 = 25;
+const MISMATCH: u32 = 8;
+const CONCURRENT_MISMATCH: u32 = 5;
+const LOST_REPLY: u32 = 4;
 
 pub(super) struct KeysWorkload;
 
@@ -60,30 +60,30 @@ impl Workload for KeysWorkload {
 impl Work for Payer {
     fn next(&mut self) -> Request {
         if let Some(call) = self.again.take() {
-            return self.somewhere(call);
+            return self.through_any_node(call);
         }
         let mut lot = PercentChoice::draw(&mut self.random);
-        if lot.is(ALONE) {
+        if lot.is(SINGLE) {
             let call = self.new_key();
-            return self.somewhere(call);
+            return self.through_any_node(call);
         }
-        if lot.is(AGAIN) && !self.known.is_empty() {
+        if lot.is(RETRY) && !self.known.is_empty() {
             let (key, steps) = self.known_key();
-            return self.somewhere(keyed(key, steps));
+            return self.through_any_node(keyed(key, steps));
         }
-        if lot.is(OTHER) && !self.known.is_empty() {
+        if lot.is(MISMATCH) && !self.known.is_empty() {
             let (key, steps) = self.known_key();
             let other = self.other_than(&steps);
-            return self.somewhere(keyed(key, other));
+            return self.through_any_node(keyed(key, other));
         }
-        if lot.is(TWO_DIFFERENT) {
+        if lot.is(CONCURRENT_MISMATCH) {
             let (key, steps) = self.take_key();
             // The winner is unknown, so the key is not remembered.
             self.known.pop_back();
             let other = self.other_than(&steps);
             return self.through_different_nodes([keyed(key.clone(), steps), keyed(key, other)]);
         }
-        if lot.is(UNANSWERED) {
+        if lot.is(LOST_REPLY) {
             let call = self.new_key();
             self.again = Some(call.clone());
             let after = Duration::from_millis(self.random.random_range(0..30));
@@ -139,7 +139,7 @@ impl Payer {
         }
     }
 
-    fn somewhere(&mut self, call: Call) -> Request {
+    fn through_any_node(&mut self, call: Call) -> Request {
         let node = self.random.random_range(1..=self.layout.coordinators);
         Request::One(Ask::from(call).through(node))
     }

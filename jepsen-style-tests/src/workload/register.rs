@@ -19,9 +19,9 @@ use crate::history::{Answer, Call, Step, Style, Tx};
 /// Transactions that a client remembers in order to query them later.
 const REMEMBERED: usize = 16;
 /// Percentage of each kind of operation. The rest is new transactions with concurrent queries.
-const OLD: u32 = 15;
-const REPEATED: u32 = 7;
-const ANOTHER_REQUEST: u32 = 2;
+const LATE_QUERY: u32 = 15;
+const RETRY: u32 = 7;
+const MISMATCH: u32 = 2;
 const ABORTED_FIRST: u32 = 8;
 /// One in `ONE_ABORTED_IN` new transactions is aborted concurrently, and a member refuses one in `ONE_REFUSED_IN`.
 const ONE_ABORTED_IN: u32 = 3;
@@ -77,18 +77,18 @@ impl Work for RegisterClient {
             return request;
         }
         let mut lot = PercentChoice::draw(&mut self.random);
-        if lot.is(OLD) && !self.known.is_empty() {
+        if lot.is(LATE_QUERY) && !self.known.is_empty() {
             let (old, _) = self.known();
             return Request::Together(self.query_all_nodes(old, 0));
         }
-        if lot.is(REPEATED) && !self.known.is_empty() {
+        if lot.is(RETRY) && !self.known.is_empty() {
             let (_, call) = self.known();
-            return self.somewhere(call);
+            return self.through_any_node(call);
         }
-        if lot.is(ANOTHER_REQUEST) && !self.known.is_empty() {
+        if lot.is(MISMATCH) && !self.known.is_empty() {
             let (old, _) = self.known();
             let other = submission(old, self.transfer());
-            return self.somewhere(other);
+            return self.through_any_node(other);
         }
         let tx = Tx(TransactionId::new((self.now)(), self.random.random()));
         let call = submission(tx, self.transfer());
@@ -99,7 +99,7 @@ impl Work for RegisterClient {
         if lot.is(ABORTED_FIRST) {
             // The cluster has to refuse a later submission under the aborted id.
             let abort = abort_of(tx, &call);
-            let submit = self.somewhere(call);
+            let submit = self.through_any_node(call);
             let questions = Request::Together(self.query_all_nodes(tx, 0));
             self.next.extend([submit, questions]);
             return abort.into();
@@ -128,7 +128,7 @@ impl RegisterClient {
     fn race(&mut self, tx: Tx, call: Call) -> Request {
         let mut asks = self.query_all_nodes(tx, MAX_RACE_DELAY_MS);
         if self.random.random_ratio(1, ONE_ABORTED_IN) {
-            let after = self.moment(MAX_RACE_DELAY_MS);
+            let after = self.random_delay(MAX_RACE_DELAY_MS);
             asks.push(Ask::from(abort_of(tx, &call)).after(after));
         }
         let node = self.random.random_range(1..=self.layout.coordinators);
@@ -136,19 +136,19 @@ impl RegisterClient {
         Request::Together(asks)
     }
 
-    /// Queries the outcome at every node, each after a random delay up to this.
+    /// Queries the outcome at every node, each after a random delay of up to `within_ms`.
     fn query_all_nodes(&mut self, transaction: Tx, within_ms: u64) -> Vec<Ask> {
         let nodes = self.layout.nodes();
         nodes
-            .map(|node| Ask::from(Call::Query { transaction, node }).after(self.moment(within_ms)))
+            .map(|node| Ask::from(Call::Query { transaction, node }).after(self.random_delay(within_ms)))
             .collect()
     }
 
-    fn moment(&mut self, within_ms: u64) -> Duration {
+    fn random_delay(&mut self, within_ms: u64) -> Duration {
         Duration::from_millis(self.random.random_range(0..=within_ms))
     }
 
-    fn somewhere(&mut self, call: Call) -> Request {
+    fn through_any_node(&mut self, call: Call) -> Request {
         let node = self.random.random_range(1..=self.layout.coordinators);
         Request::One(Ask::from(call).through(node))
     }

@@ -18,7 +18,7 @@ const LAYOUT: Layout = Layout {
     participants: 5,
     replaced: 0,
 };
-/// Operations drawn for each client: enough for kinds that are one in some hundreds.
+/// Operations drawn for each client: enough to include kinds that occur once in several hundred.
 const DRAWN: usize = 2000;
 const CLIENTS: usize = 4;
 
@@ -116,7 +116,7 @@ fn operations_depend_on_the_seed() {
 }
 
 #[test]
-fn every_participant_is_opened() {
+fn every_participant_has_an_opening_state() {
     for workload in all() {
         let opening = workload.opening(LAYOUT);
         let opened: BTreeSet<_> = opening.iter().map(|step| step.participant.clone()).collect();
@@ -130,7 +130,7 @@ fn every_participant_is_opened() {
 }
 
 #[test]
-fn money_is_only_moved() {
+fn every_transaction_sums_to_zero() {
     for workload in [&Bank as &dyn Workload, &Booking, &KeysWorkload, &registers()] {
         for ask in all_asks(&drawn(workload, 7)) {
             let total: i64 = ask.call.steps().iter().map(delta).sum();
@@ -181,7 +181,7 @@ fn lists_have_unique_values_and_a_limited_length() {
         let steps = ask.call.steps();
         for step in steps {
             if let Action::Append(value) = step.action {
-                assert!(values.insert(value), "{value} again");
+                assert!(values.insert(value), "duplicate value {value}");
                 *lists.entry((&step.participant, &step.cell)).or_default() += 1;
             }
         }
@@ -210,7 +210,7 @@ fn lists_have_unique_values_and_a_limited_length() {
 fn keys_are_used_concurrently_through_two_nodes_and_reused_for_retries_and_other_requests() {
     let requests = drawn(&KeysWorkload, 7);
     let mut first: BTreeMap<&str, &[Step]> = BTreeMap::new();
-    let (mut twice_at_once, mut two_requests_at_once, mut again, mut other) = (0, 0, 0, 0);
+    let (mut duplicates, mut conflicts, mut again, mut other) = (0, 0, 0, 0);
     for request in &requests {
         let keys: Vec<(&str, &[Step])> = asks(request).iter().map(|ask| keyed(&ask.call)).collect();
         if let [(key, one), (same, two)] = keys[..] {
@@ -219,8 +219,8 @@ fn keys_are_used_concurrently_through_two_nodes_and_reused_for_retries_and_other
             let nodes: BTreeSet<_> = asks(request).iter().filter_map(|ask| ask.through).collect();
             assert_eq!(nodes.len(), 2);
             match one == two {
-                true => twice_at_once += 1,
-                false => two_requests_at_once += 1,
+                true => duplicates += 1,
+                false => conflicts += 1,
             }
         } else if let Some(steps) = first.get(keys[0].0) {
             match *steps == keys[0].1 {
@@ -230,11 +230,8 @@ fn keys_are_used_concurrently_through_two_nodes_and_reused_for_retries_and_other
         }
         first.entry(keys[0].0).or_insert(keys[0].1);
     }
-    for count in [twice_at_once, two_requests_at_once, again, other] {
-        assert!(
-            count > DRAWN / 10,
-            "{twice_at_once} {two_requests_at_once} {again} {other}"
-        );
+    for count in [duplicates, conflicts, again, other] {
+        assert!(count > DRAWN / 10, "{duplicates} {conflicts} {again} {other}");
     }
     assert!(leaves(&all_asks(&requests))[2] > 0);
 }

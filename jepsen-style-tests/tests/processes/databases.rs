@@ -22,14 +22,14 @@ const WITHOUT_FOLDERS: [&str; 4] = [
     "database-disk-full",
 ];
 
-/// Violations of time limits. A machine without free processors may cause them.
+/// Violations of time limits. CPU starvation may cause them.
 const LATE: [&str; 4] = [
     "slow_recovery",
     "unavailable",
     "in_doubt_too_long",
     "failed_for_nothing",
 ];
-/// Attempts of a run, of which one has to keep all time limits.
+/// Maximum attempts of a run; one has to meet all time limits.
 const ATTEMPTS: u32 = 3;
 
 /// Runs the bank workload until each of these faults has happened once. Returns the result with its folder.

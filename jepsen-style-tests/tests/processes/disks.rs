@@ -19,8 +19,8 @@ use crate::{LAYOUT, TIMEOUT};
 /// Serialises these tests. A test of another module may run at the same time, because both mostly wait.
 static ALONE: Mutex<()> = Mutex::const_new(());
 
-/// How long a fault without an effect is repeated. One attempt with a failed sync may take three minutes.
-const REPEATED: Duration = Duration::from_secs(600);
+/// How long a fault without an effect is retried. One attempt with a failed sync may take three minutes.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Injects these faults under load, and returns their evidence. Runs in the clients' namespace.
 async fn inject(mut cluster: Cluster, folder: &Path, names: &[&str], seed: u64) -> Vec<InjectedFault> {
@@ -36,7 +36,7 @@ async fn inject(mut cluster: Cluster, folder: &Path, names: &[&str], seed: u64) 
             continue;
         }
         let may_pass_unnoticed = fault.may_pass_unnoticed() || *name == "fsync-error";
-        let deadline = Instant::now() + REPEATED;
+        let deadline = Instant::now() + RETRY_TIMEOUT;
         let (what, evidence) = loop {
             let what = fault.begin(&mut cluster, &mut random).await.unwrap();
             tokio::time::sleep(fault.lasts(&mut random)).await;
@@ -114,12 +114,12 @@ fn inject_all(names: &'static [&'static str], judges: &[&str], seed: u64) {
     let injecting = runtime.spawn(async move { inject(cluster, &path, names, seed).await });
     let injected = runtime.block_on(injecting).unwrap();
     runtime.shutdown_background();
-    left_nothing(folder.path());
+    assert_cleaned_up(folder.path());
     judge(&injected, judges);
 }
 
 /// Checks that no mount, copy or strace log is left.
-fn left_nothing(folder: &Path) {
+fn assert_cleaned_up(folder: &Path) {
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap();
     assert!(!mounts.contains(folder.to_str().unwrap()), "{mounts}");
     for entry in fs::read_dir(folder).unwrap() {
@@ -149,7 +149,7 @@ fn judge(injected: &[InjectedFault], judges: &[&str]) {
 }
 
 #[test]
-fn power_losses_are_survived() {
+fn the_cluster_survives_power_loss() {
     inject_all(&["power-loss", "power-loss-all"], &[], 1);
 }
 
@@ -171,7 +171,7 @@ fn damage_is_refused_or_harmless() {
 }
 
 #[test]
-fn old_and_empty_folders_are_refused() {
+fn stale_and_wiped_folders_are_refused() {
     let names = &[
         "old-copy-participant",
         "old-copy-coordinator",

@@ -1,5 +1,5 @@
 //! Faults of processes, limits, clocks, membership and disks on a real cluster. Each has to take effect, report evidence, and leave a
-//! healthy cluster. One without an effect has to report that.
+//! healthy cluster. A fault without an effect has to report no evidence.
 //!
 //! An unsupported fault is printed, because a skipped test looks like a pass.
 
@@ -82,7 +82,7 @@ async fn inject_all(names: &[&str], seed: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn kills_and_restarts_happen() {
+async fn kills_and_restarts_take_effect() {
     let names = [
         "kill-leader",
         "kill-follower",
@@ -96,7 +96,7 @@ async fn kills_and_restarts_happen() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pauses_happen() {
+async fn pauses_take_effect() {
     let names = [
         "pause-leader",
         "pause-leader-long",
@@ -109,7 +109,7 @@ async fn pauses_happen() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn limits_and_clocks_happen() {
+async fn limit_and_clock_faults_take_effect() {
     let names = [
         "file-descriptors",
         "clock-jump",
@@ -136,7 +136,7 @@ fn deposit() -> Call {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn memory_runs_out() {
+async fn the_memory_fault_takes_effect() {
     let _alone = ALONE.lock().await;
     let folder = tempfile::tempdir().unwrap();
     let mut cluster = cluster(folder.path()).await;
