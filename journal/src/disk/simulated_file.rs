@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_seed_crashes_the_same_way() {
+    fn a_crash_is_deterministic_for_a_seed() {
         for seed in 0..100 {
             let (mut one, mut other) = (written(), written());
             one.crash(&mut SplitMix64::new(seed));

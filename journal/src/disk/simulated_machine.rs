@@ -5,7 +5,7 @@ use std::io;
 
 use crate::disk::simulated_file::{SimulatedFile, SplitMix64};
 
-/// The fate of a file's unsynced bytes when its sync fails.
+/// What happens to a file's unsynced bytes when its sync fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lose {
     /// They stay unsynced, and a later sync makes them durable.

@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_decodes_as_it_was_encoded() {
+    fn a_frame_round_trips() {
         let bytes = encoded(Content::Truncation {
             after: Sequence::new(5),
             payload: b"vote",
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_of_header_and_body_is_noticed() {
+    fn every_bit_flip_in_header_and_body_is_detected() {
         let bytes = encoded(Content::Record { payload: b"eight by" });
         for bit in 0..bytes.len() * 8 {
             let mut damaged = bytes.clone();

@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_flipped_bit_of_a_header_is_noticed() {
+    fn every_bit_flip_in_a_header_is_detected() {
         let header = encode_header(5, HEADER_BYTES);
         assert_eq!(check_header(&header, 5, HEADER_BYTES), Ok(()));
         for bit in 0..header.len() * 8 {

@@ -17,7 +17,7 @@ use crate::options::Options;
 use crate::recovery::replay_hint::ReplayHint;
 use crate::recovery::segment_reader::{SegmentReader, read_segment};
 
-/// Bytes that one call reads. Reading a whole segment at once would delay the journal's forced writes.
+/// Bytes that one call reads. Reading a whole segment in one call would delay the journal's forced writes.
 const CHUNK_BYTES: usize = 1024 * 1024;
 
 /// The segments that [`Journal::open_as_known`] left unread, to be verified with [`check_next`](Self::check_next).
@@ -202,7 +202,7 @@ mod tests {
     use crate::{Disk as _, Sequence, SimulatedDisk, Step};
 
     #[test]
-    fn a_released_landmark_is_noticed_before_any_segment_is_read() {
+    fn a_released_landmark_is_detected_before_any_segment_is_read() {
         let options = Options {
             segment_bytes: 4096,
             max_record_bytes: 2048,

@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn the_writer_is_woken_once_and_only_for_what_it_waits_for() {
+    fn the_writer_gets_no_duplicate_or_spurious_wake_up() {
         let mut state = state();
         append(&mut state, Priority::Urgent);
         assert!(!state.wake(), "a running writer needs no wake-up");

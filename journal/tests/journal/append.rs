@@ -32,7 +32,7 @@ fn records_are_replayed_in_order_after_reopening() {
 }
 
 #[test]
-fn appends_that_wait_together_share_one_sync() {
+fn queued_appends_share_one_sync() {
     let disk = SimulatedDisk::new();
     let mut driver = Driver::open(&disk);
     let before = disk.syncs();
@@ -207,7 +207,7 @@ fn a_closed_journal_refuses_appends_and_writes_its_queue() {
 }
 
 #[test]
-fn dropping_the_last_handle_closes() {
+fn dropping_the_last_handle_closes_the_journal() {
     let disk = SimulatedDisk::new();
     let Driver {
         journal, mut writer, ..

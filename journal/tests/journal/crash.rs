@@ -7,7 +7,7 @@ use unanimo_journal::{Lose, OpenError, SimulatedDisk, Step};
 /// The workload between two power losses. Deterministic, so that operations have the same counts in every run.
 fn run_workload(disk: &SimulatedDisk, oracle: &mut Oracle) -> Result<(), OpenError> {
     let mut driver = Driver::try_open(disk, small())?;
-    oracle.check(&driver, "begin of the workload");
+    oracle.check(&driver, "start of the workload");
     for round in 0..20_u64 {
         let payload = |size: u64| format!("{:x>size$}", oracle.next(), size = size as usize).into_bytes();
         let (short, long) = (payload(20 + round * 3), payload(250 + round % 10 * 97));
@@ -194,7 +194,7 @@ fn a_failed_sync_acknowledges_no_lost_record_even_if_it_drops_the_data() {
 }
 
 #[test]
-fn a_recovery_repeats_what_an_earlier_one_failed_to_sync() {
+fn recovery_redoes_the_writes_of_a_failed_recovery() {
     for_each_power_loss(|operation, disk, oracle| {
         for nth in 1..=3 {
             let (disk, mut oracle) = (disk.fork(), oracle.clone());
@@ -239,7 +239,7 @@ fn a_failed_write_acknowledges_no_lost_record() {
 /// The first recovery zeroes a torn record, but the sync fails, and the zeros are only in the page cache. The record must not reappear
 /// after records that are acknowledged later.
 #[test]
-fn a_torn_record_stays_away_even_if_the_sync_of_its_zeros_failed() {
+fn a_torn_record_does_not_reappear_if_the_sync_of_its_zeros_failed() {
     let mut tried = 0;
     for seed in 0..600 {
         let disk = SimulatedDisk::new();
@@ -272,5 +272,5 @@ fn a_torn_record_stays_away_even_if_the_sync_of_its_zeros_failed() {
         assert_eq!(replayed.len(), 2, "seed {seed}");
         tried += 1;
     }
-    assert!(tried > 10, "only {tried} crashes left the second record alone");
+    assert!(tried > 10, "only {tried} crashes kept only the second record");
 }

@@ -38,7 +38,7 @@ fn running() -> (Driver, Image) {
     assert_eq!(
         disk.list().unwrap().len(),
         3,
-        "two segments in use, one being prepared: {:?}",
+        "two segments in use, one preallocated: {:?}",
         disk.list()
     );
     (driver, Image { disk, records })
@@ -90,27 +90,27 @@ fn protected_bytes(disk: &SimulatedDisk, file: &str) -> Vec<bool> {
         .iter()
         .find(|segment| segment.file == file)
         .unwrap();
-    let mut precious = vec![false; segment.length as usize];
-    precious[..64].fill(true);
+    let mut protected = vec![false; segment.length as usize];
+    protected[..64].fill(true);
     for frame in segment
         .frames
         .iter()
         .filter(|frame| frame.kind != Some(FrameKind::Seal))
     {
         let body = frame.length + frame.position.map_or(0, |_| 8);
-        precious[frame.offset as usize..(frame.offset + 32 + body) as usize].fill(true);
+        protected[frame.offset as usize..(frame.offset + 32 + body) as usize].fill(true);
     }
-    precious
+    protected
 }
 
 #[test]
 fn every_flipped_bit_is_refused_or_harmless() {
     for image in images() {
         for file in image.disk.list().unwrap() {
-            let precious = protected_bytes(&image.disk, &file);
-            for (offset, precious) in precious.into_iter().enumerate() {
+            let protected = protected_bytes(&image.disk, &file);
+            for (offset, protected) in protected.into_iter().enumerate() {
                 // Elsewhere one bit of each byte is enough.
-                let bits = if precious {
+                let bits = if protected {
                     0..8
                 } else {
                     offset as u8 % 8..offset as u8 % 8 + 1
@@ -121,7 +121,7 @@ fn every_flipped_bit_is_refused_or_harmless() {
                     let context = format!("{file}: bit {bit} of byte {offset}");
                     assert_eq!(
                         opens_whole(&disk, &image.records, &context),
-                        !precious,
+                        !protected,
                         "{context}"
                     );
                 }
@@ -147,7 +147,7 @@ fn every_truncated_file_is_refused() {
 }
 
 #[test]
-fn every_missing_segment_is_noticed_but_an_unused_last_one() {
+fn a_missing_segment_is_detected_unless_last_and_unused() {
     for image in images() {
         let files = image.disk.list().unwrap();
         for (position, file) in files.iter().enumerate() {
@@ -160,7 +160,7 @@ fn every_missing_segment_is_noticed_but_an_unused_last_one() {
 }
 
 #[test]
-fn a_missing_newest_segment_is_noticed_by_the_seal_before_it() {
+fn the_previous_seal_reveals_a_missing_newest_segment() {
     for image in images() {
         let files = image.disk.list().unwrap();
         let disk = image.disk.fork();
@@ -176,8 +176,8 @@ fn a_missing_newest_segment_is_noticed_by_the_seal_before_it() {
 fn every_zeroed_sector_before_the_last_is_refused() {
     let [image, _] = images();
     for file in image.disk.list().unwrap() {
-        let precious = protected_bytes(&image.disk, &file);
-        let until = precious.iter().rposition(|precious| *precious).unwrap_or(0);
+        let protected = protected_bytes(&image.disk, &file);
+        let until = protected.iter().rposition(|protected| *protected).unwrap_or(0);
         for sector in 0..until / 512 {
             let mut bytes = image.disk.contents(&file).unwrap();
             bytes[sector * 512..][..512].fill(0);
@@ -190,7 +190,7 @@ fn every_zeroed_sector_before_the_last_is_refused() {
 }
 
 #[test]
-fn a_segment_in_the_place_of_another_is_refused() {
+fn a_misplaced_segment_is_refused() {
     let [image, _] = images();
     let files = image.disk.list().unwrap();
     for (from, to) in [(0, 1), (1, 0), (2, 1), (2, 0), (0, 2)] {
@@ -257,7 +257,7 @@ fn unfinished_segments_are_removed() {
 }
 
 #[test]
-fn the_refusal_says_what_an_operator_has_to_know() {
+fn the_damage_error_names_location_and_remedy() {
     let disk = SimulatedDisk::new();
     let mut driver = Driver::open(&disk);
     for text in ["one", "two", "three"] {
@@ -277,7 +277,7 @@ fn the_refusal_says_what_an_operator_has_to_know() {
 }
 
 #[test]
-fn a_refusal_leaves_the_disk_as_it_was() {
+fn a_refusal_leaves_the_disk_unchanged() {
     let [image, _] = images();
     image.disk.flip_bit(&image.disk.list().unwrap()[0], 100, 0);
     let before = image.disk.operations();
@@ -286,7 +286,7 @@ fn a_refusal_leaves_the_disk_as_it_was() {
 }
 
 #[test]
-fn the_seal_of_a_closed_journal_is_on_the_disk() {
+fn the_seal_of_a_closed_journal_is_durable() {
     let disk = SimulatedDisk::new();
     let mut driver = Driver::open(&disk);
     driver.append("one");
@@ -299,7 +299,7 @@ fn the_seal_of_a_closed_journal_is_on_the_disk() {
 }
 
 #[test]
-fn a_record_of_another_history_is_refused_though_it_fits() {
+fn a_foreign_record_is_refused_despite_a_valid_checksum() {
     let history = |first: &str, second: &str| {
         let disk = SimulatedDisk::new();
         let mut driver = Driver::open(&disk);
@@ -342,7 +342,7 @@ fn a_later_group_proves_an_earlier_one_durable() {
 }
 
 #[test]
-fn damage_to_the_very_last_group_before_its_seal_cannot_be_told_from_a_torn_tail() {
+fn damage_to_an_unsealed_last_group_looks_like_a_torn_tail() {
     // The only undetected loss. It requires both a power loss and damage to the last group.
     let disk = unsealed();
     disk.flip_bit(FIRST_SEGMENT, 136 + 32, 0);
@@ -350,7 +350,7 @@ fn damage_to_the_very_last_group_before_its_seal_cannot_be_told_from_a_torn_tail
 }
 
 #[test]
-fn recovery_seals_the_records_so_that_later_damage_is_noticed() {
+fn recovery_seals_the_records_so_that_later_damage_is_detected() {
     let disk = unsealed();
     assert_eq!(open(&disk, small()).unwrap().2.len(), 2);
     disk.crash_losing_everything();
@@ -362,7 +362,7 @@ fn recovery_seals_the_records_so_that_later_damage_is_noticed() {
 }
 
 #[test]
-fn a_torn_tail_is_zeroed_before_anything_follows() {
+fn a_torn_tail_is_zeroed_before_the_next_append() {
     let disk = unsealed();
     // A remnant of a torn group: a valid frame that would continue the journal if the record before it was appended again.
     let mut driver = Driver::open(&disk);

@@ -13,7 +13,7 @@ fn at(number: u64) -> Sequence {
 }
 
 #[test]
-fn reading_a_damaged_record_says_so() {
+fn reading_a_damaged_record_fails() {
     let disk = SimulatedDisk::new();
     let mut driver = Driver::open(&disk);
     driver.append("precious");
@@ -65,8 +65,8 @@ fn a_failed_sync_is_final() {
     let mut driver = Driver::open(&disk);
     driver.append("one");
     driver.settle();
-    let heard = Arc::new(Mutex::new(Vec::new()));
-    let hook = Arc::clone(&heard);
+    let failures = Arc::new(Mutex::new(Vec::new()));
+    let hook = Arc::clone(&failures);
     driver
         .journal
         .on_failure(move |failed| hook.lock().unwrap().push(failed));
@@ -89,7 +89,7 @@ fn a_failed_sync_is_final() {
     );
     assert_eq!(failed.raw_os_error(), Some(SimulatedDisk::EIO));
     assert!(failed.to_string().contains("test journal"), "{failed}");
-    assert_eq!(heard.lock().unwrap().len(), 1);
+    assert_eq!(failures.lock().unwrap().len(), 1);
     assert_eq!(driver.writer.step(), Step::Failed);
     assert_eq!(
         disk.operations(),
@@ -97,15 +97,15 @@ fn a_failed_sync_is_final() {
         "disk operation retried after a failure"
     );
 
-    let late = Arc::clone(&heard);
+    let late = Arc::clone(&failures);
     driver
         .journal
         .on_failure(move |failed| late.lock().unwrap().push(failed));
-    assert_eq!(heard.lock().unwrap().len(), 2, "a late hook runs immediately");
+    assert_eq!(failures.lock().unwrap().len(), 2, "a late hook runs immediately");
 }
 
 #[test]
-fn a_full_disk_is_reported_as_such() {
+fn enospc_is_reported_as_storage_full() {
     let disk = SimulatedDisk::new();
     let mut driver = Driver::open(&disk);
     disk.fail_nth_write(1, SimulatedDisk::ENOSPC);
@@ -121,7 +121,7 @@ fn a_full_disk_is_reported_as_such() {
 }
 
 #[test]
-fn a_writer_that_is_dropped_fails_the_journal() {
+fn dropping_the_writer_fails_the_journal() {
     let Driver { journal, writer, .. } = Driver::open(&SimulatedDisk::new());
     let (_, durable) = journal.append_durable("lost").unwrap();
     drop(writer);
@@ -150,7 +150,7 @@ fn the_owner_may_refuse_a_record_at_replay() {
 }
 
 #[test]
-fn options_that_contradict_themselves_are_refused() {
+fn invalid_options_are_refused() {
     for wrong in [
         Options {
             segment_bytes: 4088,

@@ -75,7 +75,7 @@ fn a_journal_without_a_seal_is_open_or_torn() {
 }
 
 #[test]
-fn damage_is_named_with_its_proof() {
+fn damage_is_reported_with_its_proof() {
     let (disk, _driver) = used();
     disk.flip_bit(FIRST_SEGMENT, 96 + 32, 0);
     let text = render(&disk);
@@ -91,7 +91,7 @@ fn damage_is_named_with_its_proof() {
 }
 
 #[test]
-fn every_reason_that_keeps_a_journal_from_opening_is_listed() {
+fn every_problem_that_prevents_opening_is_listed() {
     let disk = SimulatedDisk::new();
     let mut driver = Driver::open(&disk);
     for _ in 0..12 {

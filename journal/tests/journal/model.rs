@@ -140,16 +140,16 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_journal_is_a_vector(options in options(), actions in prop::collection::vec(action(), 1..120)) {
+    fn a_journal_matches_its_model(options in options(), actions in prop::collection::vec(action(), 1..120)) {
         let mut run = Run::new(options);
         for action in &actions {
             run.act(action);
         }
-        run.oracle.check_reads(&run.driver, "in the end");
+        run.oracle.check_reads(&run.driver, "after the last action");
         run.disk.crash(7);
-        run.reopen("after the end");
+        run.reopen("after the final crash");
         run.driver.settle();
         run.disk.crash_losing_everything();
-        run.reopen("after that");
+        run.reopen("after losing all unsynced data");
     }
 }

@@ -31,7 +31,7 @@ fn replayed_with(disk: Arc<dyn Disk>, options: Options) -> BTreeMap<Sequence, Ve
     let opened = Journal::open(disk, options, &mut |sequence, payload| {
         assert!(
             records.last_key_value().is_none_or(|(last, _)| *last < sequence),
-            "in order"
+            "records replayed out of order"
         );
         records.insert(sequence, payload.to_vec());
         Ok(())
@@ -52,7 +52,7 @@ fn append(journal: &Journal, payload: String) -> Sequence {
 }
 
 #[test]
-fn a_lingering_record_becomes_durable_without_others() {
+fn a_lone_record_is_durable_after_the_linger() {
     let directory = TempDir::new().unwrap();
     let disk = Arc::new(RealDisk::open(directory.path()).unwrap());
     let (journal, writer) = Journal::open(disk.clone(), options(), &mut ignore).unwrap();
@@ -206,7 +206,7 @@ fn a_long_journal_that_is_only_replayed_holds_few_files_open() {
 }
 
 #[test]
-fn a_journal_whose_last_handle_is_dropped_ends_its_threads() {
+fn dropping_the_last_handle_ends_the_threads() {
     let directory = TempDir::new().unwrap();
     let disk = Arc::new(RealDisk::open(directory.path()).unwrap());
     let (journal, writer) = Journal::open(disk.clone(), options(), &mut ignore).unwrap();
@@ -240,7 +240,7 @@ fn a_directory_is_locked_by_one_disk_at_a_time() {
 }
 
 #[test]
-fn a_real_disk_keeps_the_promises_of_the_trait() {
+fn a_real_disk_meets_the_trait_contract() {
     let directory = TempDir::new().unwrap();
     let disk = RealDisk::open(directory.path()).unwrap();
     let file = disk.create("one").unwrap();

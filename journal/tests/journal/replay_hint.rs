@@ -32,12 +32,12 @@ impl Hint {
     }
 
     fn open(&self, disk: &SimulatedDisk) -> Result<(Journal, Writer, Records), OpenError> {
-        let (journal, writer, _, replayed) = self.open_and_leave(disk)?;
+        let (journal, writer, _, replayed) = self.open_deferred(disk)?;
         Ok((journal, writer, replayed))
     }
 
     /// As `open`, but leaves the deferred verification to the caller.
-    fn open_and_leave(
+    fn open_deferred(
         &self,
         disk: &SimulatedDisk,
     ) -> Result<(Journal, Writer, DeferredCheck, Records), OpenError> {
@@ -179,7 +179,7 @@ fn compare(disk: &SimulatedDisk, hint: &Hint, context: &str) -> bool {
 }
 
 #[test]
-fn after_a_power_loss_at_any_operation_all_unknown_records_are_replayed() {
+fn after_a_power_loss_at_any_operation_all_wanted_records_are_replayed() {
     let (used, mut owner) = (SimulatedDisk::new(), Owner::default());
     run_workload(&used, &mut owner).unwrap();
     let whole = used.fork();
@@ -243,7 +243,7 @@ fn segment_of(disk: &SimulatedDisk, sequence: Sequence) -> usize {
 }
 
 #[test]
-fn damage_is_refused_where_records_are_wanted_and_left_to_the_deferred_check_elsewhere() {
+fn damage_is_refused_in_read_segments_and_deferred_in_skipped_ones() {
     let (disk, hint, records) = long();
     let wanted: Records = records
         .into_iter()
@@ -273,7 +273,10 @@ fn damage_is_refused_where_records_are_wanted_and_left_to_the_deferred_check_els
             match hint.open(&disk) {
                 Ok((.., replayed)) => {
                     assert!(replayed == wanted, "{context}");
-                    assert!(is_whole || !(is_read || is_first), "{context}: overlooked");
+                    assert!(
+                        is_whole || !(is_read || is_first),
+                        "{context}: damage not detected"
+                    );
                     overlooked += usize::from(!is_whole);
                 }
                 Err(error) => {
@@ -305,7 +308,7 @@ fn damage_is_refused_where_records_are_wanted_and_left_to_the_deferred_check_els
 }
 
 #[test]
-fn the_seal_of_the_segment_before_proves_unknown_records_durable() {
+fn the_previous_segments_seal_proves_wanted_records_durable() {
     let disk = SimulatedDisk::new();
     let mut driver = Driver::open_with(&disk, replayed_only());
     for size in [1900, 1950, 100, 100] {
@@ -345,10 +348,10 @@ fn a_hint_of_another_journal_is_refused_and_nothing_is_changed() {
 }
 
 #[test]
-fn the_deferred_check_finds_every_damage() {
+fn the_deferred_check_finds_damaged_records() {
     let (disk, hint, _) = long();
     let check = |disk: &SimulatedDisk| {
-        let (journal, _writer, mut unread, _) = hint.open_and_leave(disk).unwrap();
+        let (journal, _writer, mut unread, _) = hint.open_deferred(disk).unwrap();
         let mut checked = 0;
         while unread.check_next(&journal)? {
             checked += 1;
@@ -384,7 +387,7 @@ fn the_deferred_check_finds_every_damage() {
 #[test]
 fn the_deferred_check_skips_released_segments() {
     let (disk, hint, _) = long();
-    let (journal, mut writer, mut unread, _) = hint.open_and_leave(&disk).unwrap();
+    let (journal, mut writer, mut unread, _) = hint.open_deferred(&disk).unwrap();
     let before = disk.list().unwrap().len();
     journal.release_before(hint.from);
     while writer.step() != Step::Idle {}
@@ -419,21 +422,21 @@ fn a_large_segment_is_checked_in_chunks_until_it_is_released() {
         let disk = Arc::new(disk.fork());
         Journal::open_as_known(disk, options.clone(), Some(&known), &mut |_, _| Ok(())).unwrap()
     };
-    let pieces = |journal: &Journal, unread: &mut DeferredCheck| {
+    let chunks = |journal: &Journal, unread: &mut DeferredCheck| {
         let checks = std::iter::from_fn(|| unread.check_next(journal).unwrap().then_some(()));
         checks.count()
     };
     let (journal, _writer, mut unread) = open();
     let files = disk.list().unwrap().len();
-    let all = pieces(&journal, &mut unread);
+    let all = chunks(&journal, &mut unread);
     assert!(
         all >= 9 && all % 3 == 0 && all <= 3 * files,
-        "{all} pieces of {files} files"
+        "{all} chunks of {files} files"
     );
 
     let (journal, mut writer, mut unread) = open();
     assert!(unread.check_next(&journal).unwrap());
     journal.release_before(landmark);
     while writer.step() != Step::Idle {}
-    assert_eq!(pieces(&journal, &mut unread), 0);
+    assert_eq!(chunks(&journal, &mut unread), 0);
 }

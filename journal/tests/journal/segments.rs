@@ -34,7 +34,7 @@ fn truncated_records_are_gone_before_and_after_reopening() {
 }
 
 #[test]
-fn released_segments_are_removed_and_stay_away() {
+fn released_segments_are_removed_permanently() {
     let disk = SimulatedDisk::new();
     let mut driver = Driver::open(&disk);
     for number in 1..=40 {
@@ -77,7 +77,7 @@ fn a_release_inside_a_segment_removes_nothing_and_writes_nothing() {
 }
 
 #[test]
-fn the_segment_that_records_a_release_is_not_removed_by_it() {
+fn a_release_keeps_the_segment_with_its_own_frame() {
     let disk = SimulatedDisk::new();
     let mut driver = Driver::open(&disk);
     for size in [2000, 1000, 2000, 1700] {
@@ -107,7 +107,7 @@ fn the_segment_that_records_a_release_is_not_removed_by_it() {
 }
 
 #[test]
-fn everything_may_be_released_and_positions_still_rise() {
+fn positions_continue_after_all_records_are_released() {
     let disk = SimulatedDisk::new();
     let mut driver = Driver::open(&disk);
     for _ in 0..30 {
@@ -122,7 +122,7 @@ fn everything_may_be_released_and_positions_still_rise() {
 }
 
 #[test]
-fn the_next_segment_is_prepared_before_it_is_needed() {
+fn the_next_segment_is_preallocated() {
     let disk = SimulatedDisk::new();
     let mut driver = Driver::open(&disk);
     driver.append(&"x".repeat(1000));
@@ -130,7 +130,7 @@ fn the_next_segment_is_prepared_before_it_is_needed() {
     assert_eq!(
         disk.contents(crate::driver::SECOND_SEGMENT),
         None,
-        "not before the first is half full"
+        "preallocated before the first segment was half full"
     );
     driver.append(&"x".repeat(1000));
     driver.settle();

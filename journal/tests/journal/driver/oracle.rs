@@ -77,12 +77,12 @@ impl Oracle {
         let acknowledged = driver.acknowledged();
         assert!(
             acknowledged.is_sorted(),
-            "answers come in order: {acknowledged:?}"
+            "acknowledgements out of order: {acknowledged:?}"
         );
         let durable = driver.journal.durable();
         assert!(
             acknowledged.last().is_none_or(|last| *last <= durable),
-            "acknowledged, not durable"
+            "record acknowledged before it was durable"
         );
         self.promised = self.promised.max(durable.get());
     }
