@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_killed_child_starts_again_and_appends_to_its_log() {
+    fn a_restarted_child_appends_to_its_log() {
         let folder = tempfile::tempdir().unwrap();
         // `cat` waits for the end of its input.
         let mut child = shell(folder.path(), "echo started${LIFE}; cat");
@@ -262,7 +262,7 @@ mod tests {
         assert_eq!(
             killed.kill_running().unwrap(),
             None,
-            "as if we had sent the signal"
+            "an external SIGKILL counts as a kill"
         );
         assert_eq!(killed.exit_status().unwrap(), None);
 

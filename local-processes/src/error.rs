@@ -9,7 +9,7 @@ use thiserror::Error;
 
 use crate::NoFreePorts;
 
-/// A failure of the processes.
+/// An error in setting up or controlling the child processes.
 #[derive(Debug, Error)]
 pub enum ProcessError {
     /// No free ports were found.
@@ -44,9 +44,9 @@ pub enum ProcessError {
     /// A deadline passed.
     #[error("timed out after {within:?}: {what}")]
     TimedOut {
-        /// The missing condition.
+        /// The condition that was not met.
         what: String,
-        /// How long the wait lasted before it was given up.
+        /// The timeout that expired.
         within: Duration,
     },
 }

@@ -67,7 +67,11 @@ impl PortBlock {
 
     /// A port, by its index from 0.
     pub fn port(&self, place: u16) -> u16 {
-        assert!(place < Self::PORTS, "a block has {} ports to give", Self::PORTS);
+        assert!(
+            place < Self::PORTS,
+            "a block has only {} usable ports",
+            Self::PORTS
+        );
         self.first + 1 + place
     }
 

@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_process_that_is_terminated_exits_and_can_be_started_again() {
+    async fn a_terminated_process_exits_and_can_be_restarted() {
         let folder = tempfile::tempdir().unwrap();
         let mut processes = processes(folder.path(), &[("one", "exec sleep 600")]);
         processes.terminate("one").unwrap();
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_process_that_is_stopped_has_to_exit_with_success() {
+    async fn stop_requires_a_successful_exit() {
         let folder = tempfile::tempdir().unwrap();
         let graceful = "trap 'exit 0' TERM; echo ready; while :; do sleep 0.01; done";
         let mut processes = processes(
