@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_list_has_everything_with_reasons_for_missing_support() {
+    fn the_list_is_complete_and_marks_unsupported_faults() {
         let list = list();
         for fault in nemesis::all().into_iter().chain(nemesis::of_databases()) {
             let line = list

@@ -55,8 +55,8 @@ enum Command {
     Messages(messages::Arguments),
     /// List workloads and faults, and what this machine supports.
     List,
-    /// Mutation testing: plant bugs, one at a time, and show which checkers or tests find them. Needs a build with `--features mutants`, except
-    /// with `--by simulate`.
+    /// Mutation testing: plant bugs, one at a time, and show which checkers or tests find them. Needs a build with `--features mutants`,
+    /// except with `--by simulate`.
     Mutants(MutantsArguments),
     /// Run the protocol simulator: see docs/testing.md.
     Simulate(Simulation),
@@ -107,7 +107,7 @@ struct RunArguments {
     #[arg(long, default_value = "bank")]
     workload: String,
     #[command(flatten)]
-    choice: Choice,
+    choice: CommonArguments,
     /// The seed of all random choices.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -122,7 +122,7 @@ struct SoakArguments {
     #[arg(long, default_value = "all", value_delimiter = ',')]
     workload: Vec<String>,
     #[command(flatten)]
-    choice: Choice,
+    choice: CommonArguments,
     /// The seed of the first round of workloads; each further round uses the next one.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -143,7 +143,7 @@ struct Simulation {
 
 /// Options of every run.
 #[derive(Debug, Args)]
-struct Choice {
+struct CommonArguments {
     /// The faults, separated by commas. `none` for none; `all` for a random choice of all, as many as fit into the time. An
     /// unsupported fault is reported, and fails the run.
     #[arg(long, default_value = "all", value_delimiter = ',')]
@@ -319,7 +319,7 @@ fn named(mut faults: Vec<Box<dyn Fault>>, asked: &[String]) -> Result<Vec<Box<dy
     for name in asked.iter().filter(|name| *name != "none") {
         if !faults.iter().any(|fault| fault.name() == name) {
             let error = format!(
-                "there is no fault {name:?} in such a run; `list` names all, and `database-…` need --databases"
+                "fault {name:?} is unknown or does not apply to this run; `list` shows all faults, and `database-…` need --databases"
             );
             return Err(error.into());
         }
@@ -427,7 +427,7 @@ fn exit_code(verdict: Option<Verdict>) -> ExitCode {
     }
 }
 
-impl Choice {
+impl CommonArguments {
     fn folder(&self) -> Result<PathBuf, AnyError> {
         Ok(match &self.folder {
             Some(folder) => folder.clone(),
@@ -441,7 +441,7 @@ impl Choice {
         let mut places = all.into_iter().enumerate();
         let (place, workload) = places
             .find(|(_, known)| known.name() == workload)
-            .ok_or_else(|| format!("there is no workload {workload:?}"))?;
+            .ok_or_else(|| format!("unknown workload {workload:?}"))?;
         let seeded = Seed(seed);
         if self.databases.len() as u64 > PARTICIPANTS {
             return Err(format!("there are only {PARTICIPANTS} participants for --databases").into());

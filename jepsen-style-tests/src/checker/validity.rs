@@ -130,7 +130,7 @@ mod tests {
     use crate::checker::synthetic_run::{SyntheticRun, tx};
 
     #[test]
-    fn prepares_of_all_members_before_the_commit_are_right() {
+    fn prepares_of_all_members_before_the_commit_are_valid() {
         let findings = SyntheticRun::with_transfers().assert(&Validity, &[]);
         assert_eq!(findings.counted["promises"], 12);
     }

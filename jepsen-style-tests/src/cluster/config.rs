@@ -31,7 +31,7 @@ impl Settings {
 
 /// The configuration of a node that forms a new cluster or joins one.
 ///
-/// Snapshots are frequent and the log behind them is short, so that every run has some: faults can damage them, and a node that
+/// Snapshots are frequent and few log entries are kept, so that in every run faults can damage a snapshot, and a node that
 /// was down needs one.
 pub(super) fn coordinator_config<'a>(
     node: u64,

@@ -47,7 +47,7 @@ pub struct Connections {
     certified: Option<Arc<BTreeMap<Caller, TlsConnector>>>,
 }
 
-/// The harness has no certificates.
+/// The harness cannot create or load its certificates.
 #[derive(Debug, Error)]
 pub enum ConnectionsError {
     /// The certificates cannot be created.

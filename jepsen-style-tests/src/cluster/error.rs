@@ -54,7 +54,7 @@ pub enum ClusterError {
     Late {
         /// What was awaited.
         what: String,
-        /// How long the wait lasted before it was given up.
+        /// The timeout that expired.
         within: Duration,
     },
 }

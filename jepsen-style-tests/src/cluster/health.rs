@@ -84,13 +84,13 @@ impl Cluster {
         for (node, answer) in &answers {
             let follows = answer.leader == *leader && matches!(answer.role(), Role::Leader | Role::Follower);
             if !follows || answer.applied_index < had {
-                return Some(format!("{} has yet to catch up", Member::Coordinator(*node)));
+                return Some(format!("{} has not caught up", Member::Coordinator(*node)));
             }
         }
         let participants = 1..=self.layout().participants;
         let asked = participants.map(|number| async move {
             (!self.is_registered(number).await)
-                .then(|| format!("{} has yet to register", Member::Participant(number)))
+                .then(|| format!("{} is not registered", Member::Participant(number)))
         });
         futures::future::join_all(asked)
             .await

@@ -160,7 +160,7 @@ impl Cluster {
         {
             if Instant::now() >= deadline {
                 return Err(ClusterError::Late {
-                    what: format!("{} that waits to be added", Member::Coordinator(node)),
+                    what: format!("the start of the new node {}", Member::Coordinator(node)),
                     within,
                 });
             }

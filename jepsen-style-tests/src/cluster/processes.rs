@@ -281,7 +281,7 @@ impl Cluster {
         Ok(self.processes.kill(member)?)
     }
 
-    /// Sends SIGKILL to all of them and then waits for their exits. Fails if one had exited unexpectedly.
+    /// Sends SIGKILL to these processes and then waits for their exits. Fails if one had exited unexpectedly.
     pub fn kill_together(&mut self, members: &[Member]) -> Result<(), ClusterError> {
         Ok(self.processes.kill_together(members)?)
     }

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn promises_ends_and_their_order_are_read() {
+    fn prepares_and_outcomes_are_read_in_order() {
         let found = found(&[
             started(1),
             prepared(1),
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_promise_that_two_processes_have_noted_counts_once() {
+    fn a_prepare_recorded_by_two_processes_counts_once() {
         let mut found = ParticipantEvidence::default();
         let records = vec![prepared(1), committed(1), prepared(1), committed(1)];
         take_noted(records, &mut found);

@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn panics_and_alarms_are_found_whatever_else_is_in_the_log() {
+    fn panics_and_alarms_are_found_despite_invalid_utf8() {
         let folder = tempfile::tempdir().unwrap();
         let log = folder.path().join("p1.log");
         let text = b"serving\n\xff\xfe\nthread 'main' panicked at src/x.rs:1:2:\nno\n\

@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_vote_in_a_term_and_a_vote_that_falls_are_found() {
+    fn a_double_vote_and_a_term_regression_are_found() {
         let granted = |term, node| {
             Record::Vote(Vote {
                 term,
@@ -322,7 +322,7 @@ mod tests {
         assert_eq!(
             log_cut.found.uncovered,
             Vec::<String>::new(),
-            "the cut carries the vote"
+            "the truncation record carries the vote"
         );
         let purge = Record::Purge(Purge {
             vote: Some(Vote {

@@ -1,7 +1,7 @@
 //! The operations of clients and their answers: the only source for the outcomes that clients received.
 //!
 //! Each operation has one line for its invocation and one for its completion. `ok`: it took effect, with this answer. `fail`:
-//! it had no effect and never will. `info`: the outcome is unknown, as it is without a completion. Times are from the harness's
+//! it had no effect and never will. `info`: the outcome is unknown, as for an operation without a completion. Times are from the harness's
 //! monotonic clock, so an operation that completed before another was invoked precedes it.
 
 mod event;

@@ -37,7 +37,7 @@ pub struct PendingCall {
 /// A whole history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
-    /// Its lines, in their order.
+    /// The events, in order.
     pub events: Vec<Event>,
 }
 
@@ -169,7 +169,7 @@ impl Recorder {
 }
 
 impl PendingCall {
-    /// What was invoked and awaits its completion.
+    /// The invoked operation.
     pub fn call(&self) -> &Call {
         &self.call
     }

@@ -22,7 +22,7 @@ pub struct Arguments {
     /// Time from one kill to the next.
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration(KILL_EVERY))]
     pub(super) kill_every: Duration,
-    /// Handle messages without the inbox. The run fails unless some effects are repeated.
+    /// Handle messages without the inbox. The run fails unless some effects are duplicated.
     #[arg(long)]
     pub(super) without_inbox: bool,
     /// The seed of all random choices.

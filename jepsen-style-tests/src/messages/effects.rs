@@ -10,7 +10,7 @@ use serde::Serialize;
 pub(super) struct Violations {
     /// Effects that are missing.
     pub(super) lost: u64,
-    /// Effects that were repeated.
+    /// Duplicate effects.
     pub(super) twice: u64,
     /// Effects that follow the effect of a later message with the same key.
     pub(super) out_of_order: u64,
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_a_doubled_and_a_swapped_effect_are_found() {
+    fn lost_duplicate_and_reordered_effects_are_found() {
         for (effects, expected) in [
             ("a1 b1 a2 b2 a3", [0; 4]),
             ("a1 b1 a2 b2", [1, 0, 0, 0]),

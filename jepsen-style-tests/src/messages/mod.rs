@@ -53,14 +53,14 @@ pub async fn run(arguments: &Arguments) -> Result<Report, BoxError> {
 
 async fn run_in(folder: &Path, arguments: &Arguments) -> Result<Report, BoxError> {
     let mut world = World::start(arguments, folder).await?;
-    let ended = carry_out(&mut world, arguments).await;
+    let ended = run_and_audit(&mut world, arguments).await;
     if !ended.as_ref().is_ok_and(Report::holds) {
-        tracing::error!("the end of each log:\n{}", world.processes.log_tails());
+        tracing::error!("log tails:\n{}", world.processes.log_tails());
     }
     ended
 }
 
-async fn carry_out(world: &mut World, arguments: &Arguments) -> Result<Report, BoxError> {
+async fn run_and_audit(world: &mut World, arguments: &Arguments) -> Result<Report, BoxError> {
     world.start_services().await?;
     let database = PostgresConnector::new(&world.setup.shop.database, None).await?;
     let seed = Seed(arguments.seed);

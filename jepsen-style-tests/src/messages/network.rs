@@ -34,7 +34,7 @@ impl BrokerProxy {
         }
     }
 
-    /// Closes all connections. New ones are possible.
+    /// Closes all connections. The proxy still accepts new connections.
     pub(super) fn cut(&self) {
         match self {
             Self::Kafka(network) => network.cut(),

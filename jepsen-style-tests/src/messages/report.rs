@@ -1,4 +1,4 @@
-//! The result of a run, for people and for programs.
+//! The result of a run, as text and as JSON.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,7 +24,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Whether the run passed. Without an inbox some effects have to be repeated: this shows that the inbox is what prevents duplicates.
+    /// Whether the run passed. Without an inbox some effects have to be duplicated: this shows that the inbox prevents duplicates.
     pub fn holds(&self) -> bool {
         let Audit {
             messages,
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn effects_may_be_repeated_only_without_an_inbox_and_must_be_there() {
+    fn duplicates_are_forbidden_with_an_inbox_and_required_without() {
         let none = Violations::default();
         let twice = Violations { twice: 1, ..none };
         let lost = Violations { lost: 1, ..twice };
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_that_can_be_killed_has_to_be() {
+    fn a_run_fails_if_a_victim_is_never_killed() {
         let mut report = report(true, Violations::default(), 0);
         assert!(report.holds());
         report.kills.remove(&Victim::Consumer);

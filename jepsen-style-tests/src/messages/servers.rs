@@ -51,7 +51,7 @@ impl Server {
         }
     }
 
-    /// Keeps the data and the log after the end of the server. The owner of the run's folder removes them.
+    /// Keeps the data and the log after the server exits. The owner of the run's folder removes them.
     fn keep_folder(&mut self) {
         match self {
             Self::Postgres(server) => server.keep_folder(),
@@ -89,7 +89,7 @@ impl SharedServer {
         Self(Arc::new(Mutex::new(server)))
     }
 
-    /// Kills the server, and starts it again after this time. Blocks until it accepts connections.
+    /// Kills the server, and restarts it after this downtime. Blocks until it accepts connections.
     pub(super) fn restart(&self, downtime: Duration) -> Result<(), ServerError> {
         let mut server = self.lock();
         server.kill()?;

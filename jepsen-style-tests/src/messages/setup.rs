@@ -75,7 +75,7 @@ pub(super) struct Setup {
     pub(super) client_certificate: PathBuf,
     /// The address of each process that listens.
     pub(super) addresses: BTreeMap<Role, String>,
-    /// Whether consumers detect repeated messages with the inbox.
+    /// Whether consumers deduplicate messages with the inbox.
     pub(super) with_inbox: bool,
     /// The folder with the logs.
     pub(super) folder: PathBuf,

@@ -161,7 +161,7 @@ async fn check_registrations(cluster: &Cluster) -> Result<(), String> {
     for name in [SHOP, STOCK] {
         let mut known = status.participants.iter();
         if !known.any(|participant| participant.participant == name) {
-            return Err(format!("{name} has yet to register"));
+            return Err(format!("{name} is not registered"));
         }
     }
     Ok(())

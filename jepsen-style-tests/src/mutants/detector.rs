@@ -23,7 +23,7 @@ const RUN_SECONDS: u64 = 12;
 const RUN_OVERHEAD: Duration = Duration::from_secs(600);
 /// Timeout of one program's tests. They usually take a few seconds, except where a planted bug blocks them.
 const TESTS: Duration = Duration::from_secs(240);
-/// Timeout of their build.
+/// Timeout for building the tests.
 const BUILD: Duration = Duration::from_secs(900);
 
 /// A way to find a planted bug.
@@ -45,7 +45,7 @@ pub(super) enum Detector {
 
 #[derive(Clone, Debug)]
 pub(super) enum DetectorOutcome {
-    /// Found, with the checkers or tests that did.
+    /// Found, by the named checkers or tests.
     Caught(String),
     /// Not found.
     Escaped,
@@ -85,12 +85,12 @@ impl Detector {
             return None;
         };
         if !workload::all().iter().any(|known| known.name() == *workload) {
-            return Some(format!("there is no workload {workload}"));
+            return Some(format!("unknown workload {workload}"));
         }
         let faults = nemesis::all();
         nemesis.split(',').find_map(|name| {
             let Some(fault) = faults.iter().find(|fault| fault.name() == name) else {
-                return Some(format!("there is no fault {name}"));
+                return Some(format!("unknown fault {name}"));
             };
             let reason = fault.unavailable()?;
             Some(format!("{name}: {reason}"))
@@ -122,7 +122,7 @@ impl Detector {
                     (None, Some(status)) => {
                         DetectorOutcome::Unclear(format!("{status}: {}", last_line(folder)))
                     }
-                    (None, None) => DetectorOutcome::Unclear(format!("a run did not end within {within:?}")),
+                    (None, None) => DetectorOutcome::Unclear(format!("run timed out after {within:?}")),
                 })
             }
             Self::Tests {
@@ -156,7 +156,7 @@ impl fmt::Display for Detector {
                 program,
                 filter,
             } => {
-                let program = program.unwrap_or("its own tests");
+                let program = program.unwrap_or("unit tests");
                 write!(f, "{package}, {program}")?;
                 match *filter {
                     "" => Ok(()),
@@ -198,7 +198,7 @@ async fn run_command(
         },
         _ = tokio::signal::ctrl_c() => true,
     };
-    // SIGTERM lets it clean up.
+    // SIGTERM lets the child clean up.
     let group = child
         .id()
         .and_then(|id| i32::try_from(id).ok())
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn processes_of_a_command_end_with_its_time() {
+    async fn a_timeout_kills_the_process_group() {
         let folder = tempfile::tempdir().unwrap();
         let mut within = Duration::from_secs(1);
         // The shell needs longer on a busy machine.
@@ -402,7 +402,7 @@ mod tests {
                 id => break format!("/proc/{id}/cmdline"),
             }
         };
-        // The command line of a process that has ended is empty until its parent notices.
+        // The command line of a process that has ended is empty until its parent reaps it.
         let ended = async {
             while std::fs::read(&left).is_ok_and(|line| !line.is_empty()) {
                 tokio::time::sleep(Duration::from_millis(10)).await;

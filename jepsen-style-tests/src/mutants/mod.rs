@@ -27,7 +27,7 @@ pub struct Campaign {
     pub timeout: Duration,
     /// This program.
     pub executable: PathBuf,
-    /// The folder for the runs. Those that found a bug, and inconclusive ones, are kept.
+    /// The folder for the runs. Runs that found a bug or were inconclusive are kept.
     pub folder: PathBuf,
 }
 
@@ -40,7 +40,7 @@ pub fn chosen(names: &[String]) -> Result<Vec<Mutant>, String> {
     if names.is_empty() {
         return Ok(Mutant::ALL.to_vec());
     }
-    let known = |name: &String| Mutant::named(name).ok_or_else(|| format!("there is no mutant {name:?}"));
+    let known = |name: &String| Mutant::named(name).ok_or_else(|| format!("unknown mutant {name:?}"));
     names.iter().map(known).collect()
 }
 

@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn mutants_that_need_runs_have_some_and_they_come_first() {
+    fn required_runs_exist_and_precede_the_tests() {
         for mutant in Mutant::ALL.into_iter().filter(|mutant| runs_are_needed(*mutant)) {
             let detectors = of(mutant);
             assert!(detectors[0].is_real(), "{}", mutant.name());

@@ -37,14 +37,14 @@ enum ClockFault {
 
 struct WrongClock {
     member: Member,
-    clock: Clocks,
+    clock: ClockState,
     /// The minimum offset that the fault causes, in milliseconds, with its sign.
     wrong_by_ms: i64,
 }
 
 /// The state of a changed clock.
-enum Clocks {
-    Still(FakeClock),
+enum ClockState {
+    Steady(FakeClock),
     Strobing(Strobe),
 }
 
@@ -166,19 +166,22 @@ impl ClockFault {
                 let ms = jump(random);
                 clock.set(ClockError::By(ms)).map_err(unusable)?;
                 let what = format!("its clock jumps by {:+.3} s", ms as f64 / 1000.0);
-                (what, WrongClock::new(member, Clocks::Still(clock), shown(ms)))
+                (
+                    what,
+                    WrongClock::new(member, ClockState::Steady(clock), shown(ms)),
+                )
             }
             Self::Strobe => {
                 let ms = jump(random);
                 let every = Duration::from_millis(random.random_range(20..300));
                 let what = format!(
-                    "its clock jumps by {:+.3} s, to and fro, every {every:?}",
+                    "its clock jumps by {:+.3} s, back and forth, every {every:?}",
                     ms as f64 / 1000.0
                 );
                 let task = tokio::spawn(strobe(clock, ms, every));
                 (
                     what,
-                    WrongClock::new(member, Clocks::Strobing(Strobe { task }), shown(ms)),
+                    WrongClock::new(member, ClockState::Strobing(Strobe { task }), shown(ms)),
                 )
             }
             Self::Drift => {
@@ -191,7 +194,7 @@ impl ClockFault {
                 let wrong_by_ms = if rate > 1.0 { 100 } else { -100 };
                 (
                     format!("its clock runs {rate:.2} times as fast"),
-                    WrongClock::new(member, Clocks::Still(clock), wrong_by_ms),
+                    WrongClock::new(member, ClockState::Steady(clock), wrong_by_ms),
                 )
             }
         })
@@ -241,7 +244,7 @@ async fn strobe(clock: FakeClock, ms: i64, every: Duration) {
 }
 
 impl WrongClock {
-    fn new(member: Member, clock: Clocks, wrong_by_ms: i64) -> Self {
+    fn new(member: Member, clock: ClockState, wrong_by_ms: i64) -> Self {
         Self {
             member,
             clock,
@@ -252,8 +255,8 @@ impl WrongClock {
     /// Releases the clock, once its process has restarted without it.
     fn over(self) {
         match self.clock {
-            Clocks::Still(clock) => drop(clock),
-            Clocks::Strobing(strobe) => drop(strobe),
+            ClockState::Steady(clock) => drop(clock),
+            ClockState::Strobing(strobe) => drop(strobe),
         }
     }
 
@@ -267,8 +270,8 @@ impl WrongClock {
                 Some(_) | None => {}
             }
             let enough = match self.clock {
-                Clocks::Still(_) => wrong.is_some() || right.is_some(),
-                Clocks::Strobing(_) => wrong.is_some() && right.is_some(),
+                ClockState::Steady(_) => wrong.is_some() || right.is_some(),
+                ClockState::Strobing(_) => wrong.is_some() && right.is_some(),
             };
             if enough {
                 break;
@@ -278,11 +281,11 @@ impl WrongClock {
         }
         let member = self.member;
         match (&self.clock, wrong, right) {
-            (Clocks::Still(_), Some(wrong), _) => {
+            (ClockState::Steady(_), Some(wrong), _) => {
                 let off = off(&wrong);
                 Some(format!("{member} reported a time that was {off} ms off"))
             }
-            (Clocks::Strobing(_), Some(wrong), Some(right)) => {
+            (ClockState::Strobing(_), Some(wrong), Some(right)) => {
                 let (wrong, right) = (off(&wrong), off(&right));
                 Some(format!(
                     "{member} reported times that were {wrong} ms and {right} ms off"
@@ -303,7 +306,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slow_answer_is_no_drift_and_the_side_counts() {
+    fn latency_is_not_drift_and_the_sign_must_match() {
         // The clock is right; the reply took 150 ms, before or after the process read it.
         let slow = -150..=0;
         for wrong_by_ms in [100, -100] {
@@ -313,7 +316,10 @@ mod tests {
         assert!(!is_wrong(&(-260..=-130), 100));
         assert!(is_wrong(&(120..=180), 100) && !is_wrong(&(120..=180), -100));
         assert!(is_right(&(-3..=2), 800) && is_right(&(-3..=2), -800));
-        assert!(!is_right(&slow, -100), "unknown is not right");
+        assert!(
+            !is_right(&slow, -100),
+            "an inconclusive reading does not prove a correct clock"
+        );
         assert_eq!([shown(1000), shown(-1000)], [800, -800]);
     }
 }

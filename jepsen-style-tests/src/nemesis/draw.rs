@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn a_longer_run_has_every_fault_and_each_once() {
+    fn a_long_run_draws_every_fault_exactly_once() {
         let mut drawn = names(7, 2, 100_000);
         drawn.sort_unstable();
         let mut all: Vec<_> = nemesis::all().iter().map(|fault| fault.name()).collect();
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_seeds_with_every_workload_leave_no_fault_out() {
+    fn a_few_seeds_with_every_workload_cover_all_faults() {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         for seed in 1..=5 {
             for workload in 0..5 {

@@ -64,7 +64,7 @@ impl Fault for FileDescriptors {
         async move {
             let target = Target::any_one(cluster.layout(), random);
             let member = target.member(cluster, random).await?;
-            let missing = || NemesisError::Other(format!("{member} does not run"));
+            let missing = || NemesisError::Other(format!("{member} is not running"));
             let process = process_of(cluster, member)?;
             let usual = file_limit(process).ok_or_else(missing)?;
             let open = open_files(process).map_err(|_| missing())?;
@@ -78,7 +78,7 @@ impl Fault for FileDescriptors {
                 usize::try_from(fs::metadata(&log).map_err(unreadable)?.len()).unwrap_or(usize::MAX);
             limit_files(process, &limit.to_string())?;
             let what = format!(
-                "{member} (process {process}) may open no file above the {limit}th, and has {}",
+                "{member} (process {process}) is limited to {limit} file descriptors, and has {} open",
                 open.len()
             );
             self.limited = Some(LimitedProcess {
@@ -134,8 +134,9 @@ impl LimitedProcess {
         }
         limit_files(self.process, &self.usual)?;
         let limited = was.is_some_and(|now| now == limit.to_string());
-        Ok((limited && !answers)
-            .then(|| format!("{member} had the limit {limit} until then and took no new connections")))
+        Ok((limited && !answers).then(|| {
+            format!("{member} was limited to {limit} file descriptors and did not answer a new connection")
+        }))
     }
 
     /// Checks that the process exited because of the limit.

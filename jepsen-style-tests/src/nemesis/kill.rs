@@ -67,7 +67,7 @@ impl Fault for Kill {
             let mut members = self.target.members(cluster, random).await?;
             for member in &members {
                 let Some(process) = cluster.process(*member) else {
-                    return Err(NemesisError::Other(format!("{member} does not run")));
+                    return Err(NemesisError::Other(format!("{member} is not running")));
                 };
                 self.killed.push((*member, process));
             }

@@ -47,10 +47,10 @@ impl Fault for Membership {
             let (removed, ended) = cluster.remove_oldest().await?;
             if !ended.success() {
                 return Err(NemesisError::Other(format!(
-                    "c{removed}, removed, ended with {ended}"
+                    "the removed node c{removed} exited with {ended}"
                 )));
             }
-            let leading = if removed == leader { ", which led," } else { "" };
+            let leading = if removed == leader { ", the leader," } else { "" };
             let leader = cluster.wait_for_leader(ELECTION).await?;
             let status = cluster.wait_for_status(leader, ELECTION).await;
             self.evidence = status.and_then(|status| {
@@ -58,7 +58,9 @@ impl Fault for Membership {
                 let known = &status.known_nodes;
                 let done = is_voter(added) && !is_voter(removed) && known.contains(&added);
                 done.then(|| {
-                    format!("c{leader} says: c{added} votes, c{removed} does not; ever known {known:?}")
+                    format!(
+                        "c{leader} reports: c{added} is a voter, c{removed} is not; known nodes {known:?}"
+                    )
                 })
             });
             Ok(format!("c{added} added, c{removed}{leading} removed"))

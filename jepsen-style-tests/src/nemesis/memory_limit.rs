@@ -18,7 +18,7 @@ const PREFIX: &str = "jepsen-";
 pub(super) struct MemoryLimit {
     process: u32,
     group: PathBuf,
-    files: &'static Files,
+    files: &'static ControlFiles,
     /// The process's original group.
     before: PathBuf,
     lifted: bool,
@@ -26,18 +26,18 @@ pub(super) struct MemoryLimit {
 
 /// The control files of a cgroup version.
 #[derive(Debug, PartialEq, Eq)]
-struct Files {
+struct ControlFiles {
     limit: &'static str,
     /// The file that counts how often the limit was hit, and the key of the line; empty if the file has only one.
     hits: (&'static str, &'static str),
 }
 
-static FIRST_FILES: Files = Files {
+static V1_FILES: ControlFiles = ControlFiles {
     limit: "memory.limit_in_bytes",
     hits: ("memory.failcnt", ""),
 };
 
-static SECOND_FILES: Files = Files {
+static V2_FILES: ControlFiles = ControlFiles {
     limit: "memory.max",
     hits: ("memory.events", "max "),
 };
@@ -56,7 +56,7 @@ pub(super) fn unavailable() -> Option<String> {
 /// A control group without processes.
 struct ControlGroup {
     folder: PathBuf,
-    files: &'static Files,
+    files: &'static ControlFiles,
 }
 
 impl ControlGroup {
@@ -79,16 +79,16 @@ impl ControlGroup {
 }
 
 /// The folder for groups with a memory limit.
-fn parent() -> io::Result<(&'static Path, &'static Files)> {
+fn parent() -> io::Result<(&'static Path, &'static ControlFiles)> {
     let first = Path::new(CGROUP_V1);
-    if first.join(FIRST_FILES.limit).exists() {
-        return Ok((first, &FIRST_FILES));
+    if first.join(V1_FILES.limit).exists() {
+        return Ok((first, &V1_FILES));
     }
     for second in CGROUP_V2.map(Path::new) {
         let controllers = fs::read_to_string(second.join("cgroup.controllers")).unwrap_or_default();
         if controllers.split_whitespace().any(|name| name == "memory") {
             fs::write(second.join("cgroup.subtree_control"), "+memory")?;
-            return Ok((second, &SECOND_FILES));
+            return Ok((second, &V2_FILES));
         }
     }
     Err(io::Error::other("no memory controller found"))
@@ -158,7 +158,7 @@ impl MemoryLimit {
     fn group_before(&self) -> io::Result<PathBuf> {
         let root = self.group.parent().unwrap_or(&self.group);
         let text = fs::read_to_string(format!("/proc/{}/cgroup", self.process))?;
-        let first = *self.files == FIRST_FILES;
+        let first = *self.files == V1_FILES;
         let of_ours = |line: &&str| match first {
             true => line
                 .split(':')

@@ -45,7 +45,7 @@ impl Database {
         Ok(self.query(&list)?.len())
     }
 
-    /// Ends the participant's connections, and returns their number.
+    /// Terminates the participant's connections, and returns their number.
     pub fn end_connections(&self) -> Result<usize, DatabaseError> {
         let user = self.user();
         match self.product() {
@@ -95,7 +95,7 @@ impl Database {
                 let Some(id) = self.xa_id(transaction)? else {
                     return Ok(false);
                 };
-                // While the connection that prepared the transaction is open, no other can end it.
+                // While the connection that prepared the transaction is open, no other connection can roll it back.
                 self.close_connections(deadline)?;
                 // The server detaches the transaction in two steps, and a rollback between them has no effect.
                 std::thread::sleep(FREED_AFTER);
@@ -121,7 +121,9 @@ impl Database {
         let list = format!("{list} where id in ({})", open.join(", "));
         while !open.is_empty() && !self.query(&list)?.is_empty() {
             if Instant::now() > deadline {
-                return Err(DatabaseError::Query("ended connections stay open".into()));
+                return Err(DatabaseError::Query(
+                    "terminated connections did not close before the deadline".into(),
+                ));
             }
         }
         Ok(())
@@ -157,7 +159,7 @@ fn first_text(rows: &[Row], column: usize) -> Option<String> {
     rows.first()?.get(column)?.clone()
 }
 
-/// Runs a query on a thread of its own, because the caller's may belong to a runtime. The thread inherits the network.
+/// Runs a query on a thread of its own, because the caller's may belong to a runtime. The thread inherits the network namespace.
 fn blocking(
     query: impl Future<Output = Result<Vec<Row>, QueryError>> + Send,
 ) -> Result<Vec<Row>, DatabaseError> {

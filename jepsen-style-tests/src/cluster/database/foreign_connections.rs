@@ -1,4 +1,4 @@
-//! Uses up the connections of a database server, as other programs may.
+//! Exhausts the connections of a database server, as other programs may.
 
 use std::any::Any;
 use std::sync::mpsc;
@@ -24,7 +24,7 @@ pub struct ForeignConnections {
 }
 
 impl ForeignConnections {
-    /// Opens connections until it is closed, on a thread that inherits the network. Returns when the server has refused one.
+    /// Opens connections until it is closed, on a thread that inherits the network namespace. Returns after the first refusal.
     pub(super) fn open(product: Product, url: String) -> std::io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()

@@ -111,7 +111,7 @@ impl Database {
         self.disk.as_ref()
     }
 
-    /// Kills the server and waits for its end.
+    /// Kills the server and waits for its exit.
     pub fn kill(&mut self) -> Result<(), DatabaseError> {
         match &mut self.server {
             DatabaseServer::Postgres(server) => server.kill()?,
@@ -120,7 +120,7 @@ impl Database {
         Ok(())
     }
 
-    /// Shuts the server down gracefully and waits for its end.
+    /// Shuts the server down gracefully and waits for its exit.
     pub fn stop(&mut self) -> Result<(), DatabaseError> {
         match &mut self.server {
             DatabaseServer::Postgres(server) => server.stop()?,
@@ -181,7 +181,7 @@ impl Drop for Database {
             DatabaseServer::MariaDb(server) => server.log(),
         };
         if let Err(error) = fs::copy(log, &self.log) {
-            tracing::warn!(log = %self.log.display(), %error, "log of the database server not kept");
+            tracing::warn!(log = %self.log.display(), %error, "cannot copy the log of the database server");
         }
     }
 }

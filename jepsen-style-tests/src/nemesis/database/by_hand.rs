@@ -64,7 +64,7 @@ impl Fault for ManualRollback {
             send_hold(cluster, member, HoldRequest::default()).await?;
             self.taken = Some((member, taken?));
             Ok(format!(
-                "an administrator rolls back a prepared transaction of {member} by hand, which has committed"
+                "an administrator manually rolls back the prepared branch of a committed transaction at {member}"
             ))
         }
         .boxed()

@@ -1,4 +1,4 @@
-//! A server ends all connections of its participant, several times.
+//! A server terminates all connections of its participant, several times.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use super::{Fault, HEALTHY_TIMEOUT, NemesisError, one};
 use crate::cluster::Cluster;
 
-/// Time between two rounds: about that of a few transactions.
+/// Time between two rounds: about the duration of a few transactions.
 const PAUSE: Duration = Duration::from_millis(40);
 
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! Other programs take the connections of a server.
+//! Other programs exhaust the connections of a server.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use super::{Fault, HEALTHY_TIMEOUT, NemesisError, one};
 use crate::cluster::{Cluster, ForeignConnections, Member};
 
-/// How often the fault ends the participant's connections, so that other programs take their places.
+/// How often the fault ends the participant's connections, so that other programs take their slots.
 const ROUNDS: u32 = 5;
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -42,7 +42,7 @@ impl Fault for ConnectionExhaustion {
             }
             self.taken = Some((member, foreign));
             Ok(format!(
-                "other programs take the connections of the database server of {member}"
+                "other programs exhaust the connections of the database server of {member}"
             ))
         }
         .boxed()

@@ -66,7 +66,7 @@ impl Fault for DatabaseDiskFull {
             cluster.note_healed();
             cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
             let how = match (answers, full_still) {
-                (false, _) => "the server did not survive it, and was started again",
+                (false, _) => "the server stopped responding and was restarted",
                 (true, true) => "the server continued, with a full disk until the end",
                 (true, false) => "the server continued, in space that it had released itself",
             };

@@ -1,4 +1,4 @@
-//! Kills or stops a server, and starts it again.
+//! Kills or stops a server, and restarts it.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Kills a participant and restarts it with another database user, which has to finish the prepared transactions of the earlier one.
+//! Kills a participant and restarts it with another database user, which has to finish the prepared transactions of the previous user.
 
 use std::time::Duration;
 
@@ -35,7 +35,9 @@ impl Fault for UserRotation {
             cluster.start_again(member)?;
             cluster.start_second(member)?;
             self.rotated = Some((member, earlier));
-            Ok(format!("kill -9 of {member}, back with another database user"))
+            Ok(format!(
+                "kill -9 of {member}, restarted with another database user"
+            ))
         }
         .boxed()
     }

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_truncated_file_lacks_something_that_was_written() {
+    fn a_truncation_removes_written_bytes() {
         for turn in 0..100 {
             let folder = folder();
             let random = &mut Seed(turn).stream("damage");

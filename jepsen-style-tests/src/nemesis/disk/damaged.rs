@@ -87,7 +87,9 @@ impl Fault for DamagedFile {
             let said = started.outcome(cluster).await?;
             restore_health(cluster, Some(started.member)).await?;
             let panics = started.start.expected_panics();
-            Ok(Some(said + &panics.map_err(failed("its log"))?))
+            Ok(Some(
+                said + &panics.map_err(failed("cannot read the process log"))?,
+            ))
         }
         .boxed()
     }
@@ -98,7 +100,7 @@ impl DamagedProcess {
     async fn outcome(&self, cluster: &mut Cluster) -> Result<String, NemesisError> {
         let member = self.member;
         let outcome = self.start.outcome(cluster).await?;
-        let said = self.start.said().map_err(failed("its log"))?;
+        let said = self.start.said().map_err(failed("cannot read the process log"))?;
         match outcome {
             StartOutcome::Refused {
                 why,
@@ -131,7 +133,7 @@ impl DamagedProcess {
                     false => format!("{member} served, and its data agrees with the others"),
                 })
             }
-            StartOutcome::Neither => {
+            StartOutcome::TimedOut => {
                 let last = said.lines().last().unwrap_or("nothing");
                 Err(NemesisError::Other(format!(
                     "{member} neither serves nor refuses to start; its last log line is: {last}"
@@ -146,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn participants_and_coordinators_log_the_rebuild_of_a_table_in_these_words() {
+    fn the_rebuild_marker_matches_participant_and_coordinator_logs() {
         let participant = include_str!("../../../../participant/src/participant/start.rs");
         let coordinator = include_str!("../../../../coordinator/src/node/parts.rs");
         assert!(participant.contains(REBUILDING));

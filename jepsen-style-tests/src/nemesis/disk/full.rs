@@ -79,7 +79,9 @@ impl Fault for DiskFull {
             let ended = cluster.end_of(member)?;
             restore_health(cluster, Some(member)).await?;
             let how = match (ended, full_still) {
-                (Some(status), _) => format!("process {process} exited on its own, as it may: {status}"),
+                (Some(status), _) => {
+                    format!("process {process} exited on its own, which is allowed: {status}")
+                }
                 (None, true) => format!("process {process} continued, with a full disk until the end"),
                 (None, false) => format!("process {process} continued, in space that it had released itself"),
             };

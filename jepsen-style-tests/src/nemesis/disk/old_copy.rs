@@ -33,7 +33,7 @@ const POLL_EVERY: Duration = Duration::from_millis(20);
 ///
 /// For a participant, the whole data folder is replaced: the cluster knows of a later start. For a coordinator node, only the
 /// log is: the node's table knows of a later term. (A consistent old copy of log and table cannot be detected; see
-/// `docs/durability.md`.) The node is isolated during the fault, so that one that fails to detect the copy causes no further
+/// `docs/durability.md`.) The node is isolated during the fault, so that an undetected copy causes no further
 /// violations: the fault itself reports `accepted`.
 struct OldCopy {
     target: Target,
@@ -198,7 +198,7 @@ pub(super) async fn outcome(
             return Err(NemesisError::Other(what));
         }
         (StartOutcome::Served, None) => format!("accepted: {member} served with old data"),
-        (StartOutcome::Neither, None) => format!("accepted: {member} did not end within {TIMEOUT:?}"),
+        (StartOutcome::TimedOut, None) => format!("accepted: {member} did not end within {TIMEOUT:?}"),
     };
     let panics = start
         .expected_panics()
@@ -206,7 +206,7 @@ pub(super) async fn outcome(
     Ok(said + &panics)
 }
 
-/// Whether this is the reason of a process that refuses old data.
+/// Whether this exit reason is a refusal of stale data.
 fn is_refusal(why: &str) -> bool {
     REFUSALS.iter().any(|known| why.contains(known))
 }

@@ -90,7 +90,7 @@ impl Fault for PowerLoss {
                 let said = (lost && again != off.process).then_some(&off.write_said)?;
                 let by = off.by;
                 Some(format!(
-                    "{} was process {} and is process {again}; its file system was shut down by {by}, and a write said: \
+                    "{} was process {} and is process {again}; its file system was shut down by {by}, and a write failed with: \
                      {said}",
                     off.member, off.process
                 ))
@@ -110,7 +110,7 @@ impl PowerLoss {
         let mut processes = Vec::new();
         for member in members {
             let process = cluster.process(*member);
-            processes.push(process.ok_or_else(|| NemesisError::Other(format!("{member} does not run")))?);
+            processes.push(process.ok_or_else(|| NemesisError::Other(format!("{member} is not running")))?);
         }
         cluster.kill_together(members)?;
         // No process is left that could sync the file.
@@ -122,7 +122,7 @@ impl PowerLoss {
             let disk = disk_of(cluster, *member)?;
             let by = shut_down(disk.folder()).await.map_err(failed(member))?;
             let Err(said) = write_once_more(disk.folder()) else {
-                let what = format!("{member}: its file system takes writes after it was shut down");
+                let what = format!("{member}: its file system accepts writes after it was shut down");
                 return Err(NemesisError::Other(what));
             };
             disk.unmount().map_err(failed(member))?;

@@ -1,4 +1,4 @@
-//! Copies the files of a process, and puts them back after a fault.
+//! Copies the files of a process, and restores them after a fault.
 
 use std::fs;
 use std::io;
@@ -16,7 +16,7 @@ pub(super) struct FolderCopy {
 }
 
 impl FolderCopy {
-    /// Copies a part of a process's data folder; all of it if `part` is empty. The process must not run.
+    /// Copies a part of a process's data folder; all of it if `part` is empty. The process must be stopped.
     pub(super) async fn of(cluster: &Cluster, member: Member, part: &str) -> io::Result<Self> {
         let data = cluster.data(member);
         let Some(beside) = data.parent() else {

@@ -15,7 +15,7 @@ use crate::evidence::quote_log_line;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(180);
 /// The prefix of a process's last message, before the reason of its exit.
 const REASON: &str = "jepsen-style-tests: ";
-/// Stands for the reason of a process that gave none.
+/// Placeholder for a process that exited without logging a reason.
 pub(super) const NO_REASON: &str = "no reason";
 /// Part of the log message of a process that serves.
 const SERVING: &str = ": serving ";
@@ -42,11 +42,11 @@ pub(super) enum StartOutcome {
     /// It serves, and has caught up.
     Served,
     /// It neither exited nor served before the timeout.
-    Neither,
+    TimedOut,
 }
 
 impl Start {
-    /// Starts a process that does not run.
+    /// Starts a stopped process.
     pub(super) fn of(cluster: &mut Cluster, member: Member) -> Result<Self, NemesisError> {
         let log = cluster.log(member);
         let length = std::fs::metadata(&log).map(|metadata| metadata.len());
@@ -72,7 +72,7 @@ impl Start {
             }
             match whole {
                 Ok(()) => return Ok(StartOutcome::Served),
-                Err(ClusterError::Late { .. }) => return Ok(StartOutcome::Neither),
+                Err(ClusterError::Late { .. }) => return Ok(StartOutcome::TimedOut),
                 // An earlier fault may have caused this exit.
                 Err(ClusterError::Ended { member, .. }) if cluster.take_may_end(member) => {
                     cluster.start_again(member)?;

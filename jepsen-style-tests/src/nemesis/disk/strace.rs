@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_in_two_parts_are_put_together() {
+    fn unfinished_and_resumed_calls_are_joined() {
         let log = "17 fdatasync(9</data/a> <unfinished ...>\n\
                    18 fdatasync(7</data/b>) = 0\n\
                    17 <... fdatasync resumed>) = 0 (DELAYED)\n\

@@ -19,7 +19,7 @@ const END: Duration = Duration::from_secs(180);
 /// System calls that sync.
 const SYNCS: &str = "fsync,fdatasync,sync_file_range";
 
-struct Syncs {
+struct SyncNemesis {
     sync_fault: SyncFault,
     begun: Option<FailingSyncs>,
     /// The delay of each call.
@@ -44,7 +44,7 @@ struct FailingSyncs {
 
 pub(super) fn all() -> Vec<Box<dyn Fault>> {
     [SyncFault::Error, SyncFault::Stall]
-        .map(|sync_fault| Box::new(Syncs::new(sync_fault)) as Box<dyn Fault>)
+        .map(|sync_fault| Box::new(SyncNemesis::new(sync_fault)) as Box<dyn Fault>)
         .into()
 }
 
@@ -66,7 +66,7 @@ impl SyncFault {
     }
 }
 
-impl Syncs {
+impl SyncNemesis {
     fn new(sync_fault: SyncFault) -> Self {
         Self {
             sync_fault,
@@ -76,7 +76,7 @@ impl Syncs {
     }
 }
 
-impl Fault for Syncs {
+impl Fault for SyncNemesis {
     fn may_pass_unnoticed(&self) -> bool {
         self.sync_fault == SyncFault::Stall
     }
@@ -178,7 +178,7 @@ mod tests {
     fn a_stall_lasts_for_longer_than_one_call() {
         for seed in 0..100 {
             let mut random = Seed(seed).stream("stall");
-            let mut stall = Syncs::new(SyncFault::Stall);
+            let mut stall = SyncNemesis::new(SyncFault::Stall);
             (_, _, stall.delay) = stall.sync_fault.draw(&mut random);
             assert!(
                 stall.lasts(&mut random) > stall.delay + Duration::from_secs(1),

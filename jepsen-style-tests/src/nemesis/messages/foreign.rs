@@ -26,7 +26,7 @@ use crate::late::{DeliveryKind, LateAnswers, Reaction};
 use crate::nemesis::{Fault, NemesisError};
 
 /// The name of a cluster that does not exist.
-const ELSEWHERE: &str = "elsewhere";
+const FOREIGN_CLUSTER: &str = "elsewhere";
 /// Number of calls sent in the name of another cluster.
 const CALLS: usize = 30;
 /// A term above all others.
@@ -74,7 +74,7 @@ impl OtherCluster {
         let kept: Vec<&RecordedCall> = self.memory.kept().choose_multiple(random, CALLS).collect();
         let to_participants = kept
             .iter()
-            .map(|kept| to_participants::from_another_cluster(ELSEWHERE, kept))
+            .map(|kept| to_participants::from_another_cluster(FOREIGN_CLUSTER, kept))
             .collect();
         let about = MessageSituation::nothing(DeliveryKind::FromAnotherCluster);
         let mut envelopes: Vec<CoordinatorEnvelope> = kept
@@ -103,7 +103,7 @@ impl OtherCluster {
         );
         for envelope in &mut envelopes {
             envelope.about = about;
-            envelope.message = envelope.message.clone().of_cluster(ELSEWHERE);
+            envelope.message = envelope.message.clone().of_cluster(FOREIGN_CLUSTER);
         }
         (to_participants, envelopes)
     }
@@ -126,7 +126,9 @@ impl OtherCluster {
             .then(|| answers.summary())
             .flatten();
         self.answers.absorb(answers);
-        Ok(format!("messages of the cluster {ELSEWHERE:?} to all processes"))
+        Ok(format!(
+            "messages of the cluster {FOREIGN_CLUSTER:?} to all processes"
+        ))
     }
 }
 
@@ -150,7 +152,7 @@ async fn to_node(to: Member, as_node: Channel, as_operator: Channel) -> Vec<Mess
     let Member::Coordinator(target) = to else {
         return Vec::new();
     };
-    let cluster = ELSEWHERE.to_owned();
+    let cluster = FOREIGN_CLUSTER.to_owned();
     let vote = Some(Vote {
         term: TERM,
         node: target % 3 + 1,
