@@ -7,7 +7,7 @@ use crate::server::{Admin, SERVER};
 use crate::support::message;
 
 #[tokio::test]
-async fn a_server_is_trusted_for_its_certificate() {
+async fn the_server_certificate_is_verified() {
     let server = SERVER.read().await;
     Admin::connect(&server).await.declare("tls", &[]).await;
     let publish = async |host: &str, root: &str| {
