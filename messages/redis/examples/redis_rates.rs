@@ -1,4 +1,4 @@
-//! Measures how fast a relay sends an outbox to a local Redis server, which writes each message to its disk before it confirms it:
+//! Measures how fast a relay sends an outbox to a local Redis server, which fsyncs each message before it confirms:
 //! `cargo run --release -p unanimo-messages-redis --example redis_rates -- [SECONDS [BACKLOG]] [--json]`
 
 #[path = "../../examples/rates/mod.rs"]

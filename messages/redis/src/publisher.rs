@@ -94,7 +94,7 @@ async fn warn_of_loss(connection: &Connection) {
     if differs(log, "yes") || differs(sync, "always") {
         tracing::warn!(
             server = &*connection.server,
-            "Redis confirms messages before they are on its disk: set appendonly yes and appendfsync always"
+            "Redis confirms messages before fsync: set appendonly yes and appendfsync always"
         );
     }
     if eviction
@@ -103,7 +103,7 @@ async fn warn_of_loss(connection: &Connection) {
     {
         tracing::warn!(
             server = &*connection.server,
-            "a full Redis removes whole streams: set maxmemory-policy noeviction"
+            "Redis evicts whole streams at maxmemory: set maxmemory-policy noeviction"
         );
     }
 }

@@ -65,7 +65,7 @@ impl Connection {
         let opened = match timeout(CONNECT_TIMEOUT, opening).await {
             Ok(opened) => opened.map_err(|error| unreachable(&error, &address)),
             Err(_) => Err(Failure::Unavailable(format!(
-                "Redis at {address} does not answer within {CONNECT_TIMEOUT:?}: check the address, and that the server runs"
+                "Redis at {address} did not answer within {CONNECT_TIMEOUT:?}: check the address, and that the server runs"
             ))),
         };
         if opened.is_ok() && secure.is_none() && !is_local(host) {
@@ -134,14 +134,14 @@ pub(crate) fn failure(error: &RedisError, topic: &str) -> Failure {
             "Redis is out of memory: remove consumed messages with XTRIM, or raise maxmemory".to_owned(),
         ),
         Some("WRONGTYPE") => Failure::Refused(format!(
-            "the key {topic} of Redis is no stream: delete it, or choose another topic"
+            "the key {topic} in Redis is not a stream: delete it, or choose another topic"
         )),
         Some("NOPERM") => Failure::Refused(format!(
             "Redis answers {error}: give the user this permission with ACL SETUSER"
         )),
-        Some("READONLY") => Failure::Unavailable(
-            "this Redis is a replica: write the primary's address into the URL".to_owned(),
-        ),
+        Some("READONLY") => {
+            Failure::Unavailable("this Redis is a replica: use the primary's address in the URL".to_owned())
+        }
         Some("MOVED" | "ASK" | "CLUSTERDOWN") => Failure::Unavailable(
             "this Redis is a node of a cluster, which is not supported: use a standalone server".to_owned(),
         ),

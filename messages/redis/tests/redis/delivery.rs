@@ -1,4 +1,4 @@
-//! Deliveries: content, repetition and order.
+//! Deliveries: content, redelivery and order.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ async fn a_message_arrives_as_it_was_sent() {
     let sent = promises::whole_message(topic);
     let mut subscriber = RedisSubscriber::new(options.clone(), topic, "billing");
     let publisher = RedisPublisher::new(options);
-    // Redis stores a repeated message again, and the inbox recognises it by its id.
+    // Redis stores a duplicate, which the inbox detects by its id.
     for _ in 0..2 {
         publish(&publisher, &sent).await;
         promises::a_message_arrives_as_it_was_sent(&sent, &mut subscriber).await;
@@ -39,7 +39,7 @@ async fn a_message_arrives_as_it_was_sent() {
 }
 
 #[tokio::test]
-async fn unacknowledged_messages_come_again_before_later_ones() {
+async fn unacknowledged_messages_are_redelivered_before_later_ones() {
     let (topic, options) = ("again", redelivering(&SERVER.url()));
     let publisher = RedisPublisher::new(options.clone());
     let subscribe = || RedisSubscriber::new(options.clone(), topic, "billing");
@@ -49,7 +49,7 @@ async fn unacknowledged_messages_come_again_before_later_ones() {
 }
 
 #[tokio::test]
-async fn another_process_waits_for_the_last_deadline() {
+async fn a_takeover_waits_for_the_last_deadline() {
     let (topic, url) = ("takeover", SERVER.url());
     let publisher = RedisPublisher::new(options(&url));
     for n in 0..10 {
@@ -78,7 +78,7 @@ async fn one_process_reads_at_a_time() {
     promises::one_process_reads_at_a_time(topic, &publisher, subscribe, 1).await;
 }
 
-/// A stall of the machine may delay one extension past its deadline, but not each of them.
+/// A stall of the machine may delay one extension past its deadline, but not all ten.
 #[tokio::test]
 async fn the_deadline_of_a_slow_handler_is_extended() {
     let (topic, options) = ("slow", redelivering(&SERVER.url()));
@@ -102,7 +102,7 @@ async fn the_deadline_of_a_slow_handler_is_extended() {
 }
 
 #[tokio::test]
-async fn a_dropped_receipt_brings_the_message_again() {
+async fn a_dropped_receipt_causes_redelivery() {
     let (topic, options) = ("dropped", redelivering(&SERVER.url()));
     let subscriber = RedisSubscriber::new(options.clone(), topic, "billing");
     let publisher = RedisPublisher::new(options);
@@ -110,7 +110,7 @@ async fn a_dropped_receipt_brings_the_message_again() {
 }
 
 #[tokio::test]
-async fn large_messages_come_a_few_at_a_time() {
+async fn prefetch_is_limited_by_bytes() {
     let (topic, options) = ("large", options(&SERVER.url()));
     let publisher = RedisPublisher::new(options.clone());
     for n in 0..6 {
@@ -140,5 +140,5 @@ async fn large_messages_come_a_few_at_a_time() {
         }
         return;
     }
-    panic!("each group has failed to acknowledge a message");
+    panic!("an acknowledgement failed in every group");
 }

@@ -14,10 +14,10 @@ async fn refused_subscription(options: RedisOptions, topic: &str) -> (bool, Stri
 }
 
 #[tokio::test]
-async fn a_key_of_another_type_is_no_stream() {
+async fn a_key_of_the_wrong_type_is_reported() {
     run(&SERVER.url(), "SET text 1").await.unwrap();
     let publisher = RedisPublisher::new(options(&SERVER.url()));
-    let expected = "the key text of Redis is no stream";
+    let expected = "the key text in Redis is not a stream";
     let text = message("text", "a", 1);
     assert_says(refusal(&publisher, &text).await, (false, expected));
     assert_says(
@@ -35,7 +35,7 @@ async fn a_key_of_another_type_is_no_stream() {
 }
 
 #[tokio::test]
-async fn a_message_above_the_limit_of_the_server_is_refused_alone() {
+async fn an_oversized_message_is_refused_without_blocking_others() {
     let limit = [("proto-max-bulk-len", "1048576")];
     let server = RedisServer::start(&fresh_folder(), &limit).unwrap();
     let publisher = RedisPublisher::new(options(&server.url()));
@@ -51,7 +51,7 @@ async fn a_message_above_the_limit_of_the_server_is_refused_alone() {
 }
 
 #[tokio::test]
-async fn a_server_without_memory_takes_messages_when_it_has_some() {
+async fn publishing_resumes_after_an_out_of_memory_error() {
     let server = RedisServer::start(&fresh_folder(), &[("maxmemory", "1")]).unwrap();
     let publisher = RedisPublisher::new(options(&server.url()));
     let message = message("orders", "a", 1);
@@ -61,7 +61,7 @@ async fn a_server_without_memory_takes_messages_when_it_has_some() {
 }
 
 #[tokio::test]
-async fn a_missing_group_is_created_where_it_cannot_repeat_messages() {
+async fn a_new_group_on_a_nonempty_stream_needs_a_start_option() {
     let (url, topic) = (SERVER.url(), "guarded");
     let publisher = RedisPublisher::new(options(&url));
     publish(&publisher, &message(topic, "a", 1)).await;
@@ -87,7 +87,7 @@ async fn a_missing_group_is_created_where_it_cannot_repeat_messages() {
 }
 
 #[tokio::test]
-async fn a_server_that_cannot_be_used_is_named_with_its_remedy() {
+async fn connection_and_permission_errors_name_the_remedy() {
     let message = message("orders", "a", 1);
     let mut server = RedisServer::start(&fresh_folder(), &[("requirepass", "right")]).unwrap();
     for url in [server.url(), format!("redis://:wrong@{}", server.address())] {

@@ -1,4 +1,4 @@
-//! A server that is killed while messages pass.
+//! A server that is killed while messages are in flight.
 
 use local_processes::RedisServer;
 use unanimo_messages_redis::{RedisPublisher, RedisSubscriber};

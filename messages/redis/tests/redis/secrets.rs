@@ -36,7 +36,7 @@ async fn a_changed_password_needs_no_restart() {
 }
 
 #[tokio::test]
-async fn servers_and_clients_prove_who_they_are() {
+async fn tls_verifies_server_and_client_certificates() {
     let mut server = RedisServer::start(&fresh_folder(), &[]).unwrap();
     make_certificates(server.folder()).unwrap();
     let (folder_of_all, port) = (server.folder().to_owned(), server.tls_port());

@@ -22,7 +22,7 @@ pub(crate) fn options(url: &str) -> RedisOptions {
     options
 }
 
-/// Options for a test whose messages are delivered again after a deadline.
+/// Options for a test whose messages are redelivered after a deadline.
 pub(crate) fn redelivering(url: &str) -> RedisOptions {
     RedisOptions {
         redeliver_after: Duration::from_secs(1),
