@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn any_message_survives() {
+    fn any_message_round_trips() {
         let cases: [(&str, &'static [u8], &str); 5] = [
             ("42", "Zoë\r\n".as_bytes(), "Zoë\r\n"),
             ("Zoë's order, 100%", b"\0\xff", "AP8="),
@@ -191,7 +191,7 @@ mod tests {
             let sent = message(key, payload);
             let entry = Entry::of(&sent).unwrap();
             assert_eq!(entry.body, body);
-            assert!(entry.attributes.len() <= 10, "SQS accepts no more");
+            assert!(entry.attributes.len() <= 10, "SQS accepts at most 10 attributes");
             assert_eq!(read(received(entry), "orders").unwrap(), sent);
         }
     }
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_counts_what_is_sent() {
+    fn the_limit_applies_to_the_encoded_size() {
         let payload = |byte: u8, bytes| Message {
             payload: vec![byte; bytes].into(),
             ..message("42", b"")

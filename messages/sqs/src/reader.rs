@@ -28,7 +28,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 pub(crate) struct Reader {
     source: Arc<Source>,
     deliveries: DeliverySender<SqsReceipt>,
-    /// The id of the next request, which retries keep. If a reply was lost, SQS repeats it for the same id. With another id, the messages
+    /// The idempotency key of the next request. If a reply was lost, SQS replays it to a retry with this key. With a new key, the messages
     /// of the lost reply would stay invisible until their deadline.
     request: Uuid,
 }

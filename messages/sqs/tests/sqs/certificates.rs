@@ -18,7 +18,7 @@ use crate::support::message;
 use crate::tls::acceptor;
 
 #[tokio::test]
-async fn a_server_is_trusted_for_its_certificate() {
+async fn the_server_certificate_is_verified() {
     let topic = "certificates";
     queue(topic, &[]).await;
     let port = start_proxy().await;

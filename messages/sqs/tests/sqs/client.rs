@@ -7,7 +7,7 @@ use aws_sdk_sqs::config::{BehaviorVersion, Credentials, Region};
 use aws_sdk_sqs::{Client, Config};
 use aws_smithy_http_client::Builder;
 
-/// A client that knows no other server, and no credentials of this machine.
+/// A client with a fixed endpoint and dummy credentials, which ignores this machine's AWS configuration.
 pub(crate) fn client(address: &str) -> Client {
     let config = Config::builder()
         .behavior_version(BehaviorVersion::latest())

@@ -1,4 +1,4 @@
-//! Deliveries: content, repetition and order.
+//! Deliveries: content, redelivery and order.
 
 use aws_sdk_sqs::types::QueueAttributeName;
 use tokio::time::sleep;
@@ -17,7 +17,7 @@ async fn a_message_arrives_as_it_was_sent() {
     let sent = promises::whole_message(topic);
     let publisher = SqsPublisher::new(options(&address));
     publisher.publish(&sent).await.unwrap();
-    // A repeated message is confirmed, but stored once.
+    // A duplicate is confirmed, but not stored.
     publisher.publish(&sent).await.unwrap();
     let stored = attribute(&url, QueueAttributeName::ApproximateNumberOfMessages).await;
     assert_eq!(stored, "1");
@@ -41,7 +41,7 @@ async fn a_message_arrives_as_it_was_sent() {
 }
 
 #[tokio::test]
-async fn unacknowledged_messages_come_again_before_later_ones() {
+async fn unacknowledged_messages_are_redelivered_before_later_ones() {
     let (topic, options) = ("again", redelivering_after(&SERVER.address(), 3));
     queue(topic, &[]).await;
     let publisher = SqsPublisher::new(options.clone());
@@ -76,7 +76,7 @@ async fn a_key_waits_for_its_earlier_messages_at_another_process() {
     assert_eq!(number(&later), 1);
 }
 
-/// A stall of the machine may delay one extension past its deadline, but not each of them.
+/// A stall of the machine may delay one extension past its deadline, but not all ten.
 #[tokio::test]
 async fn the_deadline_of_a_slow_handler_is_extended() {
     let topic = "slow";
@@ -104,7 +104,7 @@ async fn the_deadline_of_a_slow_handler_is_extended() {
 }
 
 #[tokio::test]
-async fn a_dropped_receipt_brings_the_message_again() {
+async fn a_dropped_receipt_causes_redelivery() {
     let (topic, options) = ("dropped", redelivering_after(&SERVER.address(), 3));
     queue(topic, &[]).await;
     let subscriber = SqsSubscriber::new(options.clone(), topic);

@@ -61,25 +61,25 @@ async fn a_topic_waits_for_its_queue() {
     assert_eq!(number(&delivery), 1);
 }
 
-/// A queue accepts any number of messages, but SQS limits the calls a second.
+/// A queue accepts any number of messages, but SQS rate-limits calls.
 #[tokio::test]
-async fn a_message_waits_while_sqs_takes_no_more_calls() {
+async fn a_throttled_publish_can_be_retried() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let publisher = SqsPublisher::new(options(&listener.local_addr().unwrap().to_string()));
     let message = message("busy", "a", 1);
     tokio::select! {
         refused = refusal(&publisher, &message) => assert_says(refused, (false, "FifoThroughputLimit")),
-        () = refuse_calls(&listener) => {}
+        () = throttle_calls(&listener) => {}
     }
     queue("busy", &[]).await;
     tokio::select! {
         published = publisher.publish(&message) => published.unwrap(),
-        () = pass_on_calls(&listener) => {}
+        () = forward_calls(&listener) => {}
     }
 }
 
-/// Replies as SQS does when a client exceeds this limit.
-async fn refuse_calls(listener: &TcpListener) {
+/// Replies as SQS does when it throttles a client.
+async fn throttle_calls(listener: &TcpListener) {
     let error = r#"{"__type":"com.amazonaws.sqs#RequestThrottled","message":"Rate exceeded."}"#;
     let head = "HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length:";
     let answer = format!("{head} {}\r\n\r\n{error}", error.len());
@@ -93,7 +93,7 @@ async fn refuse_calls(listener: &TcpListener) {
 }
 
 /// Forwards connections to the server of all tests.
-async fn pass_on_calls(listener: &TcpListener) {
+async fn forward_calls(listener: &TcpListener) {
     loop {
         let (mut client, _) = listener.accept().await.unwrap();
         tokio::spawn(async move {
@@ -104,7 +104,7 @@ async fn pass_on_calls(listener: &TcpListener) {
 }
 
 #[tokio::test]
-async fn a_server_that_does_not_answer_is_no_fault_of_a_message() {
+async fn an_unresponsive_server_is_a_retryable_error() {
     let message = message("orders", "a", 1);
     // A reserved port without a server.
     let ports = PortBlock::claim().unwrap();

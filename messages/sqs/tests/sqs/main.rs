@@ -1,4 +1,4 @@
-//! Tests with a server that has the interface of SQS, and keeps messages in memory.
+//! Tests with an in-memory, SQS-compatible server.
 
 #![allow(clippy::unwrap_used, missing_docs)]
 
