@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cause_is_logged_once_and_there_are_few() {
+    fn causes_are_deduplicated_and_bounded() {
         let mut causes = Causes::default();
         assert!(causes.is_empty());
         let logged = ["away", "away", "no queue", "away"].map(|cause| causes.add(cause));

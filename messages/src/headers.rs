@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_is_read_as_it_was_written() {
+    fn headers_round_trip() {
         let headers: HashMap<_, _> = message().headers("ce-").into_iter().collect();
         assert_eq!(headers["ce-specversion"], "1.0");
         assert_eq!(headers["ce-time"], "2023-11-14T22:13:20.000001Z");
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_cloudevents_requires_is_required() {
+    fn only_mandatory_cloudevents_headers_are_required() {
         let all: HashMap<_, _> = message().headers("ce-").into_iter().collect();
         for (name, is_required) in [
             ("ce-id", true),

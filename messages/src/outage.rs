@@ -35,7 +35,7 @@ impl Outage {
         match result {
             Ok(value) => {
                 if !take(&mut *self.causes()).is_empty() {
-                    tracing::info!(%consumer, "over: {}", self.event);
+                    tracing::info!(%consumer, "resolved: {}", self.event);
                 }
                 Some(value)
             }

@@ -24,19 +24,19 @@ pub struct Pool<D: Database> {
     database: D,
     /// The first statement of each session on MariaDB.
     mariadb: &'static str,
-    idle: Idle<D::Connection>,
+    idle: IdleConnections<D::Connection>,
     permits: Arc<Semaphore>,
 }
 
-type Idle<C> = Arc<Mutex<Vec<C>>>;
+type IdleConnections<C> = Arc<Mutex<Vec<C>>>;
 
 /// A connection in use. Dropping it closes it, and the server rolls back.
 pub struct Lease<C> {
-    /// Belongs to the holder of the lease alone.
+    /// The connection, for the exclusive use of the lease holder.
     pub connection: C,
     /// Whether the connection was idle in the pool, so that the server may have closed it.
     pub was_idle: bool,
-    idle: Idle<C>,
+    idle: IdleConnections<C>,
     permit: OwnedSemaphorePermit,
 }
 
@@ -46,7 +46,7 @@ impl<D: Database> Pool<D> {
         Self {
             database,
             mariadb,
-            idle: Idle::default(),
+            idle: IdleConnections::default(),
             permits: Arc::new(Semaphore::new(size)),
         }
     }

@@ -81,9 +81,9 @@ mod tests {
     use super::*;
 
     #[derive(Clone, Debug)]
-    struct Flag(Arc<AtomicBool>);
+    struct FakeSession(Arc<AtomicBool>);
 
-    impl Session for Flag {
+    impl Session for FakeSession {
         fn is_open(&self) -> bool {
             self.0.load(Ordering::Relaxed)
         }
@@ -91,14 +91,14 @@ mod tests {
 
     #[tokio::test]
     async fn callers_share_a_connection_and_its_failure() {
-        let (link, attempts) = (Link::<Flag>::default(), AtomicU64::new(0));
+        let (link, attempts) = (Link::<FakeSession>::default(), AtomicU64::new(0));
         let is_up = AtomicBool::new(false);
         let open = async || {
             link.session(async {
                 attempts.fetch_add(1, Ordering::Relaxed);
                 yield_now().await;
                 if is_up.load(Ordering::Relaxed) {
-                    Ok(Flag(Arc::new(AtomicBool::new(true))))
+                    Ok(FakeSession(Arc::new(AtomicBool::new(true))))
                 } else {
                     Err(Failure::Unavailable("down".to_owned()))
                 }
@@ -117,6 +117,9 @@ mod tests {
         assert!(Arc::ptr_eq(&a.unwrap().0, &b.as_ref().unwrap().0));
         assert_eq!(attempts.load(Ordering::Relaxed), 2);
         b.unwrap().0.store(false, Ordering::Relaxed);
-        assert!(open().await.unwrap().is_open(), "a lost one is replaced");
+        assert!(
+            open().await.unwrap().is_open(),
+            "a lost connection must be replaced"
+        );
     }
 }

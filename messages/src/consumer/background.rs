@@ -18,7 +18,7 @@ use crate::sql::BoxError;
 /// Interval at which a process looks for keys that are due.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 
-/// Interval of clean-ups, and the delay before the first one: after a long outage the broker first delivers old messages again, and the
+/// Interval of clean-ups, and the delay before the first one: after a long outage the broker first redelivers old messages, and the
 /// inbox recognizes them by their marks.
 const CLEAN_UP_EVERY: Duration = Duration::from_secs(3600);
 
@@ -48,7 +48,7 @@ pub(super) async fn keep_retrying<D: Database>(work: Arc<Work<D>>) {
 }
 
 /// Handles the messages of a key in order, until one fails. If the database fails, the claim expires, and any process can claim
-/// the key again. The message is not given up then, because its effects may be committed: the next attempt finds its mark.
+/// the key again. The attempt does not count as failed, because the effects may be committed: the next attempt finds the mark.
 async fn retry<D: Database>(work: &Work<D>, mut claim: Claim) -> Result<(), BoxError> {
     while let Some((number, Ok(message))) = work.queue.first(&claim).await? {
         match attempt(work, &mut claim, &message).await? {

@@ -59,7 +59,7 @@ impl<R: Send + 'static, D: Database> InFlight<R, D> {
         self.queues.len() < limit.max(1)
     }
 
-    /// Records a lost connection, after which the broker delivers the messages in memory again. If connections break after a short time,
+    /// Records a lost connection, after which the broker redelivers the messages in memory. If connections break after a short time,
     /// receiving all these messages would leave no time to acknowledge any. So the consumer uses slow start: it holds at most `parallel`
     /// messages until one from the new connection is acknowledged.
     pub(super) fn note_loss(&mut self) {

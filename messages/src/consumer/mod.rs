@@ -27,7 +27,7 @@ use background::{keep_cleaning_up, keep_retrying};
 #[cfg(feature = "sagas")]
 pub(crate) use guard::guard;
 pub use options::ConsumerOptions;
-use reception::Reception;
+use reception::ReceiveLoop;
 use work::Work;
 
 /// Handles the messages of a subscription: those of one key in order, and those of different keys concurrently.
@@ -51,7 +51,7 @@ use work::Work;
 /// ```
 ///
 /// - **A message is acknowledged** to the broker when its handler has returned `Ok`, so the handler commits first. It does nothing after
-///   the commit: if the process dies then, a subscriber with [stored offsets](Inbox::offsets) does not deliver the message again.
+///   the commit: if the process dies then, a subscriber with [stored offsets](Inbox::offsets) does not redeliver the message.
 /// - **A message that fails** is retried in memory, and then as a [dead letter](crate::DeadLetters) in the service's database. Later
 ///   messages of its key wait behind it there, in order, and other keys continue.
 /// - **Acknowledgements are batched**: handlers continue during a call to the broker, and the next call acknowledges all messages handled
@@ -98,14 +98,14 @@ impl<S: Subscriber, D: Database> Consumer<S, D> {
         let mut background = JoinSet::new();
         background.spawn(keep_retrying(Arc::clone(&work)));
         background.spawn(keep_cleaning_up(Arc::clone(&work)));
-        let mut reception = Reception::new(self.subscriber, Arc::clone(&work));
+        let mut reception = ReceiveLoop::new(self.subscriber, Arc::clone(&work));
         let mut receiving = pin!(async {
             reception.run().await;
             reception.drain().await;
         });
         select! {
             () = stop => work.stop.cancel(),
-            // The reception ends only when the consumer stops.
+            // The receive loop ends only when the consumer stops.
             () = &mut receiving => return,
             // These tasks end only with the consumer, or by a panic.
             Some(Err(error)) = background.join_next() => resume_unwind(error.into_panic()),
@@ -117,7 +117,7 @@ impl<S: Subscriber, D: Database> Consumer<S, D> {
         });
         if drained.await.is_err() {
             let consumer = work.inbox.consumer();
-            tracing::warn!(%consumer, "handlers cancelled after {stop_timeout:?}; their messages are delivered again");
+            tracing::warn!(%consumer, "handlers cancelled after {stop_timeout:?}; their messages will be redelivered");
         }
     }
 }

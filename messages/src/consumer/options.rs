@@ -20,7 +20,7 @@ pub struct ConsumerOptions {
     /// a dead letter.
     pub handler_timeout: Duration,
     /// Grace period for running handlers when the consumer stops: ten seconds by default. Then they are dropped, and their messages are
-    /// delivered again.
+    /// redelivered.
     pub stop_timeout: Duration,
 }
 

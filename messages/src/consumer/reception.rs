@@ -21,10 +21,10 @@ const BATCH: u32 = 32;
 /// After this time without an error the subscription counts as connected, even if no message has arrived: a failing connection attempt
 /// takes less time.
 const RECOVERED_AFTER: Duration = Duration::from_secs(30);
-/// Timeout of an acknowledgement. The broker then delivers the messages again.
+/// Timeout of an acknowledgement. The broker then redelivers the messages.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) struct Reception<S: Subscriber, D: Database> {
+pub(super) struct ReceiveLoop<S: Subscriber, D: Database> {
     subscriber: S,
     work: Arc<Work<D>>,
     messages: InFlight<S::Receipt, D>,
@@ -32,7 +32,7 @@ pub(super) struct Reception<S: Subscriber, D: Database> {
     acknowledging: Outage,
 }
 
-impl<S: Subscriber, D: Database> Reception<S, D> {
+impl<S: Subscriber, D: Database> ReceiveLoop<S, D> {
     pub(super) fn new(subscriber: S, work: Arc<Work<D>>) -> Self {
         let outage = |event| Outage::new(work.inbox.consumer(), event);
         Self {

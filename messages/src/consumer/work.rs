@@ -57,7 +57,7 @@ pub(super) enum Outcome {
     Handled,
     /// Stored in the database, as a dead letter or behind one.
     SetAside,
-    /// The consumer stopped before the message was handled. The broker delivers it again.
+    /// The consumer stopped before the message was handled. The broker redelivers it.
     Stopped,
 }
 
@@ -272,11 +272,11 @@ impl<D: Database> Work<D> {
         match reason.pause {
             Some(pause) => tracing::warn!(
                 %consumer, message = %id, %key, %error, attempts, ?pause,
-                "message failed; later ones of its key wait"
+                "message failed; its key is blocked until a retry succeeds"
             ),
             None => tracing::error!(
                 %consumer, message = %id, %key, %error, attempts,
-                "message given up; later ones of its key wait until it is retried or dropped with `unanimo messages`"
+                "message retries exhausted; its key is blocked until the message is retried or dropped with `unanimo messages`"
             ),
         }
     }
@@ -289,7 +289,7 @@ impl<D: Database> Work<D> {
         let consumer = self.inbox.consumer();
         tracing::warn!(
             %consumer, message = %id, %topic, %error,
-            "cannot store a message with the dead letters; retrying, and later ones of its key wait: check the rights on the tables \
+            "cannot store a message with the dead letters; retrying, and its key is blocked: check the rights on the tables \
              (consumer_tables), and on MariaDB max_allowed_packet"
         );
     }

@@ -129,7 +129,7 @@ impl<D: Database> DeadLetters<D> {
             let query = tables::READ.text(lease.connection.dialect());
             let rows = lease.connection.query(query, &[Value::Integer(number)]).await?;
             if let Some((_, Ok(message))) = rows.first().map(letter::read) {
-                // The broker may deliver the message again. The mark makes the inbox treat it as handled.
+                // The broker may redeliver the message. The mark makes the inbox treat it as handled.
                 Inbox::new(&position.consumer)
                     .mark(&mut lease.connection, &Mark::from(&message))
                     .await?;

@@ -26,18 +26,18 @@ pub(crate) struct Queue<D: Database> {
     pool: Pool<D>,
     /// Number of calls of `is_any_blocked`.
     asked: AtomicU64,
-    answer: Mutex<Answer>,
+    answer: Mutex<BlockedCheck>,
 }
 
 /// The latest result of the query whether any key is blocked.
 #[derive(Default)]
-struct Answer {
+struct BlockedCheck {
     /// Calls with a lower number may use this result, because they began before the query.
     until: u64,
     is_any: bool,
 }
 
-/// A key that this process retries. If the claim expires, another process may retry the key at the same time; the inbox prevents repeated
+/// A key that this process retries. If the claim expires, another process may retry the key at the same time; the inbox prevents duplicate
 /// effects.
 #[derive(Debug)]
 pub(crate) struct Claim {
@@ -148,7 +148,7 @@ impl<D: Database> Queue<D> {
             let until = self.asked.load(Ordering::SeqCst);
             let consumer = [Value::Text(&self.consumer)];
             let is_any = !self.pool.query(&tables::FIND_ANY, &consumer).await?.is_empty();
-            *answer = Answer { until, is_any };
+            *answer = BlockedCheck { until, is_any };
         }
         Ok(answer.is_any)
     }

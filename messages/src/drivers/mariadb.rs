@@ -73,7 +73,7 @@ impl MariaDbConnection {
     /// reply.
     fn checked_connection(&mut self) -> Result<&mut Conn, BoxError> {
         match self.connection.is_disconnected() {
-            true => Err("the connection is closed, or a statement on it was dropped before its end".into()),
+            true => Err("the connection is closed, or a statement on it was cancelled in flight".into()),
             false => Ok(&mut self.connection),
         }
     }

@@ -42,7 +42,7 @@ impl Mark {
     /// The days under which a delivery on the day `today` stores the mark. The first one is equal for all deliveries of a message.
     ///
     /// If the message is old, or has a future time, the table of its day may be truncated soon. So the delivery stores two more marks,
-    /// under the first day of the current period and that of the next one. A repeated delivery is in the same period or a neighbouring
+    /// under the first day of the current period and that of the next one. A redelivery is in the same period or a neighbouring
     /// one, so it finds at least one of them.
     pub(super) fn days(&self, today: i64) -> Vec<i64> {
         if (today - 1..=today + 1).contains(&self.day) {
@@ -53,7 +53,7 @@ impl Mark {
     }
 }
 
-/// Days in a period. Longer than any window, so that repeated deliveries are at most one period apart.
+/// Days in a period. Longer than any window, so that the deliveries of a message are at most one period apart.
 pub(super) const PERIOD: i64 = 16;
 
 impl From<&Message> for Mark {
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_goes_by_what_no_relay_changes() {
+    fn a_mark_does_not_depend_on_the_relay() {
         let id = "019b4a51-2c00-7000-8000-000000000001";
         let own = Mark::from(&message(id, "shop", 5));
         let by_another_relay = Mark::from(&message(&id.to_uppercase(), "debezium", 6));
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_that_two_sources_may_share_are_told_apart() {
+    fn non_unique_ids_are_scoped_by_source() {
         let is_shared = |id: &str| {
             let [one, other] = ["shop", "warehouse"].map(|source| Mark::from(&message(id, source, 5)));
             one == other
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_that_no_index_holds_are_still_told_apart() {
+    fn ids_too_long_for_an_index_stay_distinct() {
         let long = |end| Mark::from(&message(&("x".repeat(3000) + end), "shop", 5)).id;
         assert!(long("a").len() < 200);
         assert_ne!(long("a"), long("b"));

@@ -29,7 +29,7 @@ pub use submit::HANDLED;
 const DEFAULT_WINDOW: i64 = 7;
 const LONGEST_WINDOW: i64 = 14;
 
-/// The counter of repeated messages. It belongs to the inbox, because a branch of a distributed transaction uses an inbox without a
+/// The counter of duplicates. It belongs to the inbox, because a branch of a distributed transaction uses an inbox without a
 /// consumer.
 pub(crate) const REPEATED: &str = "unanimo_consumer_repeated_total";
 
@@ -46,7 +46,7 @@ pub(crate) const REPEATED: &str = "unanimo_consumer_repeated_total";
 /// # Ok(()) }
 /// ```
 ///
-/// All brokers deliver at least once, even those that promise exactly once. The inbox detects repeated deliveries for seven days after
+/// All brokers deliver at least once, even those that promise exactly once. The inbox detects duplicates for seven days after
 /// the effects are committed.
 #[derive(Clone, Debug)]
 pub struct Inbox {
@@ -96,10 +96,10 @@ impl Inbox {
         Ok(is_new)
     }
 
-    /// As [`once`](Self::once), but does not count a repeated delivery in the metrics.
+    /// As [`once`](Self::once), but does not count a duplicate in the metrics.
     pub(crate) async fn mark(&self, sql: &mut impl Sql, mark: &Mark) -> Result<bool, BoxError> {
         let is_new = self.insert_mark(sql, mark).await?;
-        // Stores the offset of a duplicate, too: a message that the relay has sent again has a new offset.
+        // Stores the offset of a duplicate, too: a message that the relay has resent has a new offset.
         if let Some(offset) = mark.offset() {
             offset_table::store(sql, &self.consumer, offset).await?;
         }

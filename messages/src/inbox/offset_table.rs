@@ -46,7 +46,7 @@ static READ_CHECKPOINT: Statement = Statement::new(
     "select from_offset from unanimo_inbox_offsets where consumer = $1 and log = $2 and next_offset = -1",
 );
 
-/// Rows beyond the limit are left out. Their messages are delivered again, which the marks detect.
+/// Rows beyond the limit are left out. Their messages are redelivered, and the inbox deduplicates them.
 static READ_RANGES: Statement = Statement::new(
     "select from_offset, next_offset from unanimo_inbox_offsets where consumer = $1 and log = $2 and next_offset > $3 \
      order by next_offset limit 10000",

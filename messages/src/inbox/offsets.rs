@@ -27,7 +27,7 @@ impl OffsetStore {
             table: Box::new(Pool::new(database, 1, READ_COMMITTED)),
             checkpoints: Outage::new(
                 &consumer,
-                "cannot store a checkpoint of the offsets (consumer_tables); after a restart more messages are delivered again",
+                "cannot store a checkpoint of the offsets (consumer_tables); after a restart more messages are redelivered",
             ),
             compactions: Outage::new(
                 &consumer,

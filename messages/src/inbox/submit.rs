@@ -44,7 +44,7 @@ impl Inbox {
         let (began, started) = (SystemTime::now(), Instant::now());
         let key = self.idempotency_key(message)?;
         let new_abort = match client.submit_with_key(&key, branches.clone(), timeout).await {
-            Ok((transaction, Decision::Abort(reason))) if !is_repeated(&reason) => {
+            Ok((transaction, Decision::Abort(reason))) if !is_duplicate(&reason) => {
                 // A transaction from before this call belongs to an earlier attempt with the same idempotency key. The cause of its abort
                 // may have been temporary, so the branches run again.
                 let made = UNIX_EPOCH + Duration::from_millis(transaction.timestamp().unix_ms() + 1);
@@ -69,7 +69,7 @@ impl Inbox {
         let left = timeout.saturating_sub(started.elapsed());
         let submitted = client.submit(client.new_transaction(), branches, left).await;
         Ok(match submitted? {
-            Decision::Abort(reason) if is_repeated(&reason) => Decision::Commit,
+            Decision::Abort(reason) if is_duplicate(&reason) => Decision::Commit,
             decision => decision,
         })
     }
@@ -80,6 +80,6 @@ impl Inbox {
     }
 }
 
-fn is_repeated(reason: &AbortReason) -> bool {
+fn is_duplicate(reason: &AbortReason) -> bool {
     matches!(reason, AbortReason::VotedNo { reason, .. } if reason == HANDLED)
 }

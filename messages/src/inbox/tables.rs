@@ -17,7 +17,7 @@ pub(super) struct DayTable {
     pub(super) create: String,
     /// Inserts the mark. Changes one row if the message is new.
     pub(super) insert: String,
-    /// Counts a repeated delivery in the mark's row. None if `insert` does so.
+    /// Counts a duplicate in the mark's row. None if `insert` does so.
     pub(super) count: Option<String>,
     /// Returns a row if the table is not empty.
     pub(super) find_any: String,
@@ -117,7 +117,7 @@ mod tests {
     use crate::inbox::{DEFAULT_WINDOW, LONGEST_WINDOW};
 
     /// Whether the second delivery finds a mark of the first one, in a table that was not truncated between the two.
-    fn is_noticed(mark: &Mark, first: (i64, i64), second: (i64, i64), window: i64) -> bool {
+    fn is_detected(mark: &Mark, first: (i64, i64), second: (i64, i64), window: i64) -> bool {
         let indexes = |today| mark.days(today).into_iter().map(index).collect::<Vec<_>>();
         let (before, after) = (indexes(first.1), indexes(second.1));
         let is_kept = |index: &usize| {
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_delivery_is_noticed_within_the_window_whenever_the_message_was_made() {
+    fn a_duplicate_within_the_window_is_detected_for_any_message_time() {
         for window in [1, DEFAULT_WINDOW, LONGEST_WINDOW] {
             for first in 0..2 * PERIOD {
                 for second in first..=first + window {
@@ -137,7 +137,7 @@ mod tests {
                         for (early, late) in [(0, 0), (0, 1), (1, 0), (-1, 0), (0, -1)] {
                             let (one, other) = ((first, first + early), (second, second + late));
                             assert!(
-                                is_noticed(&mark, one, other, window),
+                                is_detected(&mark, one, other, window),
                                 "window {window}, made {made}, delivered {one:?} {other:?}"
                             );
                         }

@@ -214,7 +214,7 @@ async fn check(sql: &Sql) -> Result<(), BoxError> {
     }
     // With `*` the server would treat the relay as a synchronous standby, and commits would wait for it.
     if standbys.contains('*') {
-        let problem = "with which the server would take the relay for a standby: name the standbys";
+        let problem = "so the server would treat the relay as a synchronous standby: name the standbys";
         return Err(format!("synchronous_standby_names is {standbys}, {problem}").into());
     }
     Ok(())

@@ -178,7 +178,9 @@ impl Store for MariaDbStore {
             let (is_released, next): (bool, Option<i64>) = self.outbox.value(CHECK_CHANGES).await?;
             // Fails the session, because the positions of the messages in memory are invalid, too.
             if next.is_some_and(|next| next <= self.gaps.after()) {
-                return Err("the positions of the outbox have started again, as after TRUNCATE; use DELETE while a relay runs".into());
+                return Err(
+                    "outbox positions were reset, as after TRUNCATE; use DELETE while a relay runs".into(),
+                );
             }
             if is_released {
                 self.outbox.run(DELETE_RELEASED).await?;
@@ -219,7 +221,7 @@ impl Store for MariaDbStore {
         must_look |= self.gaps.close(&taken) || !rows.is_empty();
         if must_look {
             let passed_over = self.read_gaps(newest).await?;
-            if must_repeat(&mut self.missed, &rows, &passed_over)
+            if must_reread(&mut self.missed, &rows, &passed_over)
                 && let Some(before) = before
             {
                 self.gaps = before;
@@ -327,7 +329,7 @@ impl MariaDbOutbox {
         let problems = [
             (
                 passes_over,
-                "innodb_autoinc_lock_mode is 2, with which messages could be passed over: set it to 1 in the server's configuration, and \
+                "innodb_autoinc_lock_mode is 2, so the relay could miss messages: set it to 1 in the server's configuration, and \
                  restart the server",
             ),
             (
@@ -336,7 +338,7 @@ impl MariaDbOutbox {
             ),
             (
                 logs_statements,
-                "binlog_format is STATEMENT, with which no message can be deleted. Run `set global binlog_format = mixed`, and set it in \
+                "binlog_format is STATEMENT, so the relay cannot delete messages. Run `set global binlog_format = mixed`, and set it in \
                  the server's configuration",
             ),
         ];
@@ -459,7 +461,7 @@ impl MariaDbOutbox {
 
 /// Whether a gap has a row that precedes a message of the same key, and that is not in `missed` yet. Each row causes only one
 /// reread, because a service that writes to the table without this library may leave it uncommitted for a long time.
-fn must_repeat(missed: &mut HashSet<i64>, rows: &[OutboxRow], gap_rows: &[GapRow]) -> bool {
+fn must_reread(missed: &mut HashSet<i64>, rows: &[OutboxRow], gap_rows: &[GapRow]) -> bool {
     // The highest position of each key.
     let last: HashMap<(&str, &str), i64> = rows
         .iter()
@@ -488,27 +490,30 @@ mod tests {
     use crate::relay::queues::tests::row;
 
     #[test]
-    fn an_earlier_message_of_the_same_key_is_noticed() {
+    fn an_earlier_message_of_the_same_key_is_detected() {
         let rows = ["a2", "b5", "a7"].map(row);
-        let is_noticed = |position: i64, topic: &str, key: &str| {
+        let is_detected = |position: i64, topic: &str, key: &str| {
             let gap_rows = [(position, topic.to_owned(), key.to_owned())];
-            must_repeat(&mut HashSet::new(), &rows, &gap_rows)
+            must_reread(&mut HashSet::new(), &rows, &gap_rows)
         };
-        assert!(is_noticed(6, "orders", "a") && is_noticed(4, "orders", "b"));
+        assert!(is_detected(6, "orders", "a") && is_detected(4, "orders", "b"));
         assert!(
-            !is_noticed(6, "orders", "b") && !is_noticed(6, "full", "a") && !is_noticed(6, "orders", "c")
+            !is_detected(6, "orders", "b") && !is_detected(6, "full", "a") && !is_detected(6, "orders", "c")
         );
     }
 
     #[test]
-    fn each_missed_message_repeats_one_read() {
+    fn each_missed_message_causes_one_reread() {
         let rows = ["b5", "a7"].map(row);
         let gap_row = |position: i64, key: &str| (position, "orders".to_owned(), key.to_owned());
         let uncommitted = gap_row(6, "a");
         let both = [gap_row(4, "b"), uncommitted.clone()];
         let mut missed = HashSet::new();
-        assert!(must_repeat(&mut missed, &rows, &[uncommitted]));
-        assert!(must_repeat(&mut missed, &rows, &both), "another one");
-        assert!(!must_repeat(&mut missed, &rows, &both));
+        assert!(must_reread(&mut missed, &rows, &[uncommitted]));
+        assert!(
+            must_reread(&mut missed, &rows, &both),
+            "a second missed message must cause another reread"
+        );
+        assert!(!must_reread(&mut missed, &rows, &both));
     }
 }

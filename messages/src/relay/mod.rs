@@ -44,7 +44,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(10);
 /// confirmed.
 ///
 /// Any number of relays may run, in the service's processes or in separate ones. One is active. When it ends, a standby takes over within
-/// seconds, and sends some messages again, with the same ids.
+/// seconds, and resends some messages, with the same ids.
 ///
 /// - **The messages of a key keep [their order](crate::Outbox#order).** If the broker refuses a message permanently, the relay records
 ///   the reason, and the key waits for an operator.

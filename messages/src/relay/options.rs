@@ -98,9 +98,9 @@ pub enum RelayError {
     /// [`follow_log`](RelayOptions::follow_log) is set for MariaDB.
     #[error("the relay follows the log of PostgreSQL only: leave out follow_log for MariaDB")]
     NoLog,
-    /// The connection string leads to a pooler, but the relay needs a dedicated session.
+    /// The connection string points to a pooler, but the relay needs a dedicated session.
     #[error(
-        "the connection string leads to a pooler, and the relay needs a session of its own: name the server itself"
+        "the connection string leads to a pooler, but the relay needs a dedicated session: connect to the server directly"
     )]
     Pooled,
     /// The connection string is wrong, or the database cannot be reached.
