@@ -1,8 +1,8 @@
 //! Encrypts stored responses with ChaCha20-Poly1305, under a secret that is derived from the caller and its idempotency key.
 //!
 //! Responses may contain credentials or personal data, and a database server shows values in its log, its statistics and its backups. The
-//! server receives only a different hash of the idempotency key, never the secret. Left out: protection of responses whose idempotency key
-//! can be guessed.
+//! server receives only a different hash of the idempotency key, never the secret. A response whose idempotency key can be guessed is
+//! not protected.
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom as _, SystemRandom};
@@ -18,7 +18,7 @@ pub(crate) struct Cipher {
 
 #[derive(Debug, Error, PartialEq, Eq)]
 pub(crate) enum CipherError {
-    #[error("cannot encrypt the response: the system has no random numbers")]
+    #[error("cannot encrypt the response: the random number generator failed")]
     Encryption,
     #[error(
         "the stored response has format {0}, and this version reads format {FORMAT}: upgrade the service"

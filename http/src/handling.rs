@@ -133,13 +133,13 @@ impl<D: Database> RequestHandler<D> {
         let locked = timeout_at(deadline, lock.outcome.lock()).await;
         let mut outcome = locked.map_err(|_| Refusal::InProgress)?;
         if let Some(stored) = &*outcome {
-            return Ok(stored.repeat(&identity)?);
+            return Ok(stored.replay(&identity)?);
         }
         let lease = match self.claim(&identity, deadline).await? {
             Claim::Granted(lease) => lease,
             Claim::Answered(stored) => {
                 let stored = outcome.insert(Arc::new(stored));
-                return Ok(stored.repeat(&identity)?);
+                return Ok(stored.replay(&identity)?);
             }
             Claim::Held => return Err(Refusal::InProgress.into()),
         };
@@ -225,7 +225,7 @@ impl<D: Database> RequestHandler<D> {
                 // response, so that all duplicate requests get the same one.
                 match self.claim_again(identity).await? {
                     Claim::Granted(lease) => lease,
-                    Claim::Answered(other) => return Ok((other.repeat(identity)?, Some(other))),
+                    Claim::Answered(other) => return Ok((other.replay(identity)?, Some(other))),
                     Claim::Held => return Err(Refusal::InProgress),
                 }
             }
@@ -236,7 +236,7 @@ impl<D: Database> RequestHandler<D> {
         };
         match self.commit(lease, identity, &stored).await? {
             None => Ok((response, Some(stored))),
-            Some(other) => Ok((other.repeat(identity)?, Some(other))),
+            Some(other) => Ok((other.replay(identity)?, Some(other))),
         }
     }
 
@@ -335,11 +335,7 @@ where
                 false => Refusal::Failed,
             };
             let error = error_chain(&*error);
-            tracing::error!(
-                limit,
-                error,
-                "a response cannot be stored, and the request is rolled back"
-            );
+            tracing::error!(limit, error, "request rolled back: cannot store its response");
             Err(refusal.into())
         }
     }
@@ -359,7 +355,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_is_final_once_the_handler_has_begun() {
+    fn a_refusal_is_final_once_the_transaction_is_used() {
         for (status, header, before, after) in [
             (200, "location", "commit", "commit"),
             (202, "retry-after", "commit", "commit"),

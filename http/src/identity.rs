@@ -36,7 +36,7 @@ pub(crate) struct Identity {
     pub(crate) received: i64,
     /// Encrypts the stored response.
     pub(crate) cipher: Cipher,
-    /// Hash of all parts that have to be equal in a repeated request.
+    /// Hash of all parts that have to be equal in a retry.
     pub(crate) fingerprint: Hash,
     /// The idempotency key for distributed transactions. It does not depend on the content, because the coordinator compares the
     /// operations itself, even if no response was stored.

@@ -1,4 +1,4 @@
-//! Idempotency keys for HTTP: a layer for tower and axum that answers a repeated request with the response of the first one.
+//! Idempotency keys for HTTP: a layer for tower and axum that replays the stored response when a client retries a request.
 //!
 //! The readme is the manual.
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 pub struct IdempotencyOptions {
     /// Whether POST and PATCH requests need a key. Default true. If false, the layer generates a key for each request without one.
     pub requires_key: bool,
-    /// Maximum requests in progress, including those that wait for its duplicate or for a database connection. The layer buffers the
+    /// Maximum requests in progress, including those that wait for a duplicate or for a database connection. The layer buffers the
     /// content of each request in memory. The layer rejects further requests with 503. Default 1024.
     pub in_flight: usize,
     /// How long a request waits for its duplicate in progress. After this timeout the layer replies with 409. Default 10 s; with zero it

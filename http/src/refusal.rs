@@ -11,7 +11,7 @@ use unanimo_core::KeyError;
 #[derive(Debug, Error)]
 pub(crate) enum Refusal {
     #[error(
-        "send the header Idempotency-Key, with a new key for each operation and the same one for its repetitions"
+        "send the header Idempotency-Key, with a new key for each operation and the same key for its retries"
     )]
     NoKey,
     #[error(
@@ -26,20 +26,20 @@ pub(crate) enum Refusal {
     TooLarge { limit: usize },
     #[error("the content did not arrive")]
     Interrupted,
-    #[error("the key was used for another request: choose a new one for each operation")]
+    #[error("the key was used for another request: choose a new key for each operation")]
     OtherRequest,
-    #[error("an equal request is in progress: repeat this one later, with the same key")]
+    #[error("a duplicate request is in progress: retry later with the same key")]
     InProgress,
-    #[error("too many requests are in progress: repeat this one later, with the same key")]
+    #[error("too many requests are in progress: retry later with the same key")]
     Busy,
-    #[error("the response is unknown: repeat the request later, with the same key")]
+    #[error("the response is unknown: retry later with the same key")]
     Unavailable,
-    #[error("the request took too long, and was rolled back: repeat it later, with the same key")]
+    #[error("the request timed out and was rolled back: retry later with the same key")]
     TimedOut,
-    #[error("the request has failed, and was rolled back: repeat it with the same key")]
+    #[error("the request failed and was rolled back: retry with the same key")]
     Failed,
     #[error(
-        "the response is lost, and the request may have succeeded: find out before you send it with another key"
+        "the response is lost, and the request may have succeeded: check its outcome before you retry with another key"
     )]
     LostResponse,
     #[error(
@@ -86,7 +86,7 @@ impl Refusal {
         }
     }
 
-    /// The response, which links to the page with this address.
+    /// The response, which links to the documentation at this URL.
     pub(crate) fn into_response(self, documentation: &str) -> Response<Body> {
         let (status, title) = self.kind();
         let problem = Problem {

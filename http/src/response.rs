@@ -82,7 +82,7 @@ impl StoredResponse {
     }
 
     /// The response to replay when its request is retried.
-    pub(crate) fn repeat(&self, identity: &Identity) -> Result<Response<Body>, Refusal> {
+    pub(crate) fn replay(&self, identity: &Identity) -> Result<Response<Body>, Refusal> {
         if self.fingerprint != identity.fingerprint {
             return Err(Refusal::OtherRequest);
         }
@@ -116,9 +116,9 @@ mod tests {
     use crate::caller::Caller;
     use crate::identity::CallerKey;
 
-    /// A request may be repeated after an upgrade, so ids, keys and records never change.
+    /// A client may retry a request after an upgrade, so ids, keys and records never change.
     #[test]
-    fn a_response_of_format_1_is_found_and_repeated() {
+    fn a_response_of_format_1_is_found_and_replayed() {
         const RECORD: &str = "01000102030405060708090a0b9b7a223d966173599dc0015b465dd031e89f459738fcc6d717850478f4ad6422aa\
              5426593126af911efe2880183a6061e57403233dfd634f58c75da4ae332e2a681caa415ce3ad441ac90ad02a01ea";
         let request = Request::post("/orders?a=1").header("idempotency-key", "\"4711\"");
@@ -136,7 +136,7 @@ mod tests {
         let byte = |index| u8::from_str_radix(&RECORD[index..index + 2], 16).unwrap();
         let record: Vec<u8> = (0..RECORD.len()).step_by(2).map(byte).collect();
         let stored = StoredResponse::decrypt(&record, &identity.cipher).unwrap();
-        let repeated = stored.repeat(&identity).unwrap();
+        let repeated = stored.replay(&identity).unwrap();
         assert_eq!(
             (repeated.status(), &*stored.content),
             (StatusCode::CREATED, &b"{}"[..])
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_response_has_the_headers_that_may_be_repeated() {
+    fn a_stored_response_keeps_only_replayable_headers() {
         let response = Response::builder()
             .status(201)
             .header("location", "/orders/1:2")

@@ -41,7 +41,7 @@ const TRY_CLAIM: &str = "begin not atomic \
 const READ: &str = "select response, received from unanimo_http_keys \
      left join unanimo_http_responses using (received, id_high, id_low) where id_high = ? and id_low = ?";
 
-/// Ends the transaction of a repeated request, and waits until the response that it has found is durable. It commits a write as a
+/// Ends the transaction of a duplicate request, and waits until the response that it has found is durable. It commits a write as a
 /// durability barrier: a commit returns only when all earlier commits are durable. It first rolls back to release its shared lock on the
 /// row. Otherwise concurrent retries would deadlock when they upgrade their locks.
 const CONFIRM: &str = "begin not atomic \
@@ -126,7 +126,7 @@ pub(super) async fn take(
     }
 }
 
-/// Ends the transaction of a repeated request. A response may be visible before it is durable. This waits until it is, because a crash
+/// Ends the transaction of a duplicate request. A response may be visible before it is durable. This waits for durability, because a crash
 /// could otherwise undo a response that the client has received.
 pub(super) async fn confirm(sql: &mut impl Connection, id: &KeyId) -> Result<(), BoxError> {
     sql.execute(CONFIRM, &halves(id)).await.map(drop)

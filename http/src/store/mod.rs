@@ -45,9 +45,7 @@ pub(crate) struct Store<D: Database> {
 pub(crate) enum ClaimError {
     /// The handler has ended its transaction, which committed the claimed row on MariaDB, and has then failed. Some of the handler's
     /// changes may be committed, too.
-    #[error(
-        "a handler has ended its SQL transaction by itself, and with it committed a key that has no response"
-    )]
+    #[error("a handler ended its own SQL transaction, which committed the key without a response")]
     EndedByHandler,
     #[error("the response with the id {id:032x} cannot be read")]
     Unreadable { id: u128, source: CipherError },
@@ -176,7 +174,7 @@ impl<D: Database> Store<D> {
     }
 }
 
-/// Ends the transaction of a repeated request, and returns once the stored response is durable.
+/// Ends the transaction of a duplicate request, and returns once the stored response is durable.
 async fn confirm<C: Connection>(mut lease: Lease<C>, request: &Identity) -> Result<(), BoxError> {
     match lease.connection.dialect() {
         Dialect::Postgres => roll_back(lease).await,

@@ -33,7 +33,7 @@ async fn a_request_whose_content_never_arrives_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn past_a_bound_requests_are_refused_until_others_have_ended() {
+async fn excess_requests_are_refused_until_capacity_is_free() {
     for shop in Shop::both("bounds").await {
         let few_requests = IdempotencyOptions {
             in_flight: 1,

@@ -11,7 +11,7 @@ use crate::shop::{Shop, long_timeouts, order, send};
 use crate::world::World;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failed_request_changes_nothing_and_runs_anew() {
+async fn a_failed_request_rolls_back_and_can_be_retried() {
     for shop in Shop::both("failures").await {
         let process = shop.start(IdempotencyOptions {
             max_response: 4000,
@@ -41,7 +41,7 @@ async fn a_failed_request_changes_nothing_and_runs_anew() {
 
 /// After the error the server has released the handler's key, and another process has run the handler for a duplicate request.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_handler_that_ignores_an_error_commits_nothing_beside_an_equal_request() {
+async fn a_handler_that_ignores_an_error_cannot_commit_after_a_duplicate() {
     for shop in Shop::both("ignored_error").await {
         let process = shop.start(long_timeouts());
         let first = tokio::spawn(async move { send(&process, order(1, "ignore-and-wait")).await });
@@ -55,7 +55,7 @@ async fn a_handler_that_ignores_an_error_commits_nothing_beside_an_equal_request
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refusal_by_a_handler_that_has_begun_is_final() {
+async fn a_refusal_after_using_the_transaction_is_final() {
     for shop in Shop::both("refusals").await {
         let process = shop.start(long_timeouts());
         let refused = send(&process, order(1, "refuse")).await;
@@ -69,7 +69,7 @@ async fn a_refusal_by_a_handler_that_has_begun_is_final() {
 
 /// The response is stored, and then the commit in the same message fails.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_whose_commit_fails_is_not_answered_as_a_success() {
+async fn a_failed_commit_is_not_reported_as_a_success() {
     let shop = Shop::new(World::new(Dialect::Postgres, "deferred").await).await;
     let taken =
         "alter table orders add unique (number) deferrable initially deferred; insert into orders values (1)";
@@ -81,9 +81,9 @@ async fn a_request_whose_commit_fails_is_not_answered_as_a_success() {
     assert_eq!(shop.orders().await, [1, 1]);
 }
 
-/// If the future of a statement is dropped, `mysql_async` returns its reply to the next statement, which here is one of the layer's.
+/// If the future of a statement is dropped, `mysql_async` returns its reply to the next statement, which here belongs to the layer.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_answer_to_a_dropped_statement_is_not_given_to_the_next() {
+async fn a_cancelled_statement_leaves_no_stale_reply() {
     let shop = Shop::new(World::new(Dialect::MariaDb, "dropped_statement").await).await;
     let process = shop.start(long_timeouts());
     // The next request gets the same connection, with its prepared statements.
@@ -95,7 +95,7 @@ async fn the_answer_to_a_dropped_statement_is_not_given_to_the_next() {
 
 /// On MariaDB `start transaction` and DDL commit the earlier changes, together with the key.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_that_its_handler_has_committed_is_no_request_in_progress() {
+async fn a_key_committed_by_its_handler_reports_a_lost_response() {
     let shop = Shop::new(World::new(Dialect::MariaDb, "ended").await).await;
     let process = shop.start(long_timeouts());
     assert_eq!(send(&process, order(1, "begin")).await.status, 500);
@@ -176,7 +176,7 @@ async fn a_handler_has_a_time_limit() {
 
 /// If a client dies during a statement, the database continues the statement, and keeps its locks.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_statement_without_end_does_not_keep_its_key() {
+async fn a_hung_statement_releases_its_key() {
     for shop in Shop::both("hang").await {
         let late = exceed_time_limit(&shop, "hang").await;
         let again = send(&shop.start(long_timeouts()), order(late, "hang")).await;

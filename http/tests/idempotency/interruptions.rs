@@ -12,7 +12,7 @@ use crate::promises::drop_at_each_await;
 use crate::shop::{Shop, long_timeouts, order, send};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_equal_request_is_refused_while_the_first_is_in_progress() {
+async fn a_duplicate_is_refused_while_the_original_is_in_flight() {
     for shop in Shop::both("in_progress").await {
         for (number, wait) in [(1, Duration::ZERO), (2, Duration::from_secs(1))] {
             let options = IdempotencyOptions {
@@ -61,7 +61,7 @@ async fn the_process_can_be_killed_while_it_serves() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_hangs_up_ends_its_request() {
+async fn a_client_disconnect_cancels_its_request() {
     for shop in Shop::both("hang_up").await {
         let process = shop.start(long_timeouts());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

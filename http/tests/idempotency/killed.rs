@@ -1,4 +1,4 @@
-//! The service under `kill -9`: a repeated request has one effect.
+//! The service under `kill -9`: a retried request has one effect.
 
 use std::env;
 use std::process::Stdio;
@@ -82,5 +82,5 @@ pub(crate) async fn kill_while_serving(shop: &Arc<Shop>, times: i64, arguments: 
         }
     }
     assert_eq!(shop.orders().await, [times, times]);
-    assert!(interrupted > 0, "no process had a request when it was killed");
+    assert!(interrupted > 0, "no kill interrupted a request in flight");
 }

@@ -45,7 +45,7 @@ async fn without_its_database_a_service_asks_for_a_retry() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repeated_response_outlives_a_crash_of_the_database() {
+async fn a_replayed_response_survives_a_database_crash() {
     // The server flushes its log only at commits, not periodically.
     let settings = [("innodb-flush-log-at-timeout", "2700")];
     let mut server = block_in_place(|| MariaDbServer::start(&folder("repeated"), &settings)).unwrap();

@@ -24,7 +24,7 @@ async fn place(mut sql: Transaction<PgConnection>, Path((number, plan)): Path<(i
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_on_sqlx_hands_over_its_pool() {
+async fn the_layer_runs_on_an_sqlx_pool() {
     let shop = Shop::new(World::new(Dialect::Postgres, "pools").await).await;
     let pool = PgPoolOptions::new().max_connections(1);
     let pool = pool.connect(&shop.world.url).await.unwrap();

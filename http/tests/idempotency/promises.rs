@@ -1,4 +1,4 @@
-//! The guarantees of the layer, for any number of requests: the tests send a few, and the example `keys` many.
+//! The guarantees of the layer, for any number of requests: the tests send a few, and the example `keys` sends many.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;

@@ -14,10 +14,10 @@ use crate::shop::{Shop, long_timeouts, order, send};
 use crate::world::World;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn equal_requests_at_once_have_one_effect_and_equal_responses() {
+async fn concurrent_duplicates_have_one_effect_and_equal_responses() {
     const ORDERS: i64 = 50;
-    // Long timeouts, because a busy machine needs much time for so many requests. There is a connection for each order, because the wait
-    // for one has a shorter timeout.
+    // Long timeouts, because so many requests are slow on a busy machine. Each order has its own connection, because the wait for a
+    // connection has a shorter timeout.
     let options = IdempotencyOptions {
         wait: 10 * TIMEOUT,
         connections: 64,
@@ -34,7 +34,7 @@ async fn equal_requests_at_once_have_one_effect_and_equal_responses() {
 /// Between its rollback and the storage of its response, a refused request does not hold its key. The handler refuses an order only once,
 /// so a second call would accept it.
 #[tokio::test(flavor = "multi_thread")]
-async fn equal_requests_at_once_are_all_refused_or_none() {
+async fn concurrent_duplicates_are_all_refused_or_none() {
     for shop in Shop::both("refused_at_once").await {
         let processes: Vec<_> = (0..8).map(|_| shop.start(long_timeouts())).collect();
         for number in 0..40 {
@@ -73,7 +73,7 @@ async fn short_and_long_responses_are_stored_encrypted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_response_is_not_repeated_and_neither_is_its_request() {
+async fn a_damaged_response_is_neither_replayed_nor_recomputed() {
     for shop in Shop::both("damaged").await {
         let process = shop.start(long_timeouts());
         assert_eq!(send(&process, order(1, "succeed")).await.status, 201);
@@ -153,7 +153,7 @@ async fn concurrent_clean_ups_delete_only_old_responses_also_in_a_partitioned_ta
 
 /// The rows come from other processes, some of which have skewed clocks.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_clean_up_deletes_old_keys_and_responses_behind_those_of_a_slow_clock() {
+async fn the_clean_up_deletes_old_keys_and_responses_despite_clock_skew() {
     let shop = Shop::new(World::new(Dialect::MariaDb, "clean_up").await).await;
     let rows = "insert into unanimo_http_keys select -seq, seq, seq, 0 from seq_1_to_4000; \
          insert into unanimo_http_responses select seq, -seq, seq, now() - interval if(seq > 1500, 2, 0) day, '' from seq_1_to_4000";

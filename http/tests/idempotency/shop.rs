@@ -42,8 +42,8 @@ pub(crate) struct Answer {
     pub(crate) content: Bytes,
 }
 
-/// Long timeouts for slow disks, and no limit on requests in progress. The timeout of requests that wait for its duplicate is shorter
-/// than that of a handler.
+/// Long timeouts for slow disks, and no limit on requests in progress. The wait for a duplicate request is shorter than a
+/// handler's timeout.
 pub(crate) fn long_timeouts() -> IdempotencyOptions {
     IdempotencyOptions {
         in_flight: usize::MAX,
@@ -159,7 +159,7 @@ async fn place(
         }
         "cut" => {
             // Drops a statement before its reply. On a busy machine the reply may arrive before the timeout is checked; then the
-            // statement is repeated.
+            // statement is retried.
             let insert = "insert into orders values (1000 + sleep(1))";
             while let Ok(inserted) = timeout(Duration::from_millis(50), sql.run(insert)).await {
                 inserted.unwrap();
