@@ -36,7 +36,8 @@ impl Checker for Agreement {
         }
         for (name, participant) in &journals {
             for (tx, ends) in &participant.terminal {
-                let mut ways: Vec<DecisionKind> = ends.iter().filter_map(super::transactions::way).collect();
+                let mut ways: Vec<DecisionKind> =
+                    ends.iter().filter_map(super::transactions::decision_of).collect();
                 ways.dedup();
                 if ways.len() > 1 {
                     let what = format!("{tx}: the journal of {name} has contradictory decisions {ways:?}");
@@ -63,7 +64,7 @@ fn compare_journals(
                 let ways = ended.entry(*tx).or_default();
                 ways.extend(
                     ends.iter()
-                        .filter_map(super::transactions::way)
+                        .filter_map(super::transactions::decision_of)
                         .map(|way| (way, name.as_str())),
                 );
             }
@@ -89,7 +90,7 @@ mod tests {
     use crate::history::Answer;
 
     #[test]
-    fn one_decision_everywhere_is_right() {
+    fn one_decision_everywhere_passes() {
         SyntheticRun::with_transfers().assert(&Agreement, &[]);
     }
 

@@ -1,20 +1,20 @@
-//! Classifies the replies to late, repeated and misdirected messages.
+//! Classifies the replies to late, duplicate and misdirected messages.
 
 use super::Findings;
 use crate::late::{LateAnswers, Reaction};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReplyClass {
-    /// A repetition of the known result.
+    /// The reply repeats the known result.
     Same,
     /// A new prepare, because a crash lost the tombstone of an aborted branch. Safe: an inquiry will end it.
-    PromisedAgain,
+    NewPromise,
     /// The participant refused the message.
     Refused,
     /// No reply, which proves nothing.
-    Nothing,
+    NoReply,
     /// A violation, of this kind.
-    Wrong(&'static str),
+    Violation(&'static str),
 }
 
 impl ReplyClass {
@@ -22,7 +22,7 @@ impl ReplyClass {
     pub(super) fn without_answer(answer: &Reaction) -> Option<Self> {
         match answer {
             Reaction::Refused(_) => Some(Self::Refused),
-            Reaction::Nothing(_) | Reaction::Undecided => Some(Self::Nothing),
+            Reaction::Nothing(_) | Reaction::Undecided => Some(Self::NoReply),
             Reaction::Yes
             | Reaction::ReadOnly
             | Reaction::No
@@ -38,10 +38,10 @@ impl ReplyClass {
     pub(super) fn note(self, answers: &LateAnswers, findings: &mut Findings) {
         let what = match self {
             Self::Same => "late answers: the same".to_owned(),
-            Self::PromisedAgain => "late answers: promised again after a restart".to_owned(),
+            Self::NewPromise => "late answers: promised again after a restart".to_owned(),
             Self::Refused => format!("late answers: {}", answers.answer.word()),
-            Self::Nothing => "late answers: none".to_owned(),
-            Self::Wrong(kind) => {
+            Self::NoReply => "late answers: none".to_owned(),
+            Self::Violation(kind) => {
                 let about = answers
                     .example
                     .map_or_else(String::new, |tx| format!(" about {tx}"));

@@ -11,18 +11,18 @@ use crate::nemesis::InjectedFault;
 /// Recovery time starts when the cause of the fault is removed, not when the harness sees a healthy cluster. A run does not
 /// start the next fault before a transaction has committed, or the time for it has passed.
 ///
-/// While one node is unavailable, most clients have to receive answers: an operation without one for 2 s counts as hanging, and
-/// only many of them are a violation. Not covered: a few hanging clients, and clients that wait for a store's lock, which a
+/// While one node is unavailable, most clients have to receive answers: an operation unanswered for 2 s counts as hanging, and
+/// only many hanging clients are a violation. Not covered: a few hanging clients, and clients that wait for a store's lock, which a
 /// branch in doubt may hold (`in-doubt` bounds that time). Refusals of all operations because of locks are no outage, because the
 /// cluster still decides.
 pub(super) struct Availability;
 
-/// Time after the loss of a node in which the others elect a leader, which takes about a second, and clients find it.
-const ELECTED_MS: u64 = 3_000;
+/// Time after the loss of a node for an election, which takes about a second, and for clients to find the new leader.
+const ELECTION_MS: u64 = 3_000;
 /// The shortest interval after an election that allows a conclusion.
 const MIN_INTERVAL_MS: u64 = 1_500;
-/// An operation without an answer for this long hangs. Even on busy machines hardly any takes 1 s in that phase.
-const HANGS_MS: u64 = 2_000;
+/// An operation without an answer for this long hangs. Even on busy machines hardly any operation takes 1 s in that phase.
+const HANG_MS: u64 = 2_000;
 /// At most one client in this many may hang.
 const ONE_IN: u64 = 4;
 /// Maximum time from the end of a fault to the next commit. A branch in doubt inquires at least every few seconds.
@@ -53,7 +53,7 @@ impl Checker for Availability {
         for fault in case.faults.iter().filter(takes_one_node) {
             check_progress(fault, case, &commits, &mut findings);
         }
-        recovers(case, &commits, &mut findings);
+        check_recovery(case, &commits, &mut findings);
         needs::something(&mut findings, "recoveries");
         findings
     }
@@ -89,7 +89,7 @@ fn refused_for_locks(case: &Case<'_>, (from, until): (u64, u64)) -> bool {
         let answered = completed.is_some_and(|completed| {
             completed.kind == Kind::Fail && completed.time_ns >= from && completed.time_ns <= until
         });
-        answered && Attempt { invoked, completed }.met_a_lock()
+        answered && Attempt { invoked, completed }.had_lock_conflict()
     })
 }
 
@@ -98,7 +98,7 @@ fn check_progress(fault: &InjectedFault, case: &Case<'_>, commits: &[u64], findi
     let (Some(begun), Some(until)) = (fault.in_force_ns, fault.healed_ns) else {
         return findings.miss(format!("the start and end of {}", fault.fault));
     };
-    let from = begun.saturating_add(ELECTED_MS * MS);
+    let from = begun.saturating_add(ELECTION_MS * MS);
     if from.saturating_add(MIN_INTERVAL_MS * MS) > until {
         return;
     }
@@ -125,7 +125,9 @@ fn check_progress(fault: &InjectedFault, case: &Case<'_>, commits: &[u64], findi
             asked += 1;
             unknown += u64::from(attempt.kind() == Kind::Info && !attempt.refused_later());
         }
-        if answered > until && !attempt.met_a_lock() && invoked.time_ns.saturating_add(HANGS_MS * MS) <= until
+        if answered > until
+            && !attempt.had_lock_conflict()
+            && invoked.time_ns.saturating_add(HANG_MS * MS) <= until
         {
             hanging.insert(invoked.process);
         }
@@ -153,7 +155,7 @@ fn check_progress(fault: &InjectedFault, case: &Case<'_>, commits: &[u64], findi
 }
 
 /// Checks the time from the end of each fault to the next commit.
-fn recovers(case: &Case<'_>, commits: &[u64], findings: &mut Findings) {
+fn check_recovery(case: &Case<'_>, commits: &[u64], findings: &mut Findings) {
     let events = case.history.events.iter();
     let end = events.map(|event| event.time_ns).max().unwrap_or_default();
     let mut times = Vec::new();
@@ -209,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn continuous_commits_are_right() {
+    fn continuous_commits_pass() {
         let mut made = SyntheticRun::new();
         busy(&mut made, 0..200);
         assert!(!Availability.applies(&made.case()));
@@ -220,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outage_while_one_node_is_away_is_found() {
+    fn an_outage_while_one_node_is_down_is_found() {
         let mut made = SyntheticRun::new();
         busy(&mut made, 0..30);
         busy(&mut made, 95..200);
@@ -348,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn without_the_time_of_the_causes_removal_the_verdict_is_unknown() {
+    fn without_the_heal_time_the_verdict_is_unknown() {
         let mut made = SyntheticRun::new();
         busy(&mut made, 0..200);
         made.fault("kill-leader", 1_000, 9_000, Some("killed"));

@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn transfers_are_right() {
+    fn transfers_pass() {
         let findings = SyntheticRun::with_transfers().assert(&Conservation, &[]);
         assert_eq!(findings.counted["audits"], 1);
         assert_eq!(findings.counted["accounts"], 2);
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn it_applies_to_histories_of_transfers() {
+    fn conservation_applies_to_transfers() {
         let mut made = SyntheticRun::with_transfers();
         assert!(Conservation.applies(&made.case()));
         made.commit(tx(8), vec![add("p1", "a", 1)]);

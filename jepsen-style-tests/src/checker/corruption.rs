@@ -51,7 +51,7 @@ mod tests {
     use crate::checker::synthetic_run::SyntheticRun;
 
     #[test]
-    fn refused_and_harmless_damage_is_right() {
+    fn refused_and_harmless_damage_passes() {
         let mut made = SyntheticRun::with_transfers();
         assert!(!Corruption.applies(&made.case()));
         made.fault("bit-flip", 0, 1, Some("c1 refused to start: damaged record"));
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_without_the_damaged_file_is_found() {
+    fn a_refusal_that_names_no_file_is_found() {
         let mut made = SyntheticRun::with_transfers();
         let said = "c1 refused to start, but does not name the file: something is wrong";
         made.fault("bit-flip", 0, 1, Some(said));

@@ -1,7 +1,7 @@
 //! V6, V8: every node knows the outcomes that clients received, unless their retention has expired; and every member's journal has the
 //! commits, despite all kills and power losses of the run.
 
-use super::transactions::{DecisionKind, Transactions, way};
+use super::transactions::{DecisionKind, Transactions, decision_of};
 use super::{Case, Checker, Findings, expired, needs};
 use crate::history::{Answer, Tx};
 
@@ -91,7 +91,7 @@ fn node_knows(
             let what = format!("a client received {reported} for {tx}; node c{node} has no decision");
             findings.violate("acknowledged_lost", what, line);
         }
-        Some(answer) if way(answer) == Some(reported) => findings.count("confirmed", 1),
+        Some(answer) if decision_of(answer) == Some(reported) => findings.count("confirmed", 1),
         Some(answer) => {
             let what = format!("a client received {reported} for {tx}; node c{node} answers {answer:?}");
             findings.violate("acknowledged_changed", what, line);

@@ -141,7 +141,7 @@ mod tests {
     use crate::history::{Answer, Call, Style};
 
     #[test]
-    fn one_effect_at_each_member_is_right() {
+    fn one_effect_at_each_member_passes() {
         let findings = SyntheticRun::with_transfers().assert(&ExactlyOnce, &[]);
         assert!(findings.counted["committed"] > 0);
     }
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_commit_is_found() {
+    fn a_partial_commit_is_found() {
         let mut made = SyntheticRun::with_transfers();
         made.participant("p2")
             .effects
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn another_effect_than_requested_is_found() {
+    fn an_effect_unlike_its_request_is_found() {
         let mut made = SyntheticRun::with_transfers();
         made.effect("p1", tx(1)).steps = vec![add("", "a", -6)];
         made.assert(&ExactlyOnce, &["wrong_effect"]);

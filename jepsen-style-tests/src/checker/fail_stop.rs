@@ -43,7 +43,7 @@ mod tests {
     use crate::checker::synthetic_run::SyntheticRun;
 
     #[test]
-    fn a_process_that_exits_is_right() {
+    fn a_process_that_exits_passes() {
         let mut made = SyntheticRun::with_transfers();
         assert!(!FailStop.applies(&made.case()));
         made.fault(

@@ -1,4 +1,4 @@
-//! V25, R11: each start of a participant has a higher generation, and one with an old data folder is refused. Messages for another
+//! V25, R11: each start of a participant has a higher generation, and a start with a stale data folder is refused. Messages for another
 //! target or of another cluster are refused with that reason.
 
 use unanimo_proto::ErrorReason;
@@ -70,11 +70,11 @@ fn judge(answers: &LateAnswers) -> Option<ReplyClass> {
             ReplyClass::Refused
         }
         // A process that refuses all calls hides whether it recognised this one.
-        (Reaction::Refused(other), Some(_)) if concerns_all_callers(other) => ReplyClass::Nothing,
-        (Reaction::Refused(_), Some(_)) => ReplyClass::Wrong("stranger_not_recognised"),
-        (Reaction::Nothing(_), _) => ReplyClass::Nothing,
-        (Reaction::Died, _) => ReplyClass::Wrong("killed_by_a_message"),
-        (_, _) => ReplyClass::Wrong(taken),
+        (Reaction::Refused(other), Some(_)) if concerns_all_callers(other) => ReplyClass::NoReply,
+        (Reaction::Refused(_), Some(_)) => ReplyClass::Violation("stranger_not_recognised"),
+        (Reaction::Nothing(_), _) => ReplyClass::NoReply,
+        (Reaction::Died, _) => ReplyClass::Violation("killed_by_a_message"),
+        (_, _) => ReplyClass::Violation(taken),
     })
 }
 
@@ -93,7 +93,7 @@ mod tests {
     use crate::late::KnownOutcome;
 
     #[test]
-    fn rising_generations_and_refused_restores_are_right() {
+    fn rising_generations_and_refused_restores_pass() {
         let mut made = SyntheticRun::with_transfers();
         made.participant("p1").starts = vec![1, 2, 5];
         made.fault(
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_misdirected_message_refused_with_the_right_reason_is_right() {
+    fn a_misdirected_message_refused_with_the_right_reason_passes() {
         let mut made = SyntheticRun::with_transfers();
         let mut add = |delivery, answer| {
             let late = answers("Commit", delivery, KnownOutcome::Open, answer);

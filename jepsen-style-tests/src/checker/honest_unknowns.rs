@@ -110,7 +110,7 @@ mod tests {
     use crate::history::Answer;
 
     #[test]
-    fn unknown_is_always_honest() {
+    fn an_unknown_outcome_passes() {
         let mut made = SyntheticRun::with_transfers();
         made.info(Some(tx(50)), transfer(1));
         made.apply(tx(50), &transfer(1));
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn an_abort_on_request_that_has_effects_is_found() {
+    fn a_requested_abort_with_effects_is_found() {
         let mut made = SyntheticRun::with_transfers();
         made.info(Some(tx(50)), transfer(1));
         made.apply(tx(50), &transfer(1));

@@ -18,7 +18,7 @@ use crate::nemesis::InjectedFault;
 /// The times of participants whose wall clock was changed are not checked.
 pub(super) struct InDoubtTime;
 
-/// The longest time in doubt without a fault. An election takes about a second, and a participant repeats its inquiry at least
+/// The longest time in doubt without a fault. An election takes about a second, and a participant retries its inquiry at least
 /// every few seconds.
 pub(crate) const BOUND_MS: u64 = 10_000;
 /// Grace period after a fault, beyond `BOUND_MS`, in which processes reconnect.
@@ -189,14 +189,14 @@ mod tests {
     use crate::checker::synthetic_run::{SyntheticRun, tx};
 
     #[test]
-    fn short_doubts_are_right() {
+    fn short_times_in_doubt_pass() {
         let findings = SyntheticRun::with_transfers().assert(&InDoubtTime, &[]);
         assert_eq!(findings.counted["branches"], 14);
         assert_eq!(findings.counted["ms max"], 2);
     }
 
     #[test]
-    fn a_long_doubt_is_found_unless_something_disturbed_it() {
+    fn a_long_time_in_doubt_is_found_unless_excused() {
         let mut made = SyntheticRun::with_transfers();
         *made.participant("p2").heard.get_mut(&tx(1)).unwrap() += 20_000;
         made.assert(&InDoubtTime, &["in_doubt_too_long"]);
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_doubt_that_never_ends_is_found() {
+    fn an_unresolved_branch_is_found() {
         let mut made = SyntheticRun::with_transfers();
         made.participant("p2").in_doubt = 1;
         made.assert(&InDoubtTime, &["never_resolved"]);

@@ -9,7 +9,7 @@ use crate::evidence::Evidence;
 use crate::history::History;
 use crate::nemesis::InjectedFault;
 
-/// Reported violations of each kind. Further ones are only counted.
+/// Maximum reported violations of each kind. Further violations are only counted.
 pub(super) const MAX_PER_KIND: u64 = 20;
 
 /// The input of a checker.

@@ -1,5 +1,5 @@
 //! V19: requests with the same idempotency key or id and the same content are one transaction with one effect; another request under the
-//! same key or id has none.
+//! same key or id has no effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ impl Checker for Keys {
         "V19: one key is one transaction, with one outcome and one effect; another request under it has none"
     }
 
-    /// Applies if a request has a key or was repeated.
+    /// Applies if a request has a key or was retried.
     fn applies(&self, case: &Case<'_>) -> bool {
         let transactions = Transactions::of(case);
         let keyed = |event: &crate::history::Event| key(&event.call).is_some();
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn the_effect_of_a_repetition_without_an_answer_is_found() {
+    fn the_effect_of_an_unanswered_retry_is_found() {
         let mut made = made();
         let again = made.begin(keyed(None, 5));
         made.complete_info(again);
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_with_two_outcomes_beside_another_is_found() {
+    fn two_outcomes_of_a_request_are_found_despite_id_reuse() {
         let mut made = SyntheticRun::with_transfers();
         let no = || Some(Answer::Aborted("no".to_owned()));
         made.fail(Some(tx(1)), transfer(6), no());
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn it_applies_to_histories_with_retries() {
+    fn keys_applies_to_histories_with_retries() {
         assert!(!Keys.applies(&SyntheticRun::with_transfers().case()));
         assert!(Keys.applies(&made().case()));
         let mut alone = SyntheticRun::new();

@@ -1,4 +1,4 @@
-//! V16, V17: a finished transaction stays finished. A late or repeated message creates no prepared branch, lock or effect.
+//! V16, V17: a finished transaction stays finished. A late or duplicate message creates no prepared branch, lock or effect.
 
 use std::collections::BTreeSet;
 
@@ -130,10 +130,10 @@ fn judge(answers: &LateAnswers) -> Option<ReplyClass> {
         (_, KnownOutcome::Open, _) => ReplyClass::Same,
         // If a crash has lost the tombstone (R4), the participant prepares the branch again, and its next inquiry ends the branch.
         ("Prepare", KnownOutcome::Aborted, Yes) if delivery == DeliveryKind::AfterRestart => {
-            ReplyClass::PromisedAgain
+            ReplyClass::NewPromise
         }
-        ("Prepare", KnownOutcome::Aborted, Yes) => ReplyClass::Wrong("promised_after_abort"),
-        ("Prepare", KnownOutcome::Committed, No) => ReplyClass::Wrong("vote_changed"),
+        ("Prepare", KnownOutcome::Aborted, Yes) => ReplyClass::Violation("promised_after_abort"),
+        ("Prepare", KnownOutcome::Committed, No) => ReplyClass::Violation("vote_changed"),
         ("Prepare", _, Yes | No | ReadOnly) => ReplyClass::Same,
         // An expired transaction has no state left to commit or abort.
         ("Commit" | "Abort", _, Acknowledged) if forgotten => ReplyClass::Same,
@@ -142,17 +142,17 @@ fn judge(answers: &LateAnswers) -> Option<ReplyClass> {
         ("Commit", KnownOutcome::Aborted, Acknowledged) if delivery == DeliveryKind::AfterRestart => {
             ReplyClass::Same
         }
-        ("Commit", KnownOutcome::Aborted, Acknowledged) => ReplyClass::Wrong("committed_after_abort"),
-        ("Abort", KnownOutcome::Committed, Acknowledged) => ReplyClass::Wrong("aborted_after_commit"),
+        ("Commit", KnownOutcome::Aborted, Acknowledged) => ReplyClass::Violation("committed_after_abort"),
+        ("Abort", KnownOutcome::Committed, Acknowledged) => ReplyClass::Violation("aborted_after_commit"),
         ("Submit" | "CommitTransaction" | "Inquire", _, Committed) if another => {
-            ReplyClass::Wrong("another_request_committed")
+            ReplyClass::Violation("another_request_committed")
         }
         // A request that does not own the id can never commit. An expired commit was acknowledged by all members, so none is in doubt.
         ("Inquire", _, Aborted) if another || forgotten => ReplyClass::Same,
-        (_, KnownOutcome::Committed, Aborted) => ReplyClass::Wrong("outcome_changed"),
-        (_, KnownOutcome::Aborted, Committed) => ReplyClass::Wrong("outcome_changed"),
+        (_, KnownOutcome::Committed, Aborted) => ReplyClass::Violation("outcome_changed"),
+        (_, KnownOutcome::Aborted, Committed) => ReplyClass::Violation("outcome_changed"),
         (_, KnownOutcome::Committed, Committed) | (_, KnownOutcome::Aborted, Aborted) => ReplyClass::Same,
-        (_, _, _) => ReplyClass::Wrong("answer_out_of_place"),
+        (_, _, _) => ReplyClass::Violation("answer_out_of_place"),
     })
 }
 
@@ -163,7 +163,7 @@ mod tests {
     use crate::checker::synthetic_run::{SyntheticRun, answers, tx};
 
     #[test]
-    fn transactions_that_stay_finished_are_right() {
+    fn transactions_that_stay_finished_pass() {
         let mut made = SyntheticRun::with_transfers();
         made.fault("replay-prepare", 0, 1, Some("refused: it was aborted"));
         let findings = made.assert(&LateMessages, &[]);
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_answer_again_and_a_refusal_are_right() {
+    fn idempotent_replies_and_refusals_pass() {
         use Reaction::*;
         let refused = |reason: &str| Refused(reason.to_owned());
         let right = [
@@ -367,7 +367,7 @@ mod tests {
         assert_eq!(
             made.check(&LateMessages).verdict,
             Verdict::Unknown,
-            "it was another fault"
+            "the reply belongs to another fault"
         );
         late.fault = "replay-after-forgetting".to_owned();
         made.evidence.late.push(late);

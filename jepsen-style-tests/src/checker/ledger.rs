@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn cells_that_match_their_effects_are_right() {
+    fn cells_that_match_their_effects_pass() {
         let findings = made().assert(&Ledger, &[]);
         assert_eq!(findings.counted["cells"], 3);
     }

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loss_by_hand_has_to_be_reported() {
+    fn a_manual_rollback_must_be_reported() {
         let mut made = rolled_back(tx(7), "had set aside");
         made.assert(&LostPromises, &["loss_not_reported"]);
         lost(&mut made, tx(7));

@@ -84,7 +84,7 @@ pub fn all() -> Vec<Box<dyn Checker>> {
         Box::new(in_doubt::InDoubtTime),
         Box::new(non_triviality::NonTriviality),
         Box::new(availability::Availability),
-        Box::new(panics::Panics),
+        Box::new(panics::PanicFreedom),
     ]
 }
 

@@ -12,7 +12,7 @@ use crate::evidence::{EffectEvidence, ParticipantEvidence};
 use crate::history::{Call, Kind, Step, Tx};
 
 /// Upper limit of a run's length. A longer retention cannot expire within a run.
-const LONG_MS: u64 = 12 * 3_600_000;
+const MAX_RUN_MS: u64 = 12 * 3_600_000;
 
 /// The ids with effects that the history does not contain.
 pub(super) struct UnnamedEffects<'a> {
@@ -137,7 +137,7 @@ fn account(
 ) -> (BTreeSet<Tx>, u64) {
     // An expired key can be reused for another transaction.
     let lives = |key: &Key<'_>| match window_ms {
-        ..LONG_MS => key.unheard.len(),
+        ..MAX_RUN_MS => key.unheard.len(),
         _ => key.unheard.len().min(1),
     };
     let slots: Vec<&Key<'_>> = keys
@@ -184,7 +184,7 @@ struct Matching {
 }
 
 impl Matching {
-    /// Assigns a slot to an id, by a shortest augmenting path: earlier ids keep a slot, though perhaps another one.
+    /// Assigns a slot to an id, by a shortest augmenting path: earlier ids keep a slot, though perhaps a different slot.
     fn place(&mut self, newcomer: usize) -> bool {
         let mut came_from: BTreeMap<usize, usize> = BTreeMap::new();
         let mut waiting = std::collections::VecDeque::from([newcomer]);

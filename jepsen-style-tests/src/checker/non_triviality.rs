@@ -19,14 +19,13 @@ const SETTLE_MS: u64 = 2_000;
 /// At most one operation in this many may fail.
 const ONE_IN: u64 = 1000;
 /// At least one of this many operations has to commit, even if stores had a reason to refuse the others.
-const ENOUGH: u64 = 20;
+const MIN_SAMPLE: u64 = 20;
 
 enum AttemptResult {
     Committed,
     /// Refused by a store's own rules.
     Refused,
-    /// Excluded.
-    Left,
+    Excluded,
     Failed,
 }
 
@@ -62,7 +61,7 @@ impl Checker for NonTriviality {
             match classify(transaction, attempt, &left) {
                 AttemptResult::Committed => committed += 1,
                 AttemptResult::Refused => refused += 1,
-                AttemptResult::Left => {}
+                AttemptResult::Excluded => {}
                 AttemptResult::Failed => failed.push(*attempt),
             }
         }
@@ -77,7 +76,7 @@ impl Checker for NonTriviality {
                 findings.violate("failed_for_nothing", what, Some(attempt.line()));
             }
         }
-        if committed == 0 && total + refused >= ENOUGH {
+        if committed == 0 && total + refused >= MIN_SAMPLE {
             let what = format!("without a fault none of {} operations committed", total + refused);
             findings.violate("nothing_commits", what, None);
         }
@@ -132,7 +131,7 @@ fn classify(
     if reason.contains(LOCKED) || reason.contains(TOO_LITTLE) {
         AttemptResult::Refused
     } else if to_be_aborted || left || attempt.left() {
-        AttemptResult::Left
+        AttemptResult::Excluded
     } else {
         AttemptResult::Failed
     }
@@ -166,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn commits_and_refusals_of_stores_are_right() {
+    fn commits_and_refusals_of_stores_pass() {
         let mut made = SyntheticRun::new();
         made.commit(tx(1), transfer(1));
         made.fail(Some(tx(2)), transfer(1), no(LOCKED));
@@ -246,7 +245,7 @@ mod tests {
     #[test]
     fn a_system_that_refuses_everything_is_found() {
         let mut made = SyntheticRun::new();
-        for number in 0..ENOUGH {
+        for number in 0..MIN_SAMPLE {
             made.fail(Some(tx(number)), transfer(1), no(LOCKED));
         }
         made.assert(&NonTriviality, &["nothing_commits"]);

@@ -11,9 +11,9 @@ use crate::nemesis::InjectedFault;
 /// Time after a fault in which its delayed messages may still be refused, because their senders retry.
 const LATE_MS: u64 = 5_000;
 
-pub(super) struct Panics;
+pub(super) struct PanicFreedom;
 
-impl Checker for Panics {
+impl Checker for PanicFreedom {
     fn name(&self) -> &'static str {
         "panics"
     }
@@ -155,20 +155,20 @@ mod tests {
 
     #[test]
     fn clean_logs_pass() {
-        SyntheticRun::with_transfers().assert(&Panics, &[]);
+        SyntheticRun::with_transfers().assert(&PanicFreedom, &[]);
     }
 
     #[test]
     fn a_panic_and_an_alarm_are_found() {
         let mut made = SyntheticRun::with_transfers();
         made.evidence.panics.push(line("c1"));
-        made.assert(&Panics, &["panic"]);
+        made.assert(&PanicFreedom, &["panic"]);
         let mut made = SyntheticRun::with_transfers();
         made.evidence.alarms.push(line("c1"));
-        made.assert(&Panics, &["alarm"]);
+        made.assert(&PanicFreedom, &["alarm"]);
         let mut made = SyntheticRun::with_transfers();
         made.participant("p1").refused_messages = 1;
-        made.assert(&Panics, &["alarm"]);
+        made.assert(&PanicFreedom, &["alarm"]);
     }
 
     #[test]
@@ -177,9 +177,9 @@ mod tests {
         made.evidence.alarms.push(line("p1"));
         made.participant("p1").refused_messages = 1;
         made.fault("replay-commit", 0, 1, Some("refused"));
-        made.assert(&Panics, &[]);
+        made.assert(&PanicFreedom, &[]);
         made.evidence.panics.push(line("p1"));
-        made.assert(&Panics, &["panic"]);
+        made.assert(&PanicFreedom, &["panic"]);
     }
 
     #[test]
@@ -197,28 +197,28 @@ mod tests {
             alarm.line = format!("2026-11-21T13:54:{second}618Z ERROR a message was refused");
             made.evidence.alarms = vec![alarm];
             let wrong: &[&str] = if right { &[] } else { &["alarm"] };
-            made.assert(&Panics, wrong);
+            made.assert(&PanicFreedom, wrong);
         }
         // The participant's clock was changed, so the timestamp is meaningless.
         made.fault("clock-jump", 9_000, 9_001, Some("it reported another time"));
         made.faults[1].what = "p1: its clock jumps by +3.000 s".to_owned();
-        made.assert(&Panics, &[]);
+        made.assert(&PanicFreedom, &[]);
         made.faults[1].what = "p2: its clock jumps by +3.000 s".to_owned();
-        made.assert(&Panics, &["alarm"]);
+        made.assert(&PanicFreedom, &["alarm"]);
     }
 
     #[test]
-    fn expected_panics_are_allowed_as_often_as_expected() {
+    fn expected_panics_are_allowed_up_to_their_count() {
         let mut made = SyntheticRun::with_transfers();
         for member in ["c1", "c1"] {
             made.evidence.panics.push(line(member));
         }
         let said = "c1 served; expected panic: something else; expected panic: something is wrong";
         made.fault("bit-flip", 0, 1, Some(said));
-        let findings = made.assert(&Panics, &["panic"]);
+        let findings = made.assert(&PanicFreedom, &["panic"]);
         assert_eq!(findings.counted["expected panics"], 1);
         made.evidence.panics.pop();
-        made.assert(&Panics, &[]);
+        made.assert(&PanicFreedom, &[]);
     }
 
     #[test]
@@ -237,14 +237,14 @@ mod tests {
             alarm.line = format!("2026-11-21T13:54:{second}618Z ERROR a message was refused");
             made.evidence.alarms = vec![alarm];
             let wrong: &[&str] = if right { &[] } else { &["alarm"] };
-            made.assert(&Panics, wrong);
+            made.assert(&PanicFreedom, wrong);
         }
         made.evidence.alarms = vec![line("p1")];
-        made.assert(&Panics, &["alarm"]);
+        made.assert(&PanicFreedom, &["alarm"]);
     }
 
     #[test]
-    fn times_of_lines_are_read() {
+    fn log_timestamps_are_parsed() {
         for (text, ms) in [
             ("1970-01-01T00:00:00.000Z x", 0),
             ("2000-02-29T12:00:00.500Z x", 951_825_600_500),
@@ -267,12 +267,12 @@ mod tests {
     fn without_a_log_the_verdict_is_unknown() {
         let mut made = SyntheticRun::with_transfers();
         made.evidence.logs_read.remove("c2");
-        assert_eq!(made.check(&Panics).verdict, Verdict::Unknown);
+        assert_eq!(made.check(&PanicFreedom).verdict, Verdict::Unknown);
         made.evidence.layout = Some(Layout {
             coordinators: u64::MAX,
             participants: u64::MAX,
             replaced: u64::MAX,
         });
-        assert_eq!(made.check(&Panics).verdict, Verdict::Unknown);
+        assert_eq!(made.check(&PanicFreedom).verdict, Verdict::Unknown);
     }
 }

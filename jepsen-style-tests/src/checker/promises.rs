@@ -46,7 +46,7 @@ mod tests {
     use crate::checker::synthetic_run::{SyntheticRun, tx};
 
     #[test]
-    fn replies_with_their_records_are_right() {
+    fn replies_with_their_records_pass() {
         let findings = SyntheticRun::with_transfers().assert(&Promises, &[]);
         assert!(findings.counted["yes"] > 5);
         assert!(findings.counted["commits acknowledged"] > 5);

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_that_touch_are_one_disturbance() {
+    fn overlapping_fault_intervals_merge() {
         let disturbed = Disturbances::by(&[fault("a", 50, 60), fault("b", 10, 20), fault("c", 21, 30)], 5);
         assert_eq!(disturbed.within(0, 100), 25 + 15);
         assert_eq!(disturbed.within(12, 14), 2);
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn members_are_named_in_what_a_fault_did() {
+    fn members_are_parsed_from_descriptions() {
         let named = |what: &str| {
             let mut fault = fault("x", 0, 0);
             fault.what = what.to_owned();

@@ -52,7 +52,7 @@ mod tests {
     use crate::checker::synthetic_run::SyntheticRun;
 
     #[test]
-    fn matching_logs_are_right() {
+    fn matching_logs_pass() {
         let findings = SyntheticRun::with_transfers().assert(&RaftLog, &[]);
         assert_eq!(findings.counted["entries compared"], 10);
     }

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn no_value_and_then_one_value_is_right() {
+    fn undecided_then_one_decision_passes() {
         let mut made = SyntheticRun::new();
         let asked = made.invoke(Some(tx(1)), transfer(1));
         made.query(tx(1), 1, Answer::Undecided);
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn the_winning_request_of_an_id_is_checked_though_another_lost() {
+    fn the_owner_of_a_reused_id_is_still_checked() {
         let mut made = SyntheticRun::new();
         made.ok(Some(tx(1)), transfer(1), Answer::Committed);
         made.fail(Some(tx(1)), transfer(2), Some(aborted()));
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_query_without_a_value_after_one_was_read_is_stale() {
+    fn undecided_after_a_decision_is_a_stale_read() {
         let mut made = SyntheticRun::new();
         made.info(Some(tx(1)), transfer(1));
         made.query(tx(1), 1, Answer::Committed);
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn it_applies_to_histories_with_queries_and_needs_an_answer() {
+    fn register_applies_to_queries_and_needs_an_answer() {
         let mut made = SyntheticRun::with_transfers();
         assert!(!Register.applies(&made.case()));
         let _ = made.invoke_query(tx(999), 1);

@@ -46,13 +46,13 @@ pub(super) struct Observation<'a> {
 
 #[derive(Clone, Copy)]
 pub(super) enum ObservationSource<'a> {
-    /// This line of the history reported it to a client.
+    /// This line of the history reported the decision to a client.
     Client(&'a Event),
-    /// This node answered a query with it.
+    /// This node answered a query with the decision.
     Node(u64),
-    /// A participant's journal has it.
+    /// A participant's journal has the decision.
     Journal(&'a str),
-    /// A participant has applied it.
+    /// A participant has applied the transaction.
     Applied(&'a str),
 }
 
@@ -72,7 +72,7 @@ impl<'a> Attempt<'a> {
     }
 
     /// Whether a store refused it because of another transaction's lock.
-    pub(super) fn met_a_lock(&self) -> bool {
+    pub(super) fn had_lock_conflict(&self) -> bool {
         let Some(event) = self.completed else { return false };
         let aborted = match &event.answer {
             Some(Answer::Aborted(reason)) => reason.contains(LOCKED),
@@ -113,7 +113,7 @@ impl<'a> Attempt<'a> {
     /// The reported decision, and its line.
     pub(super) fn decision(&self) -> Option<(DecisionKind, &'a Event)> {
         let (answer, event) = self.answer()?;
-        Some((way(answer)?, event))
+        Some((decision_of(answer)?, event))
     }
 
     /// The line that a violation names.
@@ -157,14 +157,14 @@ impl<'a> Transactions<'a> {
         };
         for (node, outcomes) in &case.evidence.outcomes {
             for (tx, answer) in outcomes {
-                if let Some(way) = way(answer) {
+                if let Some(way) = decision_of(answer) {
                     see(tx, way, ObservationSource::Node(*node));
                 }
             }
         }
         for (name, participant) in &case.evidence.participants {
             for (tx, ends) in &participant.terminal {
-                for way in ends.iter().filter_map(way) {
+                for way in ends.iter().filter_map(decision_of) {
                     see(tx, way, ObservationSource::Journal(name));
                 }
             }
@@ -285,7 +285,7 @@ impl Observation<'_> {
 }
 
 /// The decision in an answer.
-pub(super) fn way(answer: &Answer) -> Option<DecisionKind> {
+pub(super) fn decision_of(answer: &Answer) -> Option<DecisionKind> {
     match answer {
         Answer::Committed => Some(DecisionKind::Commit),
         Answer::Aborted(_) => Some(DecisionKind::Abort),

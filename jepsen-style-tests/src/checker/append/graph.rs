@@ -5,13 +5,13 @@ use std::collections::VecDeque;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum DependencyKind {
     /// ww: `to` appended after `from`.
-    Wrote,
+    WriteWrite,
     /// wr: `to` read an append of `from`.
-    Read,
+    WriteRead,
     /// rw: `from` did not see an append of `to`.
-    Missed,
+    ReadWrite,
     /// Real time: `from` had completed before `to` started.
-    Time,
+    RealTime,
 }
 
 /// A dependency between two transactions.
@@ -112,17 +112,17 @@ impl Graph {
                     low[parent] = low[parent].min(low[node]);
                 }
                 if low[node] == order[node] {
-                    let mut circle = Vec::new();
+                    let mut component = Vec::new();
                     while let Some(member) = stack.pop() {
                         open[member as usize] = false;
-                        circle.push(member);
+                        component.push(member);
                         if member as usize == node {
                             break;
                         }
                     }
-                    if circle.len() > 1 {
-                        circle.sort_unstable();
-                        found.push(circle);
+                    if component.len() > 1 {
+                        component.sort_unstable();
+                        found.push(component);
                     }
                 }
             }
@@ -133,19 +133,19 @@ impl Graph {
     /// The edges of one kind within a component.
     pub(super) fn between<'a>(
         &'a self,
-        circle: &'a [u32],
+        component: &'a [u32],
         why: DependencyKind,
     ) -> impl Iterator<Item = Edge> + 'a {
-        circle
+        component
             .iter()
             .flat_map(|node| &self.edges[self.out(*node)])
-            .filter(move |edge| edge.why == why && circle.binary_search(&edge.to).is_ok())
+            .filter(move |edge| edge.why == why && component.binary_search(&edge.to).is_ok())
             .copied()
     }
 
     /// A shortest path between two nodes, or from a node to itself, within a sorted set of nodes. Returns None after this many
     /// steps.
-    pub(super) fn way(
+    pub(super) fn shortest_path(
         &mut self,
         from: u32,
         to: u32,
@@ -181,17 +181,17 @@ impl Graph {
 
     /// Reconstructs the path from its end.
     fn reconstruct_path(&self, from: u32, to: u32, within: &[u32], reached: &[Option<usize>]) -> Vec<Edge> {
-        let mut way = Vec::new();
+        let mut path = Vec::new();
         let mut at = to;
         while let Some(place) = within.binary_search(&at).ok().and_then(|node| reached[node]) {
-            way.push(self.edges[place]);
+            path.push(self.edges[place]);
             at = self.edges[place].from;
             if at == from {
                 break;
             }
         }
-        way.reverse();
-        way
+        path.reverse();
+        path
     }
 }
 
@@ -210,39 +210,47 @@ mod tests {
     }
 
     #[test]
-    fn cycles_are_found_by_the_kinds_that_are_followed() {
-        use DependencyKind::{Missed, Read, Wrote};
+    fn cycle_search_follows_only_the_given_edge_kinds() {
+        use DependencyKind::{ReadWrite, WriteRead, WriteWrite};
         let edges = vec![
-            edge(0, 1, Wrote),
-            edge(1, 2, Read),
-            edge(2, 0, Wrote),
-            edge(2, 3, Wrote),
-            edge(3, 4, Missed),
-            edge(4, 3, Wrote),
-            edge(5, 5, Wrote),
+            edge(0, 1, WriteWrite),
+            edge(1, 2, WriteRead),
+            edge(2, 0, WriteWrite),
+            edge(2, 3, WriteWrite),
+            edge(3, 4, ReadWrite),
+            edge(4, 3, WriteWrite),
+            edge(5, 5, WriteWrite),
         ];
         let mut graph = Graph::new(6, edges);
-        assert_eq!(graph.components(&[Wrote]), Vec::<Vec<u32>>::new());
-        assert_eq!(graph.components(&[Wrote, Read]), [[0, 1, 2]]);
+        assert_eq!(graph.components(&[WriteWrite]), Vec::<Vec<u32>>::new());
+        assert_eq!(graph.components(&[WriteWrite, WriteRead]), [[0, 1, 2]]);
         assert_eq!(
-            graph.components(&[Wrote, Read, Missed]),
+            graph.components(&[WriteWrite, WriteRead, ReadWrite]),
             [vec![3, 4], vec![0, 1, 2]]
         );
-        let way = graph.way(1, 1, &[0, 1, 2], &[Wrote, Read], 100).unwrap();
-        assert_eq!(way.iter().map(|edge| edge.from).collect::<Vec<_>>(), [1, 2, 0]);
-        assert_eq!(graph.way(1, 1, &[0, 1, 2], &[Wrote, Read], 1), None);
-        assert_eq!(graph.way(3, 0, &[0, 3, 4], &[Wrote, Missed], 100), None);
-        assert_eq!(graph.between(&[3, 4], Missed).count(), 1);
+        let path = graph
+            .shortest_path(1, 1, &[0, 1, 2], &[WriteWrite, WriteRead], 100)
+            .unwrap();
+        assert_eq!(path.iter().map(|edge| edge.from).collect::<Vec<_>>(), [1, 2, 0]);
+        assert_eq!(
+            graph.shortest_path(1, 1, &[0, 1, 2], &[WriteWrite, WriteRead], 1),
+            None
+        );
+        assert_eq!(
+            graph.shortest_path(3, 0, &[0, 3, 4], &[WriteWrite, ReadWrite], 100),
+            None
+        );
+        assert_eq!(graph.between(&[3, 4], ReadWrite).count(), 1);
     }
 
     #[test]
     fn a_long_chain_does_not_need_a_deep_stack() {
         let nodes = 200_000;
         let edges = (1..nodes)
-            .map(|node| edge(node - 1, node, DependencyKind::Time))
+            .map(|node| edge(node - 1, node, DependencyKind::RealTime))
             .collect();
         let mut graph = Graph::new(nodes as usize, edges);
-        assert!(graph.components(&[DependencyKind::Time]).is_empty());
+        assert!(graph.components(&[DependencyKind::RealTime]).is_empty());
         assert_eq!(graph.steps, u64::from(nodes) - 1);
     }
 }

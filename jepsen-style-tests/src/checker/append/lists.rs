@@ -322,11 +322,11 @@ impl<'a> Lists<'a> {
 }
 
 /// Numbers the lists.
-trait Numbers<'a> {
+trait ListNumbering<'a> {
     fn number(&mut self, step: &'a Step, known: &mut BTreeMap<(&'a str, &'a str), u32>) -> u32;
 }
 
-impl<'a> Numbers<'a> for Vec<(&'a str, &'a str)> {
+impl<'a> ListNumbering<'a> for Vec<(&'a str, &'a str)> {
     fn number(&mut self, step: &'a Step, known: &mut BTreeMap<(&'a str, &'a str), u32>) -> u32 {
         let name = (step.participant.as_str(), step.cell.as_str());
         *known.entry(name).or_insert_with(|| {

@@ -5,7 +5,7 @@
 //! an append). A transaction that completed before another started precedes it, too (real time). The stores promise strict
 //! serializability, so the graph must have no cycle. A cycle is named after its kinds of edges: G0 has ww only, G1c has wr,
 //! G-single has one rw and G2 more of them, each with the suffix `-realtime` if it needs real time.
-//! Of the cycles in a strongly connected component only one of the worst kind is reported, with its edges in words.
+//! The checker reports one cycle of the worst kind for each strongly connected component, and describes its edges.
 
 mod graph;
 mod lists;
@@ -23,28 +23,35 @@ pub(super) struct Append;
 
 /// The names of cycles, with the allowed kinds of edges; worst first.
 const NAMES: [(&str, &[DependencyKind]); 6] = [
-    ("G0", &[DependencyKind::Wrote]),
-    ("G1c", &[DependencyKind::Wrote, DependencyKind::Read]),
+    ("G0", &[DependencyKind::WriteWrite]),
+    ("G1c", &[DependencyKind::WriteWrite, DependencyKind::WriteRead]),
     (
         "G2",
         &[
-            DependencyKind::Wrote,
-            DependencyKind::Read,
-            DependencyKind::Missed,
+            DependencyKind::WriteWrite,
+            DependencyKind::WriteRead,
+            DependencyKind::ReadWrite,
         ],
     ),
-    ("G0-realtime", &[DependencyKind::Wrote, DependencyKind::Time]),
+    (
+        "G0-realtime",
+        &[DependencyKind::WriteWrite, DependencyKind::RealTime],
+    ),
     (
         "G1c-realtime",
-        &[DependencyKind::Wrote, DependencyKind::Read, DependencyKind::Time],
+        &[
+            DependencyKind::WriteWrite,
+            DependencyKind::WriteRead,
+            DependencyKind::RealTime,
+        ],
     ),
     (
         "G2-realtime",
         &[
-            DependencyKind::Wrote,
-            DependencyKind::Read,
-            DependencyKind::Missed,
-            DependencyKind::Time,
+            DependencyKind::WriteWrite,
+            DependencyKind::WriteRead,
+            DependencyKind::ReadWrite,
+            DependencyKind::RealTime,
         ],
     ),
 ];
@@ -100,7 +107,7 @@ fn edges(lists: &Lists<'_>) -> Vec<Edge> {
         let list = list as u32;
         for pair in order.windows(2) {
             if let (Some(from), Some(to)) = (committed(list, pair[0]), committed(list, pair[1])) {
-                add(from, to, DependencyKind::Wrote, list, pair[1]);
+                add(from, to, DependencyKind::WriteWrite, list, pair[1]);
             }
         }
     }
@@ -116,7 +123,7 @@ fn edges(lists: &Lists<'_>) -> Vec<Edge> {
             if let Some(last) = seen.last()
                 && let Some(writer) = committed(read.list, *last)
             {
-                add(writer, reader, DependencyKind::Read, read.list, *last);
+                add(writer, reader, DependencyKind::WriteRead, read.list, *last);
             }
             let order = lists.orders[read.list as usize];
             if order.starts_with(seen)
@@ -125,7 +132,7 @@ fn edges(lists: &Lists<'_>) -> Vec<Edge> {
                 && !seen.contains(next)
                 && let Some(writer) = committed(read.list, *next)
             {
-                add(reader, writer, DependencyKind::Missed, read.list, *next);
+                add(reader, writer, DependencyKind::ReadWrite, read.list, *next);
             }
         }
     }
@@ -154,7 +161,7 @@ fn time(lists: &Lists<'_>, edges: &mut Vec<Edge>) -> usize {
         edges.push(Edge {
             from,
             to,
-            why: DependencyKind::Time,
+            why: DependencyKind::RealTime,
             list: 0,
             value: 0,
         });
@@ -189,8 +196,8 @@ fn search(graph: &mut Graph, lists: &Lists<'_>, findings: &mut Findings) {
     let enough = graph.steps + budget;
     let mut named = vec![false; lists.txns.len()];
     for (name, follow) in NAMES {
-        for circle in graph.components(follow) {
-            let txns: Vec<u32> = circle
+        for component in graph.components(follow) {
+            let txns: Vec<u32> = component
                 .iter()
                 .copied()
                 .filter(|node| (*node as usize) < named.len())
@@ -203,13 +210,13 @@ fn search(graph: &mut Graph, lists: &Lists<'_>, findings: &mut Findings) {
                 named[*node as usize] = true;
             }
             let Some(first) = txns.first() else { continue };
-            let single = find_single_rw_cycle(graph, &circle, follow, enough);
-            let way = single
-                .or_else(|| graph.way(*first, *first, &circle, follow, u64::MAX))
+            let single = find_single_rw_cycle(graph, &component, follow, enough);
+            let path = single
+                .or_else(|| graph.shortest_path(*first, *first, &component, follow, u64::MAX))
                 .unwrap_or_default();
-            let missed = way
+            let missed = path
                 .iter()
-                .filter(|edge| edge.why == DependencyKind::Missed)
+                .filter(|edge| edge.why == DependencyKind::ReadWrite)
                 .count();
             let name = if missed == 1 {
                 name.replace("G2", "G-single")
@@ -217,7 +224,7 @@ fn search(graph: &mut Graph, lists: &Lists<'_>, findings: &mut Findings) {
                 name.to_owned()
             };
             let line = txns.iter().map(|node| lists.txns[*node as usize].line).max();
-            findings.violate(&name, format!("{name}: {}", describe_cycle(&way, lists)), line);
+            findings.violate(&name, format!("{name}: {}", describe_cycle(&path, lists)), line);
         }
     }
 }
@@ -225,45 +232,45 @@ fn search(graph: &mut Graph, lists: &Lists<'_>, findings: &mut Findings) {
 /// A cycle with exactly one rw edge, which distinguishes G-single from G2, if the budget suffices.
 fn find_single_rw_cycle(
     graph: &mut Graph,
-    circle: &[u32],
+    component: &[u32],
     follow: &[DependencyKind],
     enough: u64,
 ) -> Option<Vec<Edge>> {
-    if !follow.contains(&DependencyKind::Missed) {
+    if !follow.contains(&DependencyKind::ReadWrite) {
         return None;
     }
     let others: Vec<DependencyKind> = follow
         .iter()
         .copied()
-        .filter(|why| *why != DependencyKind::Missed)
+        .filter(|why| *why != DependencyKind::ReadWrite)
         .collect();
-    let missed: Vec<Edge> = graph.between(circle, DependencyKind::Missed).collect();
+    let missed: Vec<Edge> = graph.between(component, DependencyKind::ReadWrite).collect();
     for edge in missed {
         let left = enough.saturating_sub(graph.steps);
         if left == 0 {
             return None;
         }
-        if let Some(mut way) = graph.way(edge.to, edge.from, circle, &others, left) {
-            way.insert(0, edge);
-            return Some(way);
+        if let Some(mut path) = graph.shortest_path(edge.to, edge.from, component, &others, left) {
+            path.insert(0, edge);
+            return Some(path);
         }
     }
     None
 }
 
 /// The edges of a cycle in words.
-fn describe_cycle(way: &[Edge], lists: &Lists<'_>) -> String {
+fn describe_cycle(path: &[Edge], lists: &Lists<'_>) -> String {
     let txns = lists.txns.len();
     // Completion nodes are omitted: the path through them is one step.
-    let start = way
+    let start = path
         .iter()
         .position(|edge| (edge.from as usize) < txns)
         .unwrap_or_default();
     let mut parts = Vec::new();
     let mut before = None;
-    for edge in way[start..].iter().chain(&way[..start]) {
+    for edge in path[start..].iter().chain(&path[..start]) {
         let (from, to) = (edge.from as usize, edge.to as usize);
-        if edge.why == DependencyKind::Time {
+        if edge.why == DependencyKind::RealTime {
             if from < txns {
                 before = Some(from);
             }
@@ -281,9 +288,9 @@ fn describe_cycle(way: &[Edge], lists: &Lists<'_>) -> String {
         let (one, other) = (&lists.txns[from], &lists.txns[to]);
         let (list, value) = (lists.name(edge.list), edge.value);
         parts.push(match edge.why {
-            DependencyKind::Wrote => format!("{other} appended {value} to {list} after {one}"),
-            DependencyKind::Read => format!("{other} read {value} in {list}, which {one} appended"),
-            DependencyKind::Missed | DependencyKind::Time => {
+            DependencyKind::WriteWrite => format!("{other} appended {value} to {list} after {one}"),
+            DependencyKind::WriteRead => format!("{other} read {value} in {list}, which {one} appended"),
+            DependencyKind::ReadWrite | DependencyKind::RealTime => {
                 format!("{one} did not see {value} in {list}, which {other} appended")
             }
         });

@@ -50,7 +50,7 @@ fn in_turn(all: Vec<Vec<Step>>) -> SyntheticRun {
 }
 
 #[test]
-fn sequential_appends_are_right() {
+fn sequential_appends_pass() {
     let mut made = in_turn(vec![
         vec![append("p1/x", 1), append("p2/y", 2)],
         vec![read("p1/x", &[1]), append("p1/x", 3), read("p1/x", &[1, 3])],
@@ -290,7 +290,7 @@ fn without_reads_values_or_participants_the_verdict_is_unknown() {
 }
 
 #[test]
-fn it_applies_to_histories_with_appends() {
+fn append_applies_to_histories_with_appends() {
     assert!(!Append.applies(&SyntheticRun::with_transfers().case()));
     assert!(Append.applies(&in_turn(vec![vec![append("p1/x", 1)]]).case()));
 }
