@@ -139,7 +139,7 @@ mod tests {
     use unanimo_core::{RequestHash, Timestamp};
 
     #[test]
-    fn an_end_that_waits_for_the_table_is_needed_although_it_is_closed() {
+    fn a_closed_outcome_record_is_retained_until_the_table_has_it() {
         let transaction = |n| TransactionId::new(Timestamp::from_unix_ms(n), 0);
         let mut queue = TableQueue::new(RetentionIndex::default(), CheckpointState::new(None));
         let end = Record::Committed {

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use unanimo_journal::{Disk, DiskFile};
 use unanimo_table::{Batch, Entry, Table, TableError};
 
-/// Maximum entries of the table: some megabytes.
+/// Maximum entries of the table, which then takes a few megabytes.
 const MAX_ENTRIES: usize = 65_536;
 
 /// A disk whose files have names and lengths, and no content.

@@ -22,7 +22,7 @@ struct History {
     abort_acknowledged: Vec<TransactionId>,
 }
 
-/// The course of a scenario's transaction.
+/// What the scenario does with a transaction.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Plan {
     Commit,
@@ -50,7 +50,7 @@ type SharedHistory = Arc<Mutex<History>>;
 /// Runs one transaction, until the participant stops answering.
 async fn run(peer: Peer, history: SharedHistory, tx: TransactionId, plan: Plan) -> Option<()> {
     if plan == Plan::AbortFirst {
-        tell_abort(&peer, &history, tx).await?;
+        send_abort(&peer, &history, tx).await?;
     }
     let operation = match plan {
         Plan::No => "vote no funds",
@@ -75,20 +75,20 @@ async fn run(peer: Peer, history: SharedHistory, tx: TransactionId, plan: Plan) 
         Vote::ReadOnly => panic!("unexpected ReadOnly vote"),
     }
     match plan {
-        Plan::Commit => tell_commit(&peer, &history, tx).await,
-        Plan::Abort => tell_abort(&peer, &history, tx).await,
+        Plan::Commit => send_commit(&peer, &history, tx).await,
+        Plan::Abort => send_abort(&peer, &history, tx).await,
         Plan::Wait | Plan::No | Plan::AbortFirst => Some(()),
     }
 }
 
-async fn tell_commit(peer: &Peer, history: &SharedHistory, tx: TransactionId) -> Option<()> {
+async fn send_commit(peer: &Peer, history: &SharedHistory, tx: TransactionId) -> Option<()> {
     history.lock().unwrap().commit_sent.push(tx);
     peer.commit(tx).await.ok()?;
     history.lock().unwrap().commit_acknowledged.push(tx);
     Some(())
 }
 
-async fn tell_abort(peer: &Peer, history: &SharedHistory, tx: TransactionId) -> Option<()> {
+async fn send_abort(peer: &Peer, history: &SharedHistory, tx: TransactionId) -> Option<()> {
     history.lock().unwrap().abort_sent.push(tx);
     peer.abort(tx).await.ok()?;
     history.lock().unwrap().abort_acknowledged.push(tx);
@@ -260,9 +260,9 @@ async fn try_settle(peer: &Peer, history: &History) {
 }
 
 #[test]
-fn a_commit_is_repeated_if_its_record_was_lost() {
+fn a_commit_is_redone_if_its_record_was_lost() {
     let coordinator = FakeCoordinator::start();
-    let mut heard_twice = 0;
+    let mut redone = 0;
     let undisturbed = World::with(coordinator.clone());
     first_process(&undisturbed);
     for operation in 0..=undisturbed.disk.operations() {
@@ -272,11 +272,8 @@ fn a_commit_is_repeated_if_its_record_was_lost() {
         world.crash(0);
         in_a_process(check(&world, &history, "once"));
         for (n, _) in PLANS {
-            heard_twice += usize::from(world.recorder.count(Call::Commit, transaction(n)) > 1);
+            redone += usize::from(world.recorder.count(Call::Commit, transaction(n)) > 1);
         }
     }
-    assert!(
-        heard_twice > 0,
-        "the moment between effect and record was never hit"
-    );
+    assert!(redone > 0, "no crash fell between a commit and its record");
 }

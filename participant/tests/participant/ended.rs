@@ -23,7 +23,7 @@ async fn committed_transactions_are_forgotten_once_no_call_can_follow() {
     peer.commit(committed).await.unwrap();
     eventually("forgotten", || recorder.is_forgotten(committed)).await;
     assert!(!recorder.is_forgotten(aborted) && !recorder.is_forgotten(prepared));
-    // A repeated message needs no call.
+    // A duplicate Commit does not reach the resource manager.
     peer.commit(committed).await.unwrap();
 
     world.crash(0);

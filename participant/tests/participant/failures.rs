@@ -232,7 +232,7 @@ impl Table for PanickingTable {
 }
 
 /// The participant stops without any further message, and the next generation resumes.
-async fn breaks_down(world: &World, participant: Participant, peer: Peer, promised: TransactionId) {
+async fn stops_and_recovers(world: &World, participant: Participant, peer: Peer, promised: TransactionId) {
     let stopped = timeout(Duration::from_secs(60), participant.stopped()).await;
     assert!(matches!(stopped, Ok(StopReason::Broken)), "{stopped:?}");
     let status = peer.commit(promised).await.unwrap_err();
@@ -246,14 +246,14 @@ async fn breaks_down(world: &World, participant: Participant, peer: Peer, promis
 }
 
 #[tokio::test]
-async fn inquiries_that_panic_stop_the_participant() {
+async fn an_inquiry_panic_stops_the_participant() {
     let world = World::new();
     let mut options = world.options();
     options.inquiry_after = Duration::from_millis(50);
     let (participant, peer) = world.start_with(options).await;
     peer.yes(transaction(1)).await;
     world.clock.panic_once();
-    breaks_down(&world, participant, peer, transaction(1)).await;
+    stops_and_recovers(&world, participant, peer, transaction(1)).await;
 }
 
 #[tokio::test]
@@ -262,7 +262,7 @@ async fn gauges_that_panic_stop_the_participant() {
     let (participant, peer) = world.start().await;
     peer.yes(transaction(1)).await;
     world.clock.panic_once();
-    breaks_down(&world, participant, peer, transaction(1)).await;
+    stops_and_recovers(&world, participant, peer, transaction(1)).await;
 }
 
 #[tokio::test]
@@ -278,7 +278,7 @@ async fn a_timer_that_panics_stops_the_participant() {
     };
     participant.join(&context, "yes".into()).await.unwrap();
     world.clock.panic_once();
-    breaks_down(&world, participant, peer, transaction(1)).await;
+    stops_and_recovers(&world, participant, peer, transaction(1)).await;
 }
 
 #[tokio::test]
@@ -303,7 +303,7 @@ async fn a_branch_table_that_panics_stops_the_participant() {
     panics.store(true, Ordering::SeqCst);
     // The commit may be acknowledged, because the journal has it.
     let _ = peer.commit(transaction(2)).await;
-    breaks_down(&world, participant, peer, transaction(1)).await;
+    stops_and_recovers(&world, participant, peer, transaction(1)).await;
 }
 
 #[tokio::test]
@@ -324,7 +324,7 @@ async fn a_shutdown_lets_running_calls_finish_and_answers_waiting_callers() {
         let peer = peer.clone();
         async move { peer.commit(committing).await }
     });
-    eventually("both run", || {
+    eventually("both calls run", || {
         world.recorder.count(Call::Prepare, voting) == 1
             && world.recorder.count(Call::Commit, committing) == 1
     })
@@ -379,7 +379,7 @@ async fn a_branch_in_doubt_does_not_use_up_the_timeout_of_running_calls() {
         let participant = participant.clone();
         async move { participant.shutdown().await }
     });
-    // A repeated decision is acknowledged until the drain has ended.
+    // A duplicate decision is acknowledged until the drain has ended.
     while peer.commit(committed).await.is_ok() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -389,7 +389,7 @@ async fn a_branch_in_doubt_does_not_use_up_the_timeout_of_running_calls() {
 }
 
 #[tokio::test]
-async fn a_shutdown_has_a_timeout_for_the_resource_manager() {
+async fn a_shutdown_times_out_on_a_hung_resource_manager() {
     let world = World::new();
     let (participant, peer) = world.start().await;
     peer.yes(transaction(1)).await;
@@ -402,7 +402,7 @@ async fn a_shutdown_has_a_timeout_for_the_resource_manager() {
         world.recorder.count(Call::Commit, transaction(1)) == 1
     })
     .await;
-    // Cancelling the caller of `shutdown` has not left it half done.
+    // `shutdown` is cancellation-safe.
     let asked = participant.clone();
     let asking = tokio::spawn(async move { asked.shutdown().await });
     tokio::task::yield_now().await;
@@ -446,13 +446,13 @@ async fn a_replaced_process_stops_with_the_reason() {
     for n in 1..=3 {
         registrations.begun().await;
         peer.yes(transaction(n)).await;
-        registrations.go_on();
+        registrations.release();
     }
     // Coordinators have stopped calling the participant. It registers again if an answer takes too long.
     let stopped = loop {
         tokio::select! {
             stopped = participant.stopped() => break stopped,
-            () = registrations.begun() => registrations.go_on(),
+            () = registrations.begun() => registrations.release(),
         }
     };
     let StopReason::Outdated { message } = stopped else {
@@ -501,7 +501,7 @@ async fn a_participant_stops_when_all_coordinators_are_foreign_but_not_for_one()
         let participant = world.try_start(options).await.unwrap();
         let all_asked = || coordinators.iter().all(|node| !node.registrations().is_empty());
         if strays == 1 {
-            eventually("both were asked", all_asked).await;
+            eventually("both nodes were called", all_asked).await;
             other.refuse_registration(None);
             eventually("registered", || participant.statistics().registered).await;
         } else {
@@ -514,7 +514,7 @@ async fn a_participant_stops_when_all_coordinators_are_foreign_but_not_for_one()
 
 /// A single node may have a wrong table of roles.
 #[tokio::test]
-async fn a_participant_that_a_node_has_refused_registers_for_the_first_time() {
+async fn a_refused_first_registration_is_retried() {
     let world = World::new();
     let coordinator = &world.coordinator;
     coordinator.refuse_registration(Some(ErrorReason::Malformed));
@@ -547,7 +547,7 @@ async fn a_foreign_coordinator_does_not_stop_the_participant_while_the_others_ha
         .map(|node| node.address.clone())
         .into();
     let participant = world.try_start(options).await.unwrap();
-    eventually("asked again", || stray.registrations().len() > 3).await;
+    eventually("retries", || stray.registrations().len() > 3).await;
     world.coordinator.refuse_registration(None);
     eventually("registered", || participant.statistics().registered).await;
 }
@@ -573,9 +573,12 @@ async fn a_stopped_participant_cancels_aborts_of_unpromised_transactions() {
     world.recorder.list_as_prepared(transaction(1));
     world.recorder.hold(Call::Abort);
     let participant = world.try_start(world.options()).await.unwrap();
-    eventually("letting go", || world.recorder.is_running(transaction(1))).await;
+    eventually("the abort runs", || world.recorder.is_running(transaction(1))).await;
     participant.shutdown().await;
-    eventually("given up", || !world.recorder.is_running(transaction(1))).await;
+    eventually("the abort is cancelled", || {
+        !world.recorder.is_running(transaction(1))
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -649,7 +652,7 @@ async fn a_shutdown_waits_for_a_resource_manager_that_blocks_its_thread() {
     options.shutdown_patience = Duration::from_secs(10);
     let (participant, peer) = world.start_with(options).await;
     let (entered, mut has_entered) = tokio::sync::mpsc::unbounded_channel();
-    let (go_on, wait) = std::sync::mpsc::channel();
+    let (release, wait) = std::sync::mpsc::channel();
     let wait = std::sync::Mutex::new(wait);
     world.recorder.do_first(move |_| {
         entered.send(()).unwrap();
@@ -663,7 +666,7 @@ async fn a_shutdown_waits_for_a_resource_manager_that_blocks_its_thread() {
     assert!(waited.is_err(), "shutdown did not wait for the running call");
     // `prepare` and `vote` each wait for one message.
     for _ in 0..2 {
-        go_on.send(()).unwrap();
+        release.send(()).unwrap();
     }
     assert_eq!(asking.await.unwrap().unwrap().vote, Vote::Yes);
     shutdown.await.unwrap();

@@ -20,7 +20,7 @@ fn options(world: &World) -> ParticipantOptions {
 }
 
 /// Sends the watermark with a message that has no other effect.
-async fn tell_watermark(peer: &Peer, below: u128) -> Result<(), Status> {
+async fn send_watermark(peer: &Peer, below: u128) -> Result<(), Status> {
     let mut wire = Peer::abort_request(transaction(0));
     wire.watermark = transaction(below).to_string();
     peer.abort_wire(wire).await
@@ -65,21 +65,20 @@ async fn closed_transactions_are_forgotten_and_refused_after_a_restart() {
     peer.commit(done).await.unwrap();
     peer.abort(aborted).await.unwrap();
     peer.commit(kept).await.unwrap();
-    tell_watermark(&peer, 100).await.unwrap();
+    send_watermark(&peer, 100).await.unwrap();
     eventually("forgotten", || remembered(&world) == [kept].into()).await;
-    tell_watermark(&peer, 1).await.unwrap();
+    send_watermark(&peer, 1).await.unwrap();
     participant.shutdown().await;
     world.crash(0);
 
-    // No message brings the watermark to this generation.
+    // This generation receives no watermark in a message.
     let (participant, peer) = world.start_with(options(&world)).await;
     for tx in [done, aborted, transaction(99)] {
         let refused = peer.prepare(tx, "yes").await.unwrap_err();
         assert_eq!(reason(&refused), Some(ErrorReason::Expired));
         peer.abort(tx).await.unwrap();
     }
-    // The coordinator may not know that it was committed here, and repeats the Commit until it is
-    // acknowledged.
+    // The coordinator may have missed the acknowledgement, and retries the Commit.
     peer.commit(done).await.unwrap();
     assert_eq!(world.recorder.applied(done), 1);
     assert_eq!(world.recorder.count(Call::Commit, done), 1);
@@ -87,7 +86,7 @@ async fn closed_transactions_are_forgotten_and_refused_after_a_restart() {
     peer.commit(kept).await.unwrap();
     peer.yes(transaction(100)).await;
 
-    // Prepared branches survive all this, and accept their decision.
+    // Prepared branches survive the watermark and the restart, and accept their decision.
     assert_eq!(world.recorder.holds(), [to_commit, to_abort, transaction(100)]);
     assert_eq!(peer.prepare_again(to_commit).await.unwrap().vote, Vote::Yes);
     peer.commit(to_commit).await.unwrap();
@@ -111,7 +110,7 @@ async fn the_journal_releases_closed_branches_but_never_a_promise() {
         peer.abort(transaction(n)).await.unwrap();
     }
     let all = segments(&world);
-    tell_watermark(&peer, 2150).await.unwrap();
+    send_watermark(&peer, 2150).await.unwrap();
     let left = all - 5;
     eventually("the beginning is released", || segments(&world) < left).await;
     let before_promise = segments(&world);
@@ -137,7 +136,7 @@ async fn the_journal_releases_closed_branches_but_never_a_promise() {
     let generation = participant.generation();
     assert!(generation > first, "{generation} after {first}");
     peer.commit(transaction(100)).await.unwrap();
-    tell_watermark(&peer, 2151).await.unwrap();
+    send_watermark(&peer, 2151).await.unwrap();
     eventually("the promise is released", || segments(&world) < before_promise).await;
     let positions = |world: &World| {
         let registrations = world.coordinator.registrations();
@@ -164,7 +163,7 @@ async fn a_forgotten_transaction_that_the_resource_manager_holds_is_not_rolled_b
     let (done, tombstone) = (transaction(1), transaction(300));
     committed(&peer, 1).await.unwrap();
     eventually("remembered", || remembered(&world) == [done].into()).await;
-    tell_watermark(&peer, 100).await.unwrap();
+    send_watermark(&peer, 100).await.unwrap();
     eventually("forgotten", || remembered(&world).is_empty()).await;
     peer.abort(tombstone).await.unwrap();
     participant.shutdown().await;
@@ -245,7 +244,7 @@ async fn run_process(world: &World, history: &mut SentAnswers) -> Option<()> {
         peer.commit(transaction(n)).await.ok()?;
         history.acknowledged.push(n);
         if n % 12 == 0 {
-            tell_watermark(&peer, n - 1).await.ok()?;
+            send_watermark(&peer, n - 1).await.ok()?;
             let kept = || remembered(world).iter().all(|tx| *tx >= transaction(n - 1));
             tokio::select! {
                 () = eventually("forgotten", kept) => history.forgot = true,
@@ -264,7 +263,7 @@ fn in_a_process<T>(process: impl Future<Output = T>) -> T {
     runtime.block_on(process)
 }
 
-/// Checks the state after the restart. True if something is closed.
+/// Checks the state after the restart. True if a transaction is closed.
 async fn check(world: &World, history: &SentAnswers, context: &str) -> bool {
     let (participant, peer) = world.start_with(options(world)).await;
     let recorder = &world.recorder;

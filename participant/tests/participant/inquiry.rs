@@ -17,7 +17,7 @@ async fn a_branch_in_doubt_inquires_and_acts_on_the_answer() {
     for tx in [committed, aborted, undecided] {
         peer.yes(tx).await;
     }
-    eventually("asked twice about each", || {
+    eventually("two inquiries for each branch", || {
         let mut asked: BTreeMap<String, usize> = BTreeMap::new();
         for inquiry in world
             .coordinator
@@ -54,7 +54,7 @@ async fn a_branch_in_doubt_inquires_and_acts_on_the_answer() {
 }
 
 #[tokio::test]
-async fn a_thousand_branches_in_doubt_share_a_handful_of_inquiries() {
+async fn inquiries_of_a_thousand_branches_in_doubt_are_batched() {
     let world = World::new();
     let (participant, peer) = world.start().await;
     for n in 1..=1000 {
@@ -188,7 +188,7 @@ async fn a_refused_inquiry_backs_off_without_slowing_others() {
         participant.statistics().inquiries_refused >= 4
     })
     .await;
-    // The backoff is one, two and four tenths of a second.
+    // The backoff is 100, 200 and 400 ms.
     assert!(
         started.elapsed() >= Duration::from_millis(700),
         "{:?}",

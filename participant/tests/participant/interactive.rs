@@ -71,7 +71,7 @@ pub(crate) fn refused(response: &Response<String>) -> Option<ErrorReason> {
 }
 
 #[tokio::test]
-async fn a_call_joins_and_its_reply_says_so() {
+async fn a_reply_reports_the_joined_branch() {
     let world = World::new();
     let (participant, _) = world.start().await;
     let tx = begin(&world).await;
@@ -240,7 +240,7 @@ async fn a_call_without_an_answer_dooms_the_transaction() {
     // A running call.
     let tx = begin(&world).await;
     let mut channel = tx.channel(silent);
-    let _under_way = channel.ready().await.unwrap().call(Request::new(""));
+    let _in_flight = channel.ready().await.unwrap().call(Request::new(""));
     let error = tx.commit(TIMEOUT).await.unwrap_err();
     assert!(
         matches!(error, CommitError::CallsUnderWay { calls: 1, .. }),
@@ -390,7 +390,7 @@ async fn after_the_deadline_no_call_is_sent() {
 }
 
 #[tokio::test]
-async fn a_call_that_is_answered_takes_no_more_operations() {
+async fn a_join_after_the_reply_is_refused() {
     let world = World::new();
     let (participant, _) = world.start().await;
     let tx = begin(&world).await;

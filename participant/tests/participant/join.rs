@@ -121,13 +121,13 @@ async fn joined_work_is_aborted_at_its_deadline() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(world.recorder.count(Call::Abort, slow), 0);
     world.recorder.release(Call::Prepare);
-    eventually("the short ones release their holds", || {
+    eventually("the short branches release their holds", || {
         world.recorder.holds() == [long]
     })
     .await;
     eventually("expired", || participant.statistics().joins_expired == 2).await;
     tokio::time::sleep(Duration::from_secs(25)).await;
-    eventually("the long one releases its holds", || {
+    eventually("the long branch releases its holds", || {
         world.recorder.holds().is_empty()
     })
     .await;
@@ -177,7 +177,7 @@ async fn a_crash_loses_joined_work_and_keeps_prepared_branches() {
 }
 
 #[tokio::test]
-async fn a_commit_while_an_operation_is_under_way_is_voted_down() {
+async fn a_branch_with_an_operation_in_flight_votes_no() {
     let world = World::new();
     let (participant, peer) = world.start().await;
     let tx = transaction(1);
@@ -254,7 +254,7 @@ async fn a_forged_list_of_members_gets_no_promise() {
 }
 
 #[tokio::test]
-async fn an_id_from_far_ahead_is_not_joined_and_leaves_nothing_behind() {
+async fn a_join_with_a_future_id_is_refused_without_state() {
     let world = World::new();
     let (participant, peer) = world.start().await;
     let day = Duration::from_secs(24 * 60 * 60);
@@ -288,7 +288,7 @@ fn is_in_journal(world: &World, transaction: TransactionId) -> bool {
 }
 
 #[tokio::test]
-async fn a_message_about_an_id_from_far_ahead_leaves_nothing_behind() {
+async fn a_message_with_a_future_id_leaves_no_state() {
     let world = World::new();
     let (participant, peer) = world.start().await;
     let day = Duration::from_secs(24 * 60 * 60);
@@ -312,7 +312,7 @@ async fn a_message_about_an_id_from_far_ahead_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_resource_manager_that_joins_an_operation_to_its_running_branch_does_not_deadlock() {
+fn a_reentrant_join_from_the_resource_manager_does_not_deadlock() {
     let (done, ended) = std::sync::mpsc::channel();
     // On its own thread, which is leaked if it deadlocks.
     std::thread::spawn(move || {

@@ -1,4 +1,4 @@
-//! Messages may be repeated, late or reordered (R9), and may be meant for another participant.
+//! Messages may be duplicated, late or reordered (R9), and may be meant for another participant.
 
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use unanimo_proto::v1::PrepareRequest;
 use unanimo_proto::{ErrorReason, ParticipantCall, ParticipantMessage, encode_names, retry_after};
 
 #[tokio::test]
-async fn a_branch_prepares_commits_and_answers_repeats_with_the_same() {
+async fn prepare_and_commit_are_idempotent() {
     let world = World::new();
     let (participant, peer) = world.start().await;
     let tx = transaction(1);
 
     let witness = peer.yes(tx).await;
     assert_eq!(witness.generation, participant.generation());
-    assert_eq!(peer.yes(tx).await, witness, "a repeated Prepare");
+    assert_eq!(peer.yes(tx).await, witness, "a duplicate Prepare");
     assert_eq!(peer.prepare_again(tx).await.unwrap().witness, Some(witness));
     assert_eq!(world.recorder.holds(), [tx]);
     assert_eq!(participant.statistics().in_doubt, 1);
@@ -69,7 +69,7 @@ async fn an_abort_releases_the_holds_and_late_messages_are_refused() {
 }
 
 #[tokio::test]
-async fn votes_no_and_read_only_leave_no_hold_and_are_repeated() {
+async fn no_and_read_only_votes_leave_no_hold_and_are_idempotent() {
     let world = World::new();
     let (participant, peer) = world.start().await;
     for _ in 0..2 {
@@ -145,7 +145,7 @@ async fn all_waiting_callers_get_a_read_only_vote_although_the_clock_jumped_past
             tokio::spawn(async move { peer.prepare(tx, "read").await.unwrap().vote })
         })
         .collect();
-    eventually("a repeat", || participant.statistics().duplicates == 1).await;
+    eventually("a duplicate", || participant.statistics().duplicates == 1).await;
     world.clock.advance(Duration::from_secs(24 * 60 * 60));
     world.recorder.release(Call::Prepare);
     eventually("both have a reply", || {
@@ -159,7 +159,7 @@ async fn all_waiting_callers_get_a_read_only_vote_although_the_clock_jumped_past
 }
 
 #[tokio::test]
-async fn what_begins_below_the_watermark_is_refused_and_a_lower_watermark_changes_nothing() {
+async fn new_branches_below_the_watermark_are_refused_and_the_watermark_is_monotonic() {
     let world = World::new();
     let (participant, peer) = world.start().await;
     let (in_doubt, committed, closed) = (transaction(1), transaction(2), transaction(3));
@@ -175,7 +175,7 @@ async fn what_begins_below_the_watermark_is_refused_and_a_lower_watermark_change
 
     let refused = peer.prepare(closed, "yes").await.unwrap_err();
     assert_eq!(reason(&refused), Some(ErrorReason::Expired));
-    // An Abort needs no tombstone, and what was never promised cannot be committed.
+    // An Abort needs no tombstone, and a branch without a promise cannot be committed.
     peer.abort(closed).await.unwrap();
     let refused = peer.commit(closed).await.unwrap_err();
     assert_eq!(reason(&refused), Some(ErrorReason::Violation));
@@ -191,7 +191,7 @@ async fn what_begins_below_the_watermark_is_refused_and_a_lower_watermark_change
 }
 
 #[tokio::test]
-async fn a_decision_that_contradicts_is_refused_and_changes_nothing() {
+async fn a_conflicting_decision_is_refused_and_changes_nothing() {
     let world = World::new();
     let (participant, peer) = world.start().await;
     let (committed, aborted, prepared) = (transaction(1), transaction(2), transaction(3));
@@ -249,7 +249,7 @@ async fn concurrent_prepares_get_the_same_vote() {
             tokio::spawn(async move { peer.yes(tx).await })
         })
         .collect();
-    eventually("two repeats", || participant.statistics().duplicates == 2).await;
+    eventually("two duplicates", || participant.statistics().duplicates == 2).await;
     world.recorder.release(Call::Prepare);
     for caller in callers {
         caller.await.unwrap();
@@ -274,7 +274,7 @@ async fn an_abort_answers_a_running_prepare_and_is_acknowledged_when_the_holds_a
         async move { peer.abort(tx).await }
     });
     assert_eq!(asking.await.unwrap(), "the transaction is aborted");
-    assert!(!aborting.is_finished(), "the resource manager still works");
+    assert!(!aborting.is_finished(), "acknowledged while `prepare` is running");
     world.recorder.release(Call::Prepare);
     aborting.await.unwrap().unwrap();
     assert!(world.recorder.holds().is_empty());
@@ -494,14 +494,14 @@ async fn callers_that_wait_for_one_branch_are_bounded() {
             tokio::spawn(async move { peer.yes(tx).await })
         })
         .collect();
-    eventually("one repeat", || participant.statistics().duplicates == 1).await;
+    eventually("one duplicate", || participant.statistics().duplicates == 1).await;
     let status = peer.prepare(tx, "yes").await.unwrap_err();
     assert_eq!(reason(&status), Some(ErrorReason::Overloaded));
     // A caller that disconnects makes room.
     callers[0].abort();
-    eventually("gone", || callers[0].is_finished()).await;
+    eventually("the caller is cancelled", || callers[0].is_finished()).await;
     let asking = tokio::spawn(async move { peer.yes(tx).await });
-    eventually("another repeat", || participant.statistics().duplicates == 2).await;
+    eventually("another duplicate", || participant.statistics().duplicates == 2).await;
     world.recorder.release(Call::Prepare);
     asking.await.unwrap();
 }

@@ -175,7 +175,7 @@ fn in_flight(participant: &Participant) -> usize {
 }
 
 #[tokio::test]
-async fn times_in_doubt_are_exported_by_decision_and_the_oldest_while_it_lasts() {
+async fn times_in_doubt_are_exported_by_decision_with_a_gauge_of_the_oldest() {
     let metrics = TestMetrics::start();
     let world = World::new();
     let (_participant, peer) = world.start().await;
@@ -197,7 +197,7 @@ async fn times_in_doubt_are_exported_by_decision_and_the_oldest_while_it_lasts()
     assert_eq!(times["in_doubt_seconds{decision=commit}"], [2.0]);
     assert_eq!(times["in_doubt_seconds{decision=abort}"], [5.0]);
     world.clock.advance(Duration::from_secs(7));
-    eventually("the gauges show it", || {
+    eventually("the gauges show the branch in doubt", || {
         let now = metrics.gauges();
         now["oldest_in_doubt_seconds{}"] == 12.0
             && (now["in_doubt{}"], now["in_flight{}"], now["registered{}"]) == (1.0, 1.0, 1.0)

@@ -18,7 +18,7 @@ use unanimo_table::{MemoryTable, Table as _};
 use crate::support::{Call, Log, Peer, Recorder, World, eventually, reason, transaction};
 
 #[tokio::test]
-async fn a_restart_keeps_promises_and_remembers_ends() {
+async fn a_restart_keeps_promises_and_outcomes() {
     let world = World::new();
     let (participant, peer) = world.start().await;
     let (in_doubt, committed, aborted, refused) =
@@ -53,8 +53,7 @@ async fn a_restart_keeps_promises_and_remembers_ends() {
         (late.vote, late.promise),
         (Vote::Yes, Some(PromiseState::Committed))
     );
-    // The participant has forgotten the position of the record. The position in its answer lies between that position and the registered
-    // one.
+    // The participant has forgotten the record's position, so it reports one between the record and the registered position.
     let registered = world.coordinator.registrations().pop().unwrap().position;
     let position = late.witness.unwrap().position;
     assert!(position >= promise.position && position.0 <= registered);
@@ -64,9 +63,9 @@ async fn a_restart_keeps_promises_and_remembers_ends() {
 }
 
 /// A resource manager that keeps its promises itself, and does not implement `prepared`.
-struct ListsNothing(Recorder);
+struct NonListingManager(Recorder);
 
-impl ResourceManager for ListsNothing {
+impl ResourceManager for NonListingManager {
     async fn prepare(&self, tx: TransactionId, operation: Bytes) -> Result<Preparation, ResourceError> {
         self.0.prepare(tx, operation).await
     }
@@ -92,7 +91,7 @@ async fn a_resource_manager_that_keeps_promises_without_listing_them_is_warned_o
         let (options, parts, recorder) = (world.options(), world.parts(), world.recorder.clone());
         let started = match lists {
             true => Participant::start_with(options, parts, recorder).await,
-            false => Participant::start_with(options, parts, ListsNothing(recorder)).await,
+            false => Participant::start_with(options, parts, NonListingManager(recorder)).await,
         };
         let participant = started.unwrap();
         eventually("registered", || participant.statistics().registered).await;
@@ -249,7 +248,7 @@ async fn finished_branches_move_from_memory_to_the_table() {
 }
 
 #[tokio::test]
-async fn tombstones_alone_become_durable_after_a_while() {
+async fn a_full_batch_of_tombstones_forces_a_sync() {
     let world = World::new();
     let (_participant, peer) = world.start().await;
     for n in 1..=256 {
@@ -260,7 +259,7 @@ async fn tombstones_alone_become_durable_after_a_while() {
 }
 
 #[tokio::test]
-async fn what_the_resource_manager_prepared_without_a_promise_is_aborted() {
+async fn prepared_transactions_without_a_promise_are_aborted() {
     let world = World::new();
     let (participant, peer) = world.start().await;
     let (promised, aborted, stray) = (transaction(1), transaction(2), transaction(3));
@@ -429,7 +428,7 @@ async fn an_acknowledgement_carries_the_journal_position_and_every_later_generat
                 "the record of the commit counts"
             );
         } else {
-            // The acknowledgement was lost. The repeated Commit writes no record, so the confirmation of this start must write one.
+            // The acknowledgement was lost. The retried Commit writes no record, so the confirmation of this start must write one.
             let again = until_acknowledged(&peer, &commit).await;
             assert!(again.position > reached.position && again.generation > reached.generation);
             reached = again;

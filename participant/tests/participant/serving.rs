@@ -87,7 +87,7 @@ async fn first_start() -> (TempDir, FakeCoordinator, Recorder, RunningServer) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_serves_restarts_and_serves_again() {
+async fn a_server_resumes_after_a_restart() {
     let (folder, coordinator, recorder, served) = first_start().await;
     let (committed, in_doubt) = (transaction(1), transaction(2));
     let cluster = "test".parse().unwrap();
@@ -197,7 +197,7 @@ async fn a_damaged_branch_table_is_set_aside_and_rebuilt() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn many_transactions_at_once_share_syncs_and_all_finish() {
+async fn hundreds_of_concurrent_transactions_all_finish() {
     let (_folder, _coordinator, recorder, served) = first_start().await;
     let peer = Peer::new(&served.participant);
     let running: Vec<_> = (1..=500)

@@ -233,7 +233,7 @@ async fn processes_follow_a_restored_cluster_at_its_first_call() {
 }
 
 #[tokio::test]
-async fn a_restored_cluster_hears_what_another_process_has_done_for_a_promise() {
+async fn a_restored_cluster_learns_decisions_that_another_process_applied() {
     let coordinator = FakeCoordinator::start();
     let [lost, restored] = [1, 2].map(ClusterIdentity::from_u128);
     coordinator.belong_to(lost);
@@ -306,7 +306,7 @@ async fn a_commit_that_an_operator_has_settled_at_one_process_is_acknowledged_by
     }
 }
 
-/// Another process has closed the transaction since this one's last heartbeat.
+/// Another process has closed the transaction since the receiver's last heartbeat.
 #[tokio::test]
 async fn a_late_commit_of_a_closed_transaction_is_acknowledged() {
     let coordinator = FakeCoordinator::start();
@@ -322,7 +322,7 @@ async fn a_late_commit_of_a_closed_transaction_is_acknowledged() {
 
 /// The coordinator retries a slow Prepare at another process, and the Commit may overtake it there.
 #[tokio::test]
-async fn a_commit_waits_for_a_repeated_prepare() {
+async fn a_commit_waits_for_a_retried_prepare() {
     let coordinator = FakeCoordinator::start();
     let journal = Journal::new();
     let slow = Journal {
@@ -353,7 +353,7 @@ async fn a_commit_waits_for_a_repeated_prepare() {
 
 /// A Commit overtakes a retried Prepare, and an administrator has rolled the promise back.
 #[tokio::test]
-async fn a_commit_of_a_lost_promise_waits_for_a_repeated_prepare() {
+async fn a_commit_of_a_lost_promise_waits_for_a_retried_prepare() {
     let coordinator = FakeCoordinator::start();
     let journal = Journal::new();
     let slow = Journal {
@@ -381,7 +381,7 @@ async fn a_commit_of_a_lost_promise_waits_for_a_repeated_prepare() {
 
 /// The first reply was lost, and the coordinator has retried the Prepare at another process.
 #[tokio::test]
-async fn a_process_that_has_only_read_commits_the_promise_of_another() {
+async fn a_process_that_voted_read_only_commits_a_peers_promise() {
     let coordinator = FakeCoordinator::start();
     let journal = Journal::new();
     let (reading, first) = start(&coordinator, journal.clone()).await;
@@ -396,7 +396,7 @@ async fn a_process_that_has_only_read_commits_the_promise_of_another() {
 }
 
 #[tokio::test]
-async fn a_process_that_has_refused_repeats_the_later_yes_of_another() {
+async fn a_process_that_voted_no_repeats_a_peers_later_yes() {
     let coordinator = FakeCoordinator::start();
     let journal = Journal::new();
     let (_refusing, first) = start(&coordinator, journal.clone()).await;
@@ -419,7 +419,7 @@ async fn serve_holder(holder: &Participant, journal: &Journal, held: Transaction
 }
 
 #[tokio::test]
-async fn a_process_that_has_refused_passes_an_abort_on_to_the_holder() {
+async fn a_process_that_has_refused_forwards_an_abort_to_the_holder() {
     let (world, journal) = (World::new(), Journal::new());
     let (holder, _) = start(&world.coordinator, journal.clone()).await;
     let (refusing, peer) = start(&world.coordinator, journal.clone()).await;
@@ -447,7 +447,7 @@ async fn a_process_repeats_the_read_only_vote_of_the_holder() {
 }
 
 #[tokio::test]
-async fn a_shutdown_waits_for_no_settled_commit_that_the_journal_cannot_store() {
+async fn an_unwritable_settled_commit_does_not_block_a_shutdown() {
     let coordinator = FakeCoordinator::start();
     let journal = Journal::new();
     let (participant, peer) = start(&coordinator, journal.clone()).await;
@@ -467,7 +467,7 @@ async fn a_shutdown_waits_for_no_settled_commit_that_the_journal_cannot_store() 
 
 /// Without heartbeats the other processes would consider this process dead, and end its transactions.
 #[tokio::test]
-async fn a_process_attends_while_the_disk_stalls() {
+async fn heartbeats_continue_while_the_disk_stalls() {
     let coordinator = FakeCoordinator::start();
     let journal = Journal::new();
     let (_participant, _peer) = start(&coordinator, journal.clone()).await;
@@ -481,7 +481,7 @@ async fn a_process_attends_while_the_disk_stalls() {
 }
 
 #[tokio::test]
-async fn a_process_attends_while_no_coordinator_answers() {
+async fn heartbeats_continue_while_no_coordinator_answers() {
     let coordinator = FakeCoordinator::start();
     let journal = Journal::new();
     let (_participant, _peer) = start(&coordinator, journal.clone()).await;
@@ -503,7 +503,7 @@ async fn a_process_attends_while_no_coordinator_answers() {
 }
 
 #[tokio::test]
-async fn a_confirmation_does_not_count_after_another_restart_of_the_server() {
+async fn a_confirmation_is_stale_after_another_server_restart() {
     let coordinator = FakeCoordinator::start();
     let journal = Journal::new();
     let (participant, _peer) = start(&coordinator, journal.clone()).await;
@@ -516,7 +516,7 @@ async fn a_confirmation_does_not_count_after_another_restart_of_the_server() {
     held.begun().await;
     // The process reads the next generation while it confirms this one.
     let stalled = journal.disk.lock().await;
-    held.go_on();
+    held.release();
     restart(3);
     let attended = || journal.attended.load(Ordering::Relaxed);
     let before = attended();
@@ -550,7 +550,7 @@ async fn a_registered_process_stops_only_once_all_nodes_refuse_it() {
 
 /// The refusing node may be the only one with a wrong table of roles.
 #[tokio::test]
-async fn a_process_that_a_node_has_refused_registers_for_the_first_time() {
+async fn a_process_retries_a_refused_first_registration() {
     let coordinator = FakeCoordinator::start();
     coordinator.refuse_registration(Some(ErrorReason::Malformed));
     let corrected = async {

@@ -43,7 +43,7 @@ fn damage(world: &World, file: usize) {
         .flip_bit(&segment.file, records.nth(5).unwrap().offset + 40, 0);
 }
 
-async fn everything_is_known(world: &World, peer: &Peer) {
+async fn check_all_branches(world: &World, peer: &Peer) {
     assert_eq!(world.recorder.holds(), [transaction(30), transaction(149)]);
     for n in 1..=150 {
         peer.commit(transaction(n)).await.unwrap();
@@ -61,7 +61,7 @@ async fn damage_in_an_unneeded_part_raises_an_alarm_and_does_not_block_a_start()
         participant.statistics().journal_damages == 1
     })
     .await;
-    everything_is_known(&world, &peer).await;
+    check_all_branches(&world, &peer).await;
     participant.shutdown().await;
     world.crash(0);
 
@@ -103,7 +103,7 @@ async fn a_folder_without_a_bookmark_is_read_as_a_whole_once() {
     // The first start has stored a bookmark.
     damage(&world, 5);
     let (_participant, peer) = world.start_with(options(&world)).await;
-    everything_is_known(&world, &peer).await;
+    check_all_branches(&world, &peer).await;
 }
 
 #[tokio::test]

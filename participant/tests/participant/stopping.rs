@@ -122,7 +122,7 @@ async fn ends<E: std::fmt::Debug>(
     coordinator.commit(transaction(1)).await.unwrap();
     coordinator.abort(transaction(2)).await.unwrap();
     let ended = timeout(TIMEOUT / 2, serving).await;
-    ended.expect("the server does not end").unwrap().unwrap();
+    ended.expect("the server did not stop").unwrap().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -135,7 +135,7 @@ async fn a_served_participant_drains_its_branches_before_it_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_of_the_services_own_ends() {
+async fn a_custom_server_drains_and_stops() {
     let world = World::new();
     let (participant, listener, channel) = start(&world).await;
     let (stop, stopped) = oneshot::channel::<()>();
@@ -172,7 +172,7 @@ impl Health for SlowService {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_services_own_methods_are_answered_until_the_end() {
+async fn application_calls_in_flight_finish_during_shutdown() {
     let world = World::new();
     let (participant, listener, channel) = start(&world).await;
     let (called, mut was_called) = tokio::sync::mpsc::unbounded_channel();

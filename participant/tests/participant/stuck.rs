@@ -23,7 +23,7 @@ async fn is_set_aside(participant: &Participant, peer: &Peer, call: StuckCall) {
         stuck[0].set_aside && stuck[0].error.contains("db error: "),
         "{stuck:?}"
     );
-    others_go_on(peer).await;
+    commit_other_branches(peer).await;
 }
 
 /// Prepares two transactions. In a later generation the commit of the first fails and stops the participant: the resource manager still has
@@ -49,7 +49,7 @@ async fn stops_at_a_commit(world: &World) {
     world.crash(0);
 }
 
-async fn others_go_on(peer: &Peer) {
+async fn commit_other_branches(peer: &Peer) {
     // A branch that was prepared before, and a new one.
     peer.commit(transaction(2)).await.unwrap();
     peer.yes(transaction(3)).await;
@@ -79,13 +79,13 @@ async fn a_lost_promise_is_set_aside_until_an_operator_releases_it() {
     );
     world.recorder.stop_failing(transaction(1));
     participant.retry_branch(transaction(1)).unwrap();
-    eventually("carried out", || participant.stuck_branches().is_empty()).await;
+    eventually("no branch is stuck", || participant.stuck_branches().is_empty()).await;
     peer.commit(transaction(1)).await.unwrap();
     assert_eq!(world.recorder.applied(transaction(1)), 1);
 }
 
 #[tokio::test]
-async fn what_an_operator_has_done_by_hand_is_acknowledged() {
+async fn a_manually_settled_commit_is_acknowledged() {
     let world = World::new();
     let (participant, peer) = world.start().await;
     peer.yes(transaction(1)).await;
@@ -110,7 +110,7 @@ async fn what_an_operator_has_done_by_hand_is_acknowledged() {
 }
 
 #[tokio::test]
-async fn a_coordinator_passes_on_what_an_operator_has_done_by_hand() {
+async fn a_coordinator_forwards_a_manual_settlement() {
     let world = World::new();
     let (participant, peer) = world.start().await;
     for tx in [transaction(1), transaction(2), transaction(4)] {
@@ -130,7 +130,7 @@ async fn a_coordinator_passes_on_what_an_operator_has_done_by_hand() {
 }
 
 #[tokio::test]
-async fn operators_see_what_a_branch_does_and_waits_for() {
+async fn branch_status_shows_state_and_lock_holders() {
     let world = World::new();
     let (_participant, peer) = world.start().await;
     assert_eq!(peer.branch(transaction(1)).await.state(), State::Unknown);
@@ -213,7 +213,7 @@ async fn a_prepared_transaction_that_was_rolled_back_by_hand_does_not_stop_the_p
 }
 
 #[tokio::test]
-async fn a_branch_that_fails_stops_one_start_at_most_and_is_tried_at_the_end_of_the_next() {
+async fn a_failing_branch_stops_one_generation_at_most_and_is_retried_at_shutdown() {
     let world = World::new();
     stops_at_a_commit(&world).await;
 
@@ -255,11 +255,11 @@ async fn holds_that_cannot_be_restored_do_not_block_a_start() {
         );
         let status = peer.commit(transaction(1)).await.unwrap_err();
         assert_eq!(reason(&status), Some(ErrorReason::BadState), "{status}");
-        others_go_on(&peer).await;
+        commit_other_branches(&peer).await;
         assert_eq!(world.recorder.count(Call::Commit, transaction(1)), 0);
         world.recorder.stop_failing(transaction(1));
         participant.retry_branch(transaction(1)).unwrap();
-        eventually("carried out", || participant.stuck_branches().is_empty()).await;
+        eventually("no branch is stuck", || participant.stuck_branches().is_empty()).await;
         peer.commit(transaction(1)).await.unwrap();
         assert!(world.recorder.wrong().is_empty(), "{:?}", world.recorder.wrong());
     }
@@ -311,7 +311,7 @@ async fn while_no_promise_can_be_restored_operations_are_refused() {
 
 /// An aborted branch needs no holds.
 #[tokio::test]
-async fn a_promise_that_was_aborted_keeps_no_operation_out() {
+async fn an_aborted_promise_blocks_no_operation() {
     let world = World::new();
     let (participant, peer) = world.start().await;
     peer.yes(transaction(1)).await;
@@ -381,7 +381,7 @@ async fn does_not_start(world: &World) {
 
 /// While a hold is missing, another transaction could take the resources.
 #[tokio::test]
-async fn a_hold_that_is_restored_later_is_restored_before_any_traffic() {
+async fn a_failed_restore_is_retried_before_any_traffic() {
     let world = World::new();
     let (participant, peer) = world.start().await;
     peer.yes(transaction(1)).await;
@@ -424,13 +424,17 @@ async fn a_branch_without_its_holds_is_aborted_when_they_are_restored() {
         participant.retry_branch(transaction(1)).is_err(),
         "the branch is in doubt"
     );
-    assert_eq!(log.count("then retry it"), 0, "the log advises what is refused");
+    assert_eq!(
+        log.count("then retry it"),
+        0,
+        "the log advises a retry, which is refused"
+    );
     let status = peer.abort(transaction(1)).await.unwrap_err();
     assert_eq!(reason(&status), Some(ErrorReason::BadState), "{status}");
     assert_eq!(world.recorder.count(Call::Abort, transaction(1)), 0);
     world.recorder.stop_failing(transaction(1));
     participant.retry_branch(transaction(1)).unwrap();
-    eventually("carried out", || participant.stuck_branches().is_empty()).await;
+    eventually("no branch is stuck", || participant.stuck_branches().is_empty()).await;
     peer.abort(transaction(1)).await.unwrap();
     let calls = world.recorder.calls();
     let last = [Call::Restore, Call::Abort].map(|call| (call, transaction(1)));
@@ -452,7 +456,7 @@ async fn a_branch_that_failed_before_is_not_committed_without_its_holds() {
         world.recorder.stop_failing(transaction(1));
         if is_retried {
             participant.retry_branch(transaction(1)).unwrap();
-            eventually("carried out", || participant.stuck_branches().is_empty()).await;
+            eventually("no branch is stuck", || participant.stuck_branches().is_empty()).await;
         }
         participant.shutdown().await;
         assert_eq!(world.recorder.applied(transaction(1)), 1);

@@ -18,7 +18,7 @@ fn committing(peer: &Peer, transaction: TransactionId) -> JoinHandle<Result<(), 
 }
 
 #[tokio::test]
-async fn commits_are_acknowledged_when_all_of_them_are_on_disk() {
+async fn commits_are_acknowledged_after_one_shared_sync() {
     let world = world();
     let recorder = &world.recorder;
     let (_participant, peer) = world.start().await;
@@ -62,10 +62,10 @@ async fn a_commit_during_a_sync_waits_for_the_next_one() {
 }
 
 #[tokio::test]
-async fn an_unsynced_commit_is_repeated_after_a_crash() {
+async fn an_unsynced_commit_is_redone_after_a_crash() {
     let world = world();
     let recorder = &world.recorder;
-    let (_first_life, peer) = world.start().await;
+    let (_crashed, peer) = world.start().await;
     let tx = transaction(1);
     peer.yes(tx).await;
     recorder.hold(Call::Sync);

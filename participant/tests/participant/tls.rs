@@ -21,7 +21,7 @@ use crate::idle_client::is_closed_within;
 use crate::support::{FakeCoordinator, Log, Peer, TestMetrics, World, eventually, once, transaction};
 
 /// Whether the TLS handshake timed out, as may happen on a busy machine.
-fn is_late(error: &Status) -> bool {
+fn is_handshake_timeout(error: &Status) -> bool {
     describe(error).contains("no TLS handshake within")
 }
 
@@ -35,7 +35,7 @@ async fn call<A>(call: impl AsyncFn() -> Result<A, Status>) -> Result<(), Status
     let answered = async {
         loop {
             match call().await {
-                Err(error) if is_late(&error) => {}
+                Err(error) if is_handshake_timeout(&error) => {}
                 answered => return answered.map(drop),
             }
         }
@@ -43,7 +43,7 @@ async fn call<A>(call: impl AsyncFn() -> Result<A, Status>) -> Result<(), Status
     timeout(Duration::from_secs(60), answered).await.unwrap()
 }
 
-/// Sends a Prepare, and returns the error.
+/// Sends a Prepare, and discards the vote.
 async fn prepare(connector: &dyn Connector, address: &str, transaction: TransactionId) -> Result<(), Status> {
     let message = Peer::message(transaction, Some("yes")).to_wire(&"test".parse().unwrap());
     let client = client(connector, address);
@@ -133,7 +133,7 @@ async fn processes_of_one_participant_send_each_other_only_prepare_and_abort() {
 }
 
 #[tokio::test]
-async fn strangers_are_refused_before_their_message_is_read() {
+async fn unauthorized_calls_are_refused_before_decoding() {
     let authority = Authority::new("authority");
     let node = Credentials::open(authority.folder("node/1")).unwrap();
     let world = World::with(FakeCoordinator::start_with(Some(node)));
@@ -155,7 +155,7 @@ async fn strangers_are_refused_before_their_message_is_read() {
             loop {
                 let exchange = endless.exchange(tokio_stream::pending::<ParticipantCalls>());
                 let refused = exchange.await.unwrap_err();
-                if !is_late(&refused) {
+                if !is_handshake_timeout(&refused) {
                     return refused;
                 }
             }
@@ -239,7 +239,7 @@ async fn a_running_participant_stops_once_all_nodes_refuse_plain_text() {
 }
 
 #[tokio::test]
-async fn a_participant_in_plain_text_goes_on_with_the_nodes_that_accept_it() {
+async fn a_participant_in_plain_text_fails_over_to_nodes_that_accept_it() {
     let (log, _logging) = Log::start();
     let (world, strict) = (World::new(), FakeCoordinator::start());
     strict.require_tls();

@@ -57,7 +57,7 @@ impl Service {
         Self::start_in(world, kind).await
     }
 
-    /// Does the operation and requests the vote.
+    /// Runs the operation and requests the vote.
     async fn vote(&self, tx: TransactionId, operation: &'static str) -> Vote {
         if self.kind == Kind::Interactive {
             let joined = join::join(&self.world, &self.participant, tx, operation).await;
@@ -100,7 +100,7 @@ async fn the_redo_of_the_vote_replaces_the_earlier_one() {
         let [committed, aborted, kept, undone] = [1, 2, 3, 4].map(transaction);
         for tx in [committed, aborted, kept, undone] {
             assert_eq!(service.vote(tx, "vote grown").await, Vote::Yes);
-            // A repeated request gets the same answer, without another call.
+            // A duplicate request gets the same answer, without another call.
             assert_eq!(service.request_vote(tx, "vote grown").await, Vote::Yes);
             assert_eq!(service.world.recorder.redo(tx).unwrap(), GROWN);
         }
@@ -169,7 +169,7 @@ async fn a_refusal_and_a_failure_of_the_vote_release_all_holds() {
 }
 
 #[tokio::test]
-async fn an_abort_during_the_vote_is_carried_out_after_it() {
+async fn an_abort_waits_for_a_running_vote() {
     for kind in KINDS {
         for operation in ["vote grown", "vote no funds", "vote read", "vote panic"] {
             let service = Service::start(kind).await;

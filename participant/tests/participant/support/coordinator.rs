@@ -43,7 +43,7 @@ struct CoordinatorState {
     refused_alone: Option<TransactionId>,
     /// Number of transaction ids handed out, from 1 on.
     begun: u128,
-    /// Transactions that initiators wanted to commit and to abort.
+    /// The commit and abort requests of initiators.
     commits: Vec<v1::CommitTransactionRequest>,
     aborts: Vec<v1::AbortTransactionRequest>,
 }
@@ -51,7 +51,7 @@ struct CoordinatorState {
 /// Registrations that are held before they are answered.
 pub(crate) struct HeldRegistrations {
     begun: mpsc::UnboundedReceiver<oneshot::Sender<()>>,
-    /// Releases the latest one.
+    /// Releases the latest registration.
     leave: Option<oneshot::Sender<()>>,
 }
 
@@ -59,11 +59,11 @@ impl HeldRegistrations {
     /// Waits for the next registration.
     pub(crate) async fn begun(&mut self) {
         let begun = tokio::time::timeout(Duration::from_secs(60), self.begun.recv()).await;
-        self.leave = begun.expect("no participant registers");
+        self.leave = begun.expect("timed out waiting for a registration");
     }
 
     /// Answers the registration that has begun. The participant may have cancelled the call.
-    pub(crate) fn go_on(&mut self) {
+    pub(crate) fn release(&mut self) {
         let _ = self.leave.take().unwrap().send(());
     }
 }

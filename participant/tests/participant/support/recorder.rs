@@ -89,7 +89,7 @@ impl Recorder {
         }
     }
 
-    /// Runs this at the beginning of each further call.
+    /// Runs the hook at the beginning of each further call.
     pub(crate) fn do_first(&self, first: impl Fn(TransactionId) + Send + Sync + 'static) {
         assert!(
             self.first.set(Box::new(first)).is_ok(),
@@ -415,7 +415,7 @@ impl ResourceManager for Recorder {
         let _running = self.begin(Call::Commit, transaction).await?;
         let mut state = self.lock();
         let held = state.holds.remove(&transaction);
-        // A repeated call finds the mark of the first, and changes nothing.
+        // Idempotent: a duplicate call changes nothing.
         if !state.applied.contains_key(&transaction) {
             if held != Some(redo) {
                 state

@@ -133,7 +133,7 @@ impl World {
         // Tests of forgetting change this.
         options.forget_pause = Duration::from_secs(3600);
         options.shutdown_patience = Duration::from_millis(200);
-        // No test waits for it, and a busy machine may need longer than the default.
+        // No test waits for this timeout, and a busy machine may need longer than the default.
         options.acknowledge_within = Duration::from_secs(60);
         options
     }
