@@ -124,7 +124,7 @@ impl ErrorReason {
 
     /// Whether the refusal is permanent: the call started nothing, and a retry gets the same answer.
     ///
-    /// The *transaction* may still have been decided by an earlier call with the same id; only a reply tells an outcome (R13).
+    /// The *transaction* may still have been decided by an earlier call with the same id; only a reply reports an outcome (R13).
     pub const fn is_final(self) -> bool {
         match self {
             Self::Malformed

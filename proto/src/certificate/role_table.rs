@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_can_be_written_in_one_line() {
+    fn of_names_parses_and_validates_entries() {
         let cluster = || ClusterId::new("demo").unwrap();
         let names = [
             ("CN=billing,O=Shop", "client/billing/may-use/stock"),

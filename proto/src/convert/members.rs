@@ -65,9 +65,9 @@ pub(crate) fn encode_keys<T>(map: &BTreeMap<ParticipantId, T>) -> Bytes {
     )
 }
 
-fn encode_unless_known(are_they: impl Fn(&Members) -> bool, members: impl FnOnce() -> Members) -> Bytes {
+fn encode_unless_known(is_match: impl Fn(&Members) -> bool, members: impl FnOnce() -> Members) -> Bytes {
     RECENT.with_borrow_mut(|recent| {
-        if let Some((encoded, _)) = recent.find(|(_, known)| are_they(known)) {
+        if let Some((encoded, _)) = recent.find(|(_, known)| is_match(known)) {
             return encoded.clone();
         }
         let members = members();

@@ -174,7 +174,7 @@ pub(crate) fn error_to_wire(error: &Status) -> v1::CallError {
     }
 }
 
-/// Converts an answer on a stream to the error of the unary call.
+/// Converts an error answer on a stream to the status that a unary call would return.
 pub(crate) fn error_from_wire(error: v1::CallError) -> Status {
     Status::with_details(error.code.into(), error.message, error.details)
 }

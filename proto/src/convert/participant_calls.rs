@@ -86,7 +86,7 @@ pub(crate) fn calls_to_wire(calls: Vec<NumberedMessage<ParticipantCall>>) -> v1:
     }
 }
 
-/// Reads the calls of a message. A malformed call fails alone, unless later calls inherit fields from it: these may fail, too.
+/// Reads the calls of a message. A malformed call fails alone, unless later calls inherit fields from it and so may fail, too.
 pub(crate) fn calls_from_wire(
     calls: v1::ParticipantCalls,
 ) -> Vec<NumberedMessage<Result<ParticipantCall, MalformedMessage>>> {
