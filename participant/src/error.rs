@@ -18,7 +18,7 @@ use unanimo_proto::storage::UnreadableRecord;
 use unanimo_proto::{BadContext, ErrorReason, refusal, with_retry_after};
 use unanimo_table::TableError;
 
-/// Retry hint for callers that are too early or exceed a limit: a few group commits free capacity.
+/// Retry hint during startup or above a limit: a few group commits free capacity.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// A participant failed to start. No traffic was accepted, and at most a new start was recorded.
@@ -98,7 +98,7 @@ pub enum StartError {
     /// The branch table covers records that the journal does not have: the table or the journal is an old copy.
     #[error(
         "the branch table is complete up to record {table}, but the journal ends with record {journal}: \
-         one of them was restored from an old copy; restore both from the same one"
+         the table or the journal was restored from an old copy; restore both from the same copy"
     )]
     JournalBehind {
         /// The last record that the table covers.
@@ -120,8 +120,8 @@ pub enum StartError {
     #[error(
         "the resource manager holds transaction {transaction} prepared, but it is closed and forgotten here: it may have \
          been committed. Look it up at the transaction's other services. If the resource manager was restored from an old \
-         copy, restore newer data, as old as the journal at least; if this is all that is left, end the transaction in the \
-         resource manager by hand as the others ended it. Then start again"
+         copy, restore data at least as recent as the journal; if no such copy exists, end the transaction in the \
+         resource manager by hand with the outcome that the other services have. Then start again"
     )]
     ResourceManagerHoldsClosed {
         /// The closed transaction that is still prepared.
@@ -134,7 +134,7 @@ pub enum StartError {
     )]
     NoJournal,
     /// The address is unspecified, such as `0.0.0.0`. The cluster could not tell the participant's processes apart by it.
-    #[error("the address {address} names no host: use the one at which coordinators reach this process")]
+    #[error("the address {address} names no host: use the address at which coordinators reach this process")]
     NoHost {
         /// The unspecified address, as given.
         address: String,
@@ -168,7 +168,7 @@ pub enum StopReason {
         source: Arc<dyn Error + Send + Sync>,
     },
     /// An assertion of this crate failed while a branch changed or in a background task, which is a bug. The process must exit
-    /// and restart: the journal is correct, its memory may not be.
+    /// and restart: the journal is correct, but the state in memory may not be.
     Broken,
     /// The cluster has seen later records of this participant than its journal has: it runs from an old copy of its data, or
     /// another process runs in its place (R11). A restart does not help. The message has the address that the cluster knows.
@@ -378,7 +378,7 @@ impl From<Refusal> for Status {
             ),
             Refusal::SetAside => refusal(
                 ErrorReason::BadState,
-                "the decision is recorded, but the service's resource manager cannot carry it out; the branch waits for an operator",
+                "the decision is recorded, but the service's resource manager cannot apply it; the branch waits for an operator",
             ),
             Refusal::NotYet => Self::unavailable("still pending; the branch continues, retry"),
         }

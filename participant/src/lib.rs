@@ -9,7 +9,7 @@
 //!     Bytes, Durable, Participant, ParticipantOptions, Preparation, ResourceError, ResourceManager, TransactionId,
 //! };
 //!
-//! /// A counter that never falls below zero. A real service keeps it, and what it has applied, on disk.
+//! /// A counter that never falls below zero. A real service persists the counter and the applied transactions.
 //! #[derive(Clone)]
 //! struct Stock { free: Arc<AtomicI64>, left: Arc<AtomicI64> }
 //!
@@ -79,8 +79,8 @@
 //!   before [`Participant::start`] returns, and only the decision releases them.
 //! - **Effects happen once.** `commit` is retried until it succeeds, and repeated after a crash between its return and
 //!   its record, so it has to be idempotent. It is acknowledged only after that record is on disk.
-//! - **Every message may be repeated, late or reordered** (R9), and a duplicate gets the original answer. A message that contradicts the
-//!   state of its branch is refused, changes nothing, and counts as a violation.
+//! - **Every message may be duplicated, delayed or reordered** (R9), and a duplicate gets the original answer. A message that contradicts
+//!   the state of its branch is refused, changes nothing, and counts as a violation.
 //! - **No heuristic decisions.** A branch in doubt inquires at the coordinators, from 300 ms on, until it has the
 //!   decision (R5).
 //! - **Fail stop** after a failed write (R10), and after a failed assertion in any task: the participant refuses all further

@@ -193,7 +193,7 @@ impl Lifecycle {
         });
     }
 
-    /// Stops the participant. The first reason counts.
+    /// Stops the participant. The first reason wins.
     pub(crate) fn stop(&self, reason: StopReason) {
         self.state.send_if_modified(|state| {
             let first = !matches!(state, ParticipantState::Stopped(_));
@@ -268,7 +268,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_task_that_panics_stops_the_participant_and_one_that_ends_does_not() {
+    async fn a_watched_task_stops_the_participant_only_if_it_panics() {
         let lifecycle = Arc::new(Lifecycle::new());
         lifecycle.serve();
         let (sender, ended) = tokio::sync::oneshot::channel::<()>();
@@ -277,7 +277,7 @@ mod tests {
         });
         assert!(ended.await.is_err());
         lifecycle.admit().unwrap();
-        spawn_watched(&lifecycle, async { panic!("an assertion of ours") });
+        spawn_watched(&lifecycle, async { panic!("injected panic") });
         let stopped = tokio::time::timeout(std::time::Duration::from_secs(10), lifecycle.stopped());
         assert!(matches!(stopped.await.unwrap(), StopReason::Broken));
         assert!(lifecycle.admit().is_err());

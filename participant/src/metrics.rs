@@ -2,7 +2,7 @@
 //! compares the two.
 //!
 //! The service installs a recorder of the `metrics` crate before it starts the participant, or none. Every
-//! metric has the participant's name as a label, so that two in one process can be told apart; all other
+//! metric has the participant's name as a label, to distinguish participants in one process; all other
 //! labels have few values, never an id or free text (R14).
 
 use std::time::{Duration, SystemTime};
@@ -407,10 +407,10 @@ mod tests {
 
     #[test]
     fn the_operations_page_names_exactly_the_exported_metrics() {
-        let there_are: BTreeSet<&str> = ALL.iter().map(|metric| metric.name).collect();
-        assert_eq!(there_are.len(), ALL.len(), "no name is given twice");
+        let exported_names: BTreeSet<&str> = ALL.iter().map(|metric| metric.name).collect();
+        assert_eq!(exported_names.len(), ALL.len(), "duplicate metric name");
         let page = include_str!("../../docs/operations/metrics.md");
-        assert_eq!(named(page, "unanimo_participant_"), there_are);
+        assert_eq!(named(page, "unanimo_participant_"), exported_names);
     }
 
     #[test]

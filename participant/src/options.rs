@@ -13,12 +13,12 @@ use unanimo_table::Table;
 /// fields.
 #[derive(Clone, Debug)]
 pub struct ParticipantOptions {
-    /// The cluster to which it belongs, permanently: the data folder records it, and refuses another one (R11).
+    /// The participant's cluster. The data folder records it permanently, and a start with another cluster fails (R11).
     pub cluster: ClusterId,
-    /// Its permanent name, also after restarts and moves.
+    /// The participant's name, which is stable across restarts and moves.
     pub name: ParticipantId,
-    /// The address at which coordinators reach it, as `host:port`. An unspecified host, such as in `0.0.0.0:7200`, stands for the
-    /// source host of the registration, as coordinators see it; behind a proxy or address translation, name the host.
+    /// The address at which coordinators reach the participant, as `host:port`. An unspecified host, such as in `0.0.0.0:7200`, stands for
+    /// the source host of the registration, as coordinators see it; behind a proxy or address translation, name the host.
     pub address: String,
     /// Every coordinator node as `host:port`. One reachable node is enough.
     pub coordinators: Vec<String>,
@@ -122,7 +122,7 @@ impl ParticipantOptions {
     }
 
     /// Options for a participant that keeps its journal in the database of its resource manager, and nothing on its own disk.
-    /// Several equal processes may serve it concurrently, each at its own address, which has to name its host.
+    /// Several identical processes may serve it concurrently, each at its own address, which has to name its host.
     pub fn without_folder(
         cluster: ClusterId,
         name: ParticipantId,
@@ -142,7 +142,7 @@ impl ParticipantOptions {
         }
     }
 
-    /// Whether it has a data folder.
+    /// Whether the participant has a data folder.
     pub fn has_folder(&self) -> bool {
         !self.data.as_os_str().is_empty()
     }

@@ -13,7 +13,7 @@ use unanimo_proto::{AbortMessage, ParticipantAnswer, ParticipantReply, PrepareMe
 const MAX_CHANNELS: usize = 64;
 
 /// The answer of another process.
-pub(crate) enum Answer {
+pub(crate) enum PeerAnswer {
     /// Its branch has voted.
     Voted(PrepareVote),
     /// Its branch holds nothing.
@@ -50,7 +50,7 @@ impl Peers {
         address: &str,
         transaction: TransactionId,
         input: &BranchInput,
-    ) -> Option<Answer> {
+    ) -> Option<PeerAnswer> {
         let mut client = ParticipantClient::new(self.channel(address)?)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -83,8 +83,8 @@ impl Peers {
         };
         match answered {
             Ok(Ok(answer)) => match answer.reply {
-                ParticipantReply::Voted(vote) => Some(Answer::Voted(vote)),
-                ParticipantReply::Aborted => Some(Answer::Acknowledged),
+                ParticipantReply::Voted(vote) => Some(PeerAnswer::Voted(vote)),
+                ParticipantReply::Aborted => Some(PeerAnswer::Acknowledged),
                 ParticipantReply::Committed { .. } => None,
             },
             Ok(Err(error)) => {
@@ -92,7 +92,7 @@ impl Peers {
                 None
             }
             Err(error) => {
-                tracing::debug!(%transaction, address, %error, "another process of the participant does not answer");
+                tracing::debug!(%transaction, address, %error, "forwarding to another process of the participant failed");
                 None
             }
         }

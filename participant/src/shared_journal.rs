@@ -1,4 +1,4 @@
-//! A journal that several equal processes of one participant share, in the database of their service.
+//! A journal that several identical processes of one participant share, in the database of their service.
 //!
 //! For database adapters, which also commit or roll back what another process has prepared. Each call is retried after
 //! [`ResourceError::Unavailable`].
@@ -78,7 +78,7 @@ pub trait SharedJournal: Send + Sync + 'static {
         Box::pin(ready(Ok(())))
     }
 
-    /// Makes all earlier commits durable, and returns a position that covers them: no copy of the data reaches it without them.
+    /// Makes all earlier commits durable, and returns a position that covers them: any copy of the data at that position has these commits.
     fn sync(&self) -> JournalFuture<'_, Witness>;
 
     /// Transactions below this one are closed: nothing more is promised under their ids, and their outcomes may be forgotten (R7).
@@ -96,7 +96,7 @@ pub struct SharedState {
     pub identity: Option<ClusterIdentity>,
     /// Transactions below it are closed.
     pub closed: Option<TransactionId>,
-    /// The addresses of all living processes, sorted.
+    /// The addresses of all live processes, sorted.
     pub addresses: Vec<String>,
 }
 
@@ -119,14 +119,14 @@ pub enum Promise {
 /// The answer to [`SharedJournal::find`]: what is known of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lookup {
-    /// Nothing is promised, and no process works on it.
+    /// The transaction has no promise, and no process works on it.
     Nothing,
-    /// A process has work for it, and has not promised.
+    /// A process has work for the transaction, and has not promised it.
     Held {
-        /// The address of the process, if it is another one and still listed.
+        /// The address of the holder, if it is another process and still listed.
         by: Option<String>,
     },
-    /// It is promised, and not decided.
+    /// The transaction is promised, and not decided.
     Promised {
         /// The current generation, and the position of the record.
         witness: Witness,
@@ -140,12 +140,12 @@ pub enum Lookup {
         /// The encoded promise.
         record: Bytes,
     },
-    /// It is committed.
+    /// The transaction is committed.
     Committed {
         /// Hash of the committed request.
         request: RequestHash,
     },
-    /// It is closed, and forgotten if it was committed.
+    /// The transaction is closed, and forgotten if it was committed.
     Closed {
         /// All transactions below this one are closed.
         below: TransactionId,

@@ -52,7 +52,7 @@ impl SetAsideBranches {
         Ok(())
     }
 
-    /// Marks the decision of a branch that was set aside as applied. Returns when that is durable.
+    /// Marks the decision of a branch that was set aside as applied. Returns when the record is durable.
     pub(crate) async fn settle(&self, transaction: TransactionId) -> Result<(), SettleError> {
         if let Err(Refusal::Stopped(reason)) = self.lifecycle.check_running() {
             return Err(SettleError::Stopped(reason));
@@ -119,7 +119,7 @@ impl SetAsideBranches {
         }
     }
 
-    /// Marks the decision of a branch as applied. Returns when that is durable. None if the participant stops before that.
+    /// Marks the decision of a branch as applied. Returns when the record is durable. None if the participant stops first.
     async fn record_settled(&self, transaction: TransactionId) -> Option<Result<(), StopReason>> {
         // An Aborted record is usually not synced (R4), but after a crash an operator would have to settle the branch again.
         if let Some(decision) = self.pending_decision(transaction) {

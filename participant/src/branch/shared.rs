@@ -15,7 +15,7 @@ use super::entry::{Entry, Requester};
 use super::registry::Branches;
 use crate::error::Refusal;
 use crate::lifecycle::{Lifecycle, watched};
-use crate::peers::Answer;
+use crate::peers::PeerAnswer;
 use crate::resource_manager::{
     CallSupervisor, JournaledBranch, POLL_INTERVAL, Release, ResourceCalls, SharedCalls, StuckBranches,
     StuckCall,
@@ -59,14 +59,14 @@ impl SharedBranches {
         Arc::clone(&self.shared)
     }
 
-    /// As [`Branches::step`], after a lookup in the shared journal if another process may know more.
+    /// As [`Branches::step`], after a lookup in the shared journal if the local state may be stale.
     pub(super) fn step(
         self: &Arc<Self>,
         transaction: TransactionId,
         input: BranchInput,
         requester: Requester,
     ) {
-        match self.others_may_know(transaction, &input) {
+        match self.needs_lookup(transaction, &input) {
             true => self.look_up(transaction, input, requester),
             false => self.branches.step(transaction, input, requester),
         }
@@ -74,7 +74,7 @@ impl SharedBranches {
 
     /// Whether the shared journal has to be read before the input. A tombstone is a hint of this process only, and a promise may be
     /// [outdated](Self::is_outdated).
-    fn others_may_know(&self, transaction: TransactionId, input: &BranchInput) -> bool {
+    fn needs_lookup(&self, transaction: TransactionId, input: &BranchInput) -> bool {
         let (asks, is_vote) = match input {
             BranchInput::Commit { .. } | BranchInput::Abort => (true, false),
             // An operation needs no lookup: it locks the transaction in the database.
@@ -97,7 +97,7 @@ impl SharedBranches {
                 BranchPhase::Finished(Finish::Aborted { .. } | Finish::ReadOnly { .. }) => true,
                 BranchPhase::Joining { done: None, .. } => !is_vote,
                 BranchPhase::Prepared(_) => is_vote && self.is_outdated(entry),
-                // Another process may have promised while this one works on a repeated Prepare.
+                // Another process may have promised while this process handles a duplicate Prepare.
                 phase => is_unresolved(phase) && matches!(input, BranchInput::Commit { .. }),
             }
         })
@@ -117,7 +117,7 @@ impl SharedBranches {
                 }
             };
             match asked {
-                Ok(Some(Some(Answer::Voted(vote)))) => {
+                Ok(Some(Some(PeerAnswer::Voted(vote)))) => {
                     // The voting process has released the transaction. This process caches the vote, because a new leader may request it
                     // here again (R6).
                     if let (Vote::ReadOnly, BranchInput::Prepare(request)) = (&vote.vote, &input) {
@@ -128,7 +128,7 @@ impl SharedBranches {
                     }
                     _ = requester.answer_vote(&vote);
                 }
-                Ok(Some(Some(Answer::Acknowledged))) => _ = requester.answer_acknowledged(),
+                Ok(Some(Some(PeerAnswer::Acknowledged))) => _ = requester.answer_acknowledged(),
                 Ok(Some(None)) => span.enter(|| this.branches.step(transaction, input, requester)),
                 Ok(None) => requester.refuse(Refusal::ShuttingDown),
                 Err(refused) => requester.refuse(refused),
@@ -138,7 +138,11 @@ impl SharedBranches {
 
     /// The answer of the process that works on the branch, or of the shared journal. `Some(None)` if the local branch has to answer, `None`
     /// if the participant stops.
-    async fn ask_others(&self, transaction: TransactionId, input: &BranchInput) -> Option<Option<Answer>> {
+    async fn ask_others(
+        &self,
+        transaction: TransactionId,
+        input: &BranchInput,
+    ) -> Option<Option<PeerAnswer>> {
         let shared = &*self.shared;
         let mut backoff = Backoff::new(POLL_INTERVAL, MAX_POLL_BACKOFF);
         loop {
@@ -149,7 +153,7 @@ impl SharedBranches {
                         Some(address) => shared.peers.pass_on(&address, transaction, input).await,
                         None => None,
                     };
-                    // The operation that runs here has to end, too.
+                    // The local operation has to be aborted, too.
                     let ends_here = matches!(input, BranchInput::Abort) && self.is_in_flight(transaction);
                     if ends_here && (is_own || passed_on.is_some()) {
                         return Some(None);
@@ -166,7 +170,7 @@ impl SharedBranches {
                         self.calls.sync().await?;
                         // Answered here and not by the branch, because this process may be running the operation again.
                         if *asked == request_hash {
-                            return Some(Some(Answer::Acknowledged));
+                            return Some(Some(PeerAnswer::Acknowledged));
                         }
                     }
                     let branch = Branch::finished(transaction, Finish::Committed { request_hash });

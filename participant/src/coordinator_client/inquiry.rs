@@ -166,7 +166,7 @@ impl Rounds {
         }
     }
 
-    /// Notes the result of a round: whether anything was decided. True if an outage begins with it.
+    /// Records the result of a round, which says whether any branch was decided. True if the round begins an outage.
     fn record_round<E>(&mut self, asked: &Result<bool, E>) -> bool {
         if matches!(asked, Ok(true)) {
             self.backoff.reset();
@@ -184,7 +184,7 @@ mod tests {
     use unanimo_core::Timestamp;
 
     #[tokio::test(start_paused = true)]
-    async fn an_outage_is_over_after_the_coordinators_have_delivered_the_decisions() {
+    async fn an_outage_ends_once_the_decisions_are_delivered() {
         let pause_max = FIRST_INQUIRY_PAUSE * 10;
         let [first, second] = [1, 2].map(|at| TransactionId::new(Timestamp::from_unix_ms(at), 0));
         let in_doubt = BranchesInDoubt::new(FIRST_INQUIRY_PAUSE);

@@ -32,8 +32,8 @@ pub(super) const CHECK_INTERVAL_FACTOR: u32 = 30;
 const MAX_REFUSALS: u32 = 10;
 
 /// The stop reason if the participant has recorded a cluster identity, but the answering cluster has none.
-pub(super) const WITHOUT_IDENTITY: &str = "this cluster has no identity, and the participant belongs to one that has: it formed anew with an \
-                                earlier version of its nodes";
+pub(super) const WITHOUT_IDENTITY: &str = "this cluster has no identity, but the participant has recorded a cluster identity: \
+                                           the cluster formed anew with nodes of an earlier version";
 
 /// The refusals since the last successful registration.
 #[derive(Default)]
@@ -51,7 +51,7 @@ impl Refusals {
         }
     }
 
-    pub(super) fn are_many(&self) -> bool {
+    pub(super) fn limit_reached(&self) -> bool {
         self.0 >= MAX_REFUSALS
     }
 
@@ -59,7 +59,7 @@ impl Refusals {
     pub(super) fn are_permanent(&self, reason: ErrorReason, client: &Client) -> bool {
         match reason {
             ErrorReason::WrongCluster => client.reaches_only_other_clusters(),
-            ErrorReason::Malformed => self.are_many() || client.is_refused_by_all(),
+            ErrorReason::Malformed => self.limit_reached() || client.is_refused_by_all(),
             _ => reason.is_final(),
         }
     }
@@ -212,7 +212,7 @@ impl Registrar {
             };
             match registered {
                 // The cluster can only have seen durable positions of this generation. So a higher position comes from another
-                // generation, unless this one has written records since.
+                // generation, unless this process has written records since.
                 Err(CallError::Refused {
                     reason: ErrorReason::Outdated,
                     message,
@@ -237,7 +237,7 @@ impl Registrar {
                 }) if self.client.is_refused_by_all() => {
                     return self.lifecycle.stop(StopReason::Refused { message });
                 }
-                // The cluster was upgraded, and has an identity, or it replaces a lost one.
+                // The cluster has gained an identity in an upgrade, or replaces a lost cluster.
                 Ok(identity) if identity.is_some() && identity != self.identity.known() => {
                     note_replaced(&self.options, &self.identity, identity);
                     if let Err(reason) = self.store.record_registration(self.generation, identity).await {

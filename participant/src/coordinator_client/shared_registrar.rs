@@ -64,7 +64,7 @@ enum HeartbeatOutcome {
 impl SharedRegistrar {
     /// Runs until the participant stops.
     pub(crate) async fn run(self) {
-        // All are cancel-safe: a registration that is cut off may still arrive, which is harmless.
+        // All are cancel-safe: a cancelled registration may still arrive, which is harmless.
         tokio::select! {
             () = self.lifecycle.stopping() => {}
             () = self.keep_registered() => {}
@@ -244,7 +244,7 @@ impl SharedRegistrar {
                     return HeartbeatOutcome::Failed;
                 };
                 let is_same = state.witness == refused.witness && !state.is_confirmed;
-                if is_same || refusals.are_many() {
+                if is_same || refusals.limit_reached() {
                     self.lifecycle.stop(StopReason::Outdated { message });
                     return HeartbeatOutcome::Stopped;
                 }

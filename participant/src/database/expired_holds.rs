@@ -56,7 +56,7 @@ impl ExpiryTask {
 impl ExpiredHolds {
     /// Attempts use half of `connections`, the size of the pool for holds. Callers of the service wait for at most `operation_timeout`.
     pub fn new(connections: usize, operation_timeout: Duration) -> Self {
-        // At least one attempt for holds that have failed before, and one for others.
+        // At least one slot for retries, and one for first attempts.
         let half = (connections / 2).max(2);
         Self {
             attempts: Mutex::default(),
@@ -157,7 +157,7 @@ mod tests {
 
     const OPERATION_TIMEOUT: Duration = Duration::from_secs(10);
     /// How long a hanging release takes.
-    const HANGS: Duration = Duration::from_secs(30);
+    const HANG_TIME: Duration = Duration::from_secs(30);
 
     /// The expired holds in a database. The name of a hold determines whether its release hangs, fails once or succeeds.
     #[derive(Clone, Default)]
@@ -182,7 +182,7 @@ mod tests {
                 let database = self.clone();
                 async move {
                     if hold.as_str().starts_with("hangs") {
-                        sleep(HANGS).await;
+                        sleep(HANG_TIME).await;
                         return Err(ResourceError::unavailable("timed out"));
                     }
                     if hold.as_str() == "fails-once" && !database.has_failed.swap(true, Ordering::Relaxed) {
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn holds_with_which_the_service_hangs_leave_time_and_room_for_others() {
+    async fn hanging_releases_do_not_starve_other_holds() {
         let (database, expired) = (Database::default(), ExpiredHolds::new(8, OPERATION_TIMEOUT));
         for hold in ["hangs-1", "hangs-2", "hangs-3", "first", "hangs-4"] {
             database.add(hold);
@@ -207,7 +207,7 @@ mod tests {
         assert!(!database.has("first"));
         assert!(begun.elapsed() < OPERATION_TIMEOUT);
 
-        sleep(HANGS).await;
+        sleep(HANG_TIME).await;
         database.add("second");
         database.release_all(&expired).await;
         assert!(!database.has("second"));
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn of_two_connections_one_stays_free_and_the_other_serves_all_holds_in_turn() {
+    async fn a_pool_of_two_keeps_one_connection_free_and_starves_no_hold() {
         let (database, expired) = (Database::default(), ExpiredHolds::new(2, OPERATION_TIMEOUT));
         for hold in ["hangs-1", "hangs-2", "fails-once"] {
             database.add(hold);
@@ -226,7 +226,7 @@ mod tests {
         for _ in 0..8 {
             database.release_all(&expired).await;
             assert!(running(&*expired.attempts.lock().await) <= 1);
-            sleep(HANGS).await;
+            sleep(HANG_TIME).await;
         }
         assert!(!database.has("fails-once"));
     }

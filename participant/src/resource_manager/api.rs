@@ -37,10 +37,10 @@ pub enum Preparation {
 /// Whether the effects of a commit are durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durable {
-    /// They are on disk.
+    /// The effects are on disk.
     Already,
-    /// They are on disk once the next [`ResourceManager::sync`] has returned: group commit, with one forced write for many commits. The
-    /// initiators do not wait for it.
+    /// The effects are on disk once the next [`ResourceManager::sync`] has returned: group commit, with one forced write for many commits.
+    /// The initiators do not wait for it.
     AfterSync,
 }
 
@@ -50,7 +50,7 @@ pub enum Durable {
 pub enum LockHolder {
     /// A transaction of the same cluster.
     Transaction(TransactionId),
-    /// Anything else, in words for an operator, such as a session of the database.
+    /// Any other holder, such as a database session, described for an operator.
     Other(String),
 }
 
@@ -120,8 +120,8 @@ pub enum LockHolder {
 /// |---|---|
 /// | `prepare` | `BEGIN` on a connection that the transaction keeps, and the operation; the redo is empty, because the server keeps what it needs. A constraint violation is a `No`, after `ROLLBACK`. |
 /// | `extend` | the next operation, on the same connection. |
-/// | `vote` | `ReadOnly`, after `ROLLBACK`, if `pg_current_xact_id_if_assigned()` is null. Otherwise a row with the id in a table of one's own (the *mark*), and `PREPARE TRANSACTION 'unanimo/…'`, which frees the connection. An error is a `No`: deferred constraints are checked here. **Compare the command tag**: after a statement that failed the server answers `PREPARE TRANSACTION` with `ROLLBACK` and no error, and nothing is prepared. That is a `No`. |
-/// | `commit` | `COMMIT PREPARED 'unanimo/…'`. After error 42704 (`undefined_object`) look for the mark. With it an earlier call has committed: `Ok`. Without it the prepared transaction was ended by hand: [`promise_lost`](ResourceError::promise_lost). |
+/// | `vote` | `ReadOnly`, after `ROLLBACK`, if `pg_current_xact_id_if_assigned()` is null. Otherwise a row with the id in a table of the service (the *mark*), and `PREPARE TRANSACTION 'unanimo/…'`, which frees the connection. An error is a `No`: deferred constraints are checked here. **Compare the command tag**: after a statement that failed the server answers `PREPARE TRANSACTION` with `ROLLBACK` and no error, and nothing is prepared. That is a `No`. |
+/// | `commit` | `COMMIT PREPARED 'unanimo/…'`. After error 42704 (`undefined_object`) look for the mark. If the mark exists, an earlier call has committed: `Ok`. Otherwise the prepared transaction was ended by hand: [`promise_lost`](ResourceError::promise_lost). |
 /// | `abort` | `ROLLBACK PREPARED 'unanimo/…'`; 42704 is `Ok`. If the transaction still has its connection, `ROLLBACK` there first, or close it. |
 /// | `restore` | nothing: the server brings prepared transactions back with their locks. |
 /// | `prepared` | `SELECT gid FROM pg_prepared_xacts WHERE database = current_database() AND starts_with(gid, 'unanimo/' \|\| participant \|\| '/')`. Not `LIKE`: `_` is a wildcard there and allowed in names, so that one participant would end the transactions of another. |
@@ -139,7 +139,7 @@ pub enum LockHolder {
 /// - `lock_timeout` has to be set: without it the server waits for ever for the locks of a prepared
 ///   transaction. Its error 55P03 (`lock_not_available`) is a `No`, after `ROLLBACK`. So are 40P01 and 40001.
 /// - Only the database user who prepared a transaction, or a superuser, may finish it (42501). If users are rotated, `SET ROLE` to
-///   one that stays.
+///   a permanent role.
 ///
 /// A refused connection is [`ResourceError::Unavailable`].
 ///
@@ -156,16 +156,16 @@ pub enum LockHolder {
 /// | `prepare` | `XA START` on a connection that the transaction keeps, and the operation; the redo is empty. |
 /// | `extend` | the next operation, on the same connection. |
 /// | `vote` | the mark, `XA END`, `XA PREPARE`. A branch that changed nothing answers `ReadOnly`, after `XA END` and `XA ROLLBACK`. |
-/// | `commit` | `XA COMMIT` on the connection that has prepared, or on any other once that one is closed. **Error 1397 proves nothing**: ask `XA RECOVER`. If the branch is listed, a connection still has it: [`Unavailable`](ResourceError::Unavailable), and close that one. If not, look for the mark, as above. |
+/// | `commit` | `XA COMMIT` on the connection that has prepared, or on any other once the preparing connection is closed. **Error 1397 proves nothing**: ask `XA RECOVER`. If the branch is listed, a connection still has it: [`Unavailable`](ResourceError::Unavailable), and close that connection. If not, look for the mark, as above. |
 /// | `abort` | `XA ROLLBACK` in the same way; 1397 is `Ok` only if `XA RECOVER` does not list the branch. Also closes a connection whose branch is not yet prepared. |
 /// | `restore` | nothing. |
-/// | `prepared` | `XA RECOVER`, which lists the whole server: those whose branch qualifier is this participant's name. |
+/// | `prepared` | `XA RECOVER`, which lists the whole server: the branches whose qualifier is this participant's name. |
 ///
 /// - **Never give a connection back to a pool between `XA PREPARE` and the end of its branch.** A pool may reset it
 ///   (`COM_RESET_CONNECTION`); after that `XA COMMIT` elsewhere answers OK, nothing is committed, and the rows stay locked until the
 ///   server restarts. Keep the connection for the branch, or close it.
-/// - `commit` and `abort` need connections of their own, as with PostgreSQL. Terminate those of the earlier process before the participant
-///   starts (`KILL`, and wait until they have left the process list).
+/// - `commit` and `abort` need connections of their own, as with PostgreSQL. Terminate the earlier process's connections before the
+///   participant starts (`KILL`, and wait until they have left the process list).
 /// - A row that is only locked (`FOR UPDATE`) is free after a crash of the server: a promise has to *change* each row on which it is based.
 /// - `innodb_flush_log_at_trx_commit` and `sync_binlog` must be 1. `innodb_lock_wait_timeout` is 50 seconds unless it is set; its
 ///   error 1205 is a `No`, after `XA END` and `XA ROLLBACK`, and so are 1213 and 1020.
@@ -231,8 +231,8 @@ pub trait ResourceManager: Send + Sync + 'static {
         ready(Ok(Preparation::Yes { redo }))
     }
 
-    /// Applies the effects, and returns whether they are on disk. Releases the holds as soon as they are. It is idempotent, also across a
-    /// restart: a repeated call changes nothing, and returns the same.
+    /// Applies the effects, and returns whether they are on disk. Releases the holds once the effects are durable. It is idempotent, also
+    /// across a restart: a repeated call changes nothing, and returns the same result.
     ///
     /// # Errors
     ///
@@ -280,7 +280,7 @@ pub trait ResourceManager: Send + Sync + 'static {
     /// # Errors
     ///
     /// Retried after `Unavailable`; until it succeeds the participant accepts no traffic. `Failed`, and
-    /// repeated panics, stop the participant. If the next start gets no further, the branch is [set
+    /// repeated panics, stop the participant. If the next start fails too, the branch is [set
     /// aside](Self#a-promise-that-cannot-be-kept), and `restore` is retried for it while others are served.
     fn restore(
         &self,
@@ -302,7 +302,7 @@ pub trait ResourceManager: Send + Sync + 'static {
     /// Retried after `Unavailable`; until it succeeds the participant accepts no traffic.
     fn prepared(&self) -> impl Future<Output = Result<Vec<TransactionId>, ResourceError>> + Send {
         poll_fn(|_| {
-            LEFT_OUT.set(true);
+            USED_DEFAULT.set(true);
             Poll::Ready(Ok(Vec::new()))
         })
     }
@@ -352,7 +352,7 @@ pub trait ResourceManager: Send + Sync + 'static {
 
 thread_local! {
     /// Set when the default implementation of [`ResourceManager::prepared`] has run, whose result is meaningless.
-    static LEFT_OUT: Cell<bool> = const { Cell::new(false) };
+    static USED_DEFAULT: Cell<bool> = const { Cell::new(false) };
 }
 
 /// The transactions that the resource manager keeps prepared; `None` if it does not implement [`ResourceManager::prepared`].
@@ -362,9 +362,9 @@ pub(super) async fn listed(
     let mut listing = pin!(manager.prepared());
     poll_fn(|context| {
         // Each poll may run on another thread, with other calls on this one in between.
-        LEFT_OUT.set(false);
+        USED_DEFAULT.set(false);
         let listed = listing.as_mut().poll(context);
-        let is_own = !LEFT_OUT.take();
+        let is_own = !USED_DEFAULT.take();
         listed.map_ok(|listed| is_own.then_some(listed))
     })
     .await

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn failures_beyond_the_bound_are_counted_in_the_next_warning() {
+    async fn rate_limited_failures_are_counted_in_the_next_warning() {
         let log = FailureLog::default();
         let logged = (0..100).filter(|_| log.admit().is_some()).count();
         assert_eq!(logged, 10);

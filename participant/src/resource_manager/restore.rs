@@ -21,8 +21,8 @@ use crate::lifecycle::Lifecycle;
 const MAX_PANICS: u32 = 10;
 
 /// The remedy if no hold can be restored.
-const REMEDY: &str = "repair the storage of the resource manager; if the service does not recover by itself then, restart it; \
-                      docs/operations/runbook.md, \"No promise can be restored\", says more";
+const REMEDY: &str = "repair the storage of the resource manager; restart the service if it still does not recover; \
+                      docs/operations/runbook.md, \"No promise can be restored\", has details";
 
 /// Restores holds, and tracks those that are still missing.
 pub(crate) struct HoldRestorer {
@@ -181,7 +181,7 @@ impl HoldRestorer {
         let mut missing = self.missing_holds.lock().await;
         let mut promises = missing.promises.iter();
         let Some(at) = promises.position(|promise| promise.transaction == transaction) else {
-            // Another round has restored them.
+            // Another round has restored the holds.
             return true;
         };
         let is_restored = self.restore_again(&mut missing, at).await;

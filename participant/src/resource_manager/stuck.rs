@@ -20,18 +20,18 @@ use crate::StopReason;
 const ALARM_AFTER: Duration = Duration::from_secs(10);
 
 /// The remedy for a decided branch that was set aside.
-const REMEDY: &str = "bring its data to the decision by hand, then retry it; docs/operations/runbook.md, \
-                      \"Branches changed by hand\", says how";
+const REMEDY: &str = "make the branch's data match the decision by hand, then retry it; docs/operations/runbook.md, \
+                      \"Branches changed by hand\", has the procedure";
 
 /// The remedy for a branch without its holds. Operators can release it only after its decision.
-const RESTORE_REMEDY: &str = "repair what the error names; the participant calls `restore` again, at the latest when \
+const RESTORE_REMEDY: &str = "fix the cause of the error; the participant retries `restore`, at the latest when \
                               it receives the decision";
 
 /// Prefix of a recorded failure if the holds could not be restored; other failures are those of a commit or an
 /// abort. The branch table stores it, so it never changes.
 pub(crate) const RESTORE_FAILED: &str = "its holds could not be restored: ";
 
-/// A branch that the resource manager cannot finish. The coordinators repeat the decision until it is acknowledged.
+/// A branch that the resource manager cannot finish. The coordinators redeliver the decision until it is acknowledged.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct StuckBranch {
@@ -201,7 +201,7 @@ impl StuckBranches {
             StuckCall::Commit | StuckCall::Abort => REMEDY,
         };
         tracing::error!(participant = %self.participant, %transaction, %call, %error, remedy,
-            "a branch is set aside: the resource manager cannot carry it out; other branches are not affected");
+            "a branch is set aside: the resource manager cannot finish it; other branches are not affected");
         let mut branches = self.lock();
         let known = branches.get(&transaction);
         let stuck = StuckState {

@@ -1,4 +1,4 @@
-//! Handles what can go wrong in any call of the resource manager: errors, panics, retries with backoff, and fail-stop (R10).
+//! Failure handling for all calls of the resource manager: errors, panics, retries with backoff, and fail-stop (R10).
 
 use std::any::Any;
 use std::error::Error;
@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_reason_is_cut_between_characters() {
+    fn a_long_reason_is_truncated_at_a_char_boundary() {
         assert_eq!(truncated("insufficient funds".to_owned()), "insufficient funds");
         let cut = truncated(format!("x{}", "ä".repeat(1000)));
         assert_eq!(cut.len(), 1 + 511 * 2 + "…".len());

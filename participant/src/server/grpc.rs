@@ -48,7 +48,7 @@ impl Participant {
 
 /// The callers that a method accepts.
 #[derive(Clone, Copy)]
-pub(super) enum Callers {
+pub(super) enum AllowedCallers {
     Nodes,
     /// Nodes, and other processes of this participant, which forward the messages of coordinators.
     NodesAndProcesses,
@@ -56,7 +56,7 @@ pub(super) enum Callers {
 
 impl Endpoint {
     /// Refuses a caller that may not make the call.
-    pub(super) fn check_peer(&self, extensions: &Extensions, callers: Callers) -> Result<(), Status> {
+    pub(super) fn check_peer(&self, extensions: &Extensions, callers: AllowedCallers) -> Result<(), Status> {
         if !self.handlers.checks_callers {
             return Ok(());
         }
@@ -68,21 +68,25 @@ impl Endpoint {
     }
 
     /// Refuses unauthorized callers, and a cluster that formed anew, which has no record of this participant's branches (R11).
-    fn check<M>(&self, request: &Request<M>, callers: Callers) -> Result<(), Status> {
+    fn check<M>(&self, request: &Request<M>, callers: AllowedCallers) -> Result<(), Status> {
         self.check_peer(request.extensions(), callers)?;
         check_coordinator(self.handlers.identity.known(), request.metadata())
             .inspect_err(|_| self.handlers.lifecycle.note_other_cluster())
     }
 }
 
-fn check_caller(own: &ParticipantId, caller: Option<&Principal>, callers: Callers) -> Result<(), Status> {
+fn check_caller(
+    own: &ParticipantId,
+    caller: Option<&Principal>,
+    callers: AllowedCallers,
+) -> Result<(), Status> {
     let Some(caller) = caller else {
         let text = "this participant accepts messages of coordinators with TLS only: set the configuration key certificates of every \
                     node, and serve the participant with the connections of Participant::incoming";
         return Err(forbidden(text));
     };
     match (caller.role(), callers) {
-        (Role::Participant(name), Callers::NodesAndProcesses) if name == own => Ok(()),
+        (Role::Participant(name), AllowedCallers::NodesAndProcesses) if name == own => Ok(()),
         (role, _) => Call::Participant
             .check(role)
             .map_err(|error| forbidden(error.to_string())),
@@ -97,7 +101,7 @@ impl participant_server::Participant for Endpoint {
         &self,
         request: Request<v1::PrepareRequest>,
     ) -> Result<Response<v1::PrepareReply>, Status> {
-        self.check(&request, Callers::NodesAndProcesses)?;
+        self.check(&request, AllowedCallers::NodesAndProcesses)?;
         // Only Prepare continues a trace here: Commit and Abort usually arrive over the stream.
         let trace = TraceContext::from_headers(request.metadata().as_ref());
         self.handlers
@@ -107,14 +111,14 @@ impl participant_server::Participant for Endpoint {
     }
 
     async fn commit(&self, request: Request<v1::CommitRequest>) -> Result<Response<v1::CommitReply>, Status> {
-        self.check(&request, Callers::Nodes)?;
+        self.check(&request, AllowedCallers::Nodes)?;
         let applied_by = Applier::of(request.metadata());
         let committed = self.handlers.commit(request.into_inner(), applied_by);
         committed.await.map(Response::new)
     }
 
     async fn abort(&self, request: Request<v1::AbortRequest>) -> Result<Response<v1::AbortReply>, Status> {
-        self.check(&request, Callers::NodesAndProcesses)?;
+        self.check(&request, AllowedCallers::NodesAndProcesses)?;
         let applied_by = Applier::of(request.metadata());
         let aborted = self.handlers.abort(request.into_inner(), applied_by);
         aborted.await.map(Response::new)
@@ -124,7 +128,7 @@ impl participant_server::Participant for Endpoint {
         &self,
         request: Request<v1::GetBranchRequest>,
     ) -> Result<Response<v1::GetBranchReply>, Status> {
-        self.check(&request, Callers::Nodes)?;
+        self.check(&request, AllowedCallers::Nodes)?;
         let described = self.handlers.get_branch(request.into_inner());
         described.await.map(Response::new)
     }
@@ -133,7 +137,7 @@ impl participant_server::Participant for Endpoint {
         &self,
         request: Request<Streaming<v1::ParticipantCalls>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
-        self.check(&request, Callers::Nodes)?;
+        self.check(&request, AllowedCallers::Nodes)?;
         let (handlers, lifecycle) = (Arc::clone(&self.handlers), Arc::clone(&self.handlers.lifecycle));
         let stopping = async move { lifecycle.stopping().await };
         // A Prepare may wait for a lock that is released only by a Commit behind it in the stream.

@@ -25,7 +25,7 @@ use unanimo_proto::transport::{Acceptor, Connection, Keepalive, PlainText, Socke
 use unanimo_proto::v1::participant_server::ParticipantServer;
 use unanimo_proto::with_reflection;
 
-use super::grpc::Callers;
+use super::grpc::AllowedCallers;
 use crate::lifecycle::{Lifecycle, ParticipantState, spawn_watched};
 use crate::{Endpoint, Participant, ServeError, StopReason};
 
@@ -71,7 +71,7 @@ impl Participant {
     ///
     /// # Errors
     ///
-    /// Those of [`serve`](Self::serve).
+    /// The same as for [`serve`](Self::serve).
     pub async fn serve_with(
         &self,
         listener: TcpListener,
@@ -98,7 +98,7 @@ impl Participant {
     ///
     /// # Errors
     ///
-    /// Those of [`serve`](Self::serve).
+    /// The same as for [`serve`](Self::serve).
     pub async fn serve_incoming<I, IO>(
         &self,
         incoming: I,
@@ -116,7 +116,7 @@ impl Participant {
     ///
     /// # Errors
     ///
-    /// Those of [`serve`](Self::serve).
+    /// The same as for [`serve`](Self::serve).
     pub async fn serve_incoming_with<I, IO>(
         &self,
         incoming: I,
@@ -177,7 +177,7 @@ impl Participant {
         // Checks the caller before the message is read, so that partial messages of other programs cannot exhaust the memory that
         // coordinators' messages need. The endpoint later refuses node-only calls from other processes of this participant.
         let check = move |request: Request<()>| {
-            let checked = endpoint.check_peer(request.extensions(), Callers::NodesAndProcesses);
+            let checked = endpoint.check_peer(request.extensions(), AllowedCallers::NodesAndProcesses);
             checked.map(|()| request)
         };
         let ours = Routes::new(InterceptedService::new(self.service(), check));

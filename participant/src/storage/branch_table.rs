@@ -18,7 +18,7 @@ const TRANSACTION_BYTES: usize = 16;
 /// Key of the last journal record that the table covers.
 const COMPLETE: &[u8] = b"complete";
 
-/// Key of the bookmark. It sorts before the transactions' keys. After them it would share the block that every batch changes, and be
+/// Key of the bookmark. It sorts before the transactions' keys. After those keys it would share the block that every batch changes, and be
 /// rewritten with each batch.
 const BOOKMARK: &[u8] = b"\0bookmark";
 
@@ -26,7 +26,7 @@ const BOOKMARK: &[u8] = b"\0bookmark";
 const FAILURE: &[u8] = b"\0failure/";
 
 /// The exclusive upper bound of the failures' keys.
-const BEHIND_FAILURES: &[u8] = b"\0failure0";
+const FAILURES_END: &[u8] = b"\0failure0";
 
 /// Batch size for dropping closed branches: large enough to amortize the cost, and small enough not to stall other writes.
 const DROPPED_PER_BATCH: usize = 1024;
@@ -164,7 +164,7 @@ impl BranchTable {
         &self,
         is_over: impl Fn(TransactionId) -> bool,
     ) -> Result<BTreeMap<TransactionId, String>, TableError> {
-        let noted = self.table.scan(FAILURE, Some(BEHIND_FAILURES), usize::MAX)?;
+        let noted = self.table.scan(FAILURE, Some(FAILURES_END), usize::MAX)?;
         let (mut failures, mut batch) = (BTreeMap::new(), Batch::new());
         for (key, error) in noted {
             let bytes = key

@@ -76,7 +76,7 @@ mod tests {
     use unanimo_core::{Generation, RequestHash, Timestamp};
 
     #[test]
-    fn changes_between_two_ends_take_no_memory_and_the_state_at_an_end_is_kept() {
+    fn only_the_last_state_between_two_outcome_records_is_kept() {
         let mut checkpoint_state = CheckpointState::new(None);
         let transaction = |n| TransactionId::new(Timestamp::from_unix_ms(n), 0);
         let close = |checkpoint_state: &mut CheckpointState, n| {

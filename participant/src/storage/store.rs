@@ -338,7 +338,7 @@ impl Store {
         self.table.checkpoint()
     }
 
-    /// Removes the record of such a failure, durably. Blocks.
+    /// Removes the recorded failure of a branch, durably. Blocks.
     pub(crate) fn remove_failure(&self, transaction: TransactionId) -> Result<(), TableError> {
         self.table.remove_failure(transaction)?;
         self.table.checkpoint()
@@ -435,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn the_retention_window_bounds_what_200_000_branches_leave_behind() {
+    fn the_retention_window_bounds_the_storage_of_200_000_branches() {
         const BRANCHES: u64 = 200_000;
         const WINDOW: u64 = 10_000;
         let cluster: ClusterId = "test".parse().unwrap();

@@ -58,7 +58,7 @@ impl EffectRunner {
                 _ => Ok(()),
             };
             if let Err(reason) = written {
-                // The caller gets the stop reason with all other pending calls.
+                // The caller gets the stop reason, like every other waiter.
                 entry.add_waiter(requester);
                 return Err(reason);
             }

@@ -28,7 +28,6 @@ impl Shards {
         }
     }
 
-    /// Locks the shard of this transaction.
     pub(super) fn lock(&self, transaction: TransactionId) -> MutexGuard<'_, Shard> {
         // The low bits of an id are random.
         let place = (transaction.as_u128() % SHARDS as u128) as usize;

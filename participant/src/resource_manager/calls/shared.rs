@@ -13,7 +13,7 @@ use unanimo_proto::storage::{decode_participant_record, encode_participant_recor
 
 use super::ResourceCalls;
 use crate::ResourceError;
-use crate::peers::Answer;
+use crate::peers::PeerAnswer;
 use crate::resource_error::OtherHolder;
 use crate::resource_manager::shared_calls::{LOCKED, SharedCalls};
 use crate::resource_manager::supervisor::truncated;
@@ -100,15 +100,16 @@ impl ResourceCalls {
         });
         let answer = shared.peers.pass_on(&address, transaction, &asked).await;
         Some(match answer {
-            Some(Answer::Voted(PrepareVote {
+            Some(PeerAnswer::Voted(PrepareVote {
                 vote: Vote::No { reason },
                 ..
             })) => Some(Resolution::No { reason }),
-            Some(Answer::Voted(PrepareVote {
+            Some(PeerAnswer::Voted(PrepareVote {
                 vote: Vote::ReadOnly, ..
             })) => Some(Resolution::ReadOnly),
             // After a Yes, the next lookup finds the promise in the journal.
-            Some(Answer::Voted(PrepareVote { vote: Vote::Yes, .. }) | Answer::Acknowledged) | None => None,
+            Some(PeerAnswer::Voted(PrepareVote { vote: Vote::Yes, .. }) | PeerAnswer::Acknowledged)
+            | None => None,
         })
     }
 
@@ -312,7 +313,7 @@ fn read_promise(transaction: TransactionId, record: &Bytes) -> Option<Prepared> 
     match decode_participant_record(record) {
         Ok((_, Record::Prepared(_, promise))) => Some(promise),
         unreadable => {
-            tracing::error!(%transaction, ?unreadable, "cannot read a promise in the shared journal; a process of a later version has to end it");
+            tracing::error!(%transaction, ?unreadable, "cannot read a promise in the shared journal; a newer version has to finish the branch");
             None
         }
     }

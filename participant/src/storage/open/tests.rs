@@ -15,26 +15,26 @@ use crate::storage::Store;
 /// Ids for the branches of each generation.
 const BRANCHES: u64 = 48;
 
-/// The parts of a generation, in order.
+/// The phases of a generation, in order.
 #[derive(PartialEq)]
-enum Part {
+enum Phase {
     /// The cluster confirms the start. Transactions are closed only after that.
     Registration,
     /// New branches are prepared, and most of them end.
     Branches,
     /// Every branch is ended, and all transactions are closed.
-    Clearing,
+    Cleanup,
     /// A graceful stop; without it the generation ends as in a crash.
     Stop,
 }
 
-const GENERATIONS: [&[Part]; 6] = [
-    &[Part::Registration, Part::Branches],
-    &[Part::Branches, Part::Stop],
-    &[Part::Registration, Part::Branches, Part::Clearing, Part::Stop],
-    &[Part::Registration, Part::Clearing, Part::Stop],
-    &[Part::Registration, Part::Branches, Part::Stop],
-    &[Part::Registration, Part::Clearing],
+const GENERATIONS: [&[Phase]; 6] = [
+    &[Phase::Registration, Phase::Branches],
+    &[Phase::Branches, Phase::Stop],
+    &[Phase::Registration, Phase::Branches, Phase::Cleanup, Phase::Stop],
+    &[Phase::Registration, Phase::Cleanup, Phase::Stop],
+    &[Phase::Registration, Phase::Branches, Phase::Stop],
+    &[Phase::Registration, Phase::Cleanup],
 ];
 
 fn options() -> ParticipantOptions {
@@ -83,12 +83,12 @@ fn wait<T, E>(writer: &mut Writer, waiting: impl Future<Output = Result<T, E>>) 
 /// One generation. Some branches stay prepared over one or two more, some are aborted before they prepare, and old ones are
 /// closed and forgotten.
 fn run_generation(disk: &SimulatedDisk, table: &MemoryTable, number: u64) -> Option<()> {
-    let (options, has) = (options(), |part| GENERATIONS[number as usize].contains(&part));
+    let (options, has) = (options(), |phase| GENERATIONS[number as usize].contains(&phase));
     let branches = BranchTable::new(Arc::new(table.clone()));
     let (store, mut writer, replayed) = Store::open(&options, Arc::new(disk.clone()), branches).ok()?;
     let generation = replayed.generation.next(0);
     wait(&mut writer, store.record_start(&options, generation))?;
-    if has(Part::Registration) {
+    if has(Phase::Registration) {
         wait(&mut writer, store.record_registration(generation, None))?;
     }
     let mut open: Vec<_> = replayed
@@ -97,7 +97,7 @@ fn run_generation(disk: &SimulatedDisk, table: &MemoryTable, number: u64) -> Opt
         .map(|promise| promise.branch.transaction())
         .collect();
     let ids = number * BRANCHES + 1..(number + 1) * BRANCHES + 1;
-    for n in ids.clone().filter(|_| has(Part::Branches)) {
+    for n in ids.clone().filter(|_| has(Phase::Branches)) {
         if n % 7 == 0 {
             let reason = "the transaction is aborted".to_owned();
             let transaction = transaction(n);
@@ -123,17 +123,17 @@ fn run_generation(disk: &SimulatedDisk, table: &MemoryTable, number: u64) -> Opt
             store.take_recorded();
             store.flush_finished().ok()?;
         }
-        if n % 12 == 0 && has(Part::Registration) {
+        if n % 12 == 0 && has(Phase::Registration) {
             forget_below(&store, &mut writer, generation, transaction(n.saturating_sub(20)))?;
         }
     }
-    if has(Part::Clearing) {
+    if has(Phase::Cleanup) {
         for ended in open {
             store.record(ended, &committed(ended)).ok()?;
         }
         forget_below(&store, &mut writer, generation, transaction(ids.end))?;
     }
-    if has(Part::Stop) {
+    if has(Phase::Stop) {
         stop(&store, &mut writer)?;
     }
     Some(())
@@ -320,15 +320,15 @@ fn has_released(disk: &SimulatedDisk) -> bool {
 }
 
 #[test]
-fn a_start_from_the_bookmark_finds_the_same_as_a_full_replay() {
+fn a_start_from_the_bookmark_matches_a_full_replay() {
     let (used_disk, used_table) = (SimulatedDisk::new(), MemoryTable::new());
-    let (mut of_use, mut of_use_after_a_release, mut useless) = (0, 0, 0);
+    let (mut usable, mut usable_after_release, mut unusable) = (0, 0, 0);
     for number in 0..GENERATIONS.len() as u64 {
         let world = || (used_disk.fork(), copy(&used_table));
         let (disk, table) = world();
         run_generation(&disk, &table, number).unwrap();
         let operations = used_disk.operations()..disk.operations();
-        let at_least = if GENERATIONS[number as usize].contains(&Part::Branches) {
+        let at_least = if GENERATIONS[number as usize].contains(&Phase::Branches) {
             40
         } else {
             4
@@ -352,17 +352,17 @@ fn a_start_from_the_bookmark_finds_the_same_as_a_full_replay() {
                 }
                 let context = format!("number {number}, off at {operation}, crash {seed}");
                 match compare(&disk, &table, 2 * seed as usize, &context) {
-                    true if has_released(&disk) => of_use_after_a_release += 1,
-                    true => of_use += 1,
-                    false => useless += 1,
+                    true if has_released(&disk) => usable_after_release += 1,
+                    true => usable += 1,
+                    false => unusable += 1,
                 }
             }
         }
         run_generation(&used_disk, &used_table, number).unwrap();
     }
     assert!(
-        of_use > 500 && of_use_after_a_release > 100 && useless > 10,
-        "too few bookmarks: {of_use} usable, {of_use_after_a_release} after a release, {useless} unusable"
+        usable > 500 && usable_after_release > 100 && unusable > 10,
+        "too few bookmarks: {usable} usable, {usable_after_release} after a release, {unusable} unusable"
     );
 }
 
