@@ -25,7 +25,7 @@ pub fn consumer_tables(dialect: Dialect) -> String {
 ///
 /// # Errors
 ///
-/// The role may not create tables: run [`consumer_tables`] as another one.
+/// The role may not create tables: run [`consumer_tables`] as another role.
 pub async fn create_consumer_tables(sql: &mut impl Sql) -> Result<(), BoxError> {
     CONSUMER.create(sql).await
 }

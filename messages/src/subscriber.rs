@@ -18,7 +18,7 @@ pub trait Subscriber: Send + 'static {
     fn receive(&mut self) -> impl Future<Output = Result<Delivery<Self::Receipt>, SubscribeError>> + Send;
 
     /// Acknowledges messages whose effects are committed, or which are stored as dead letters. There is at least one receipt. After an
-    /// error the broker delivers some of the messages again, which the inbox detects.
+    /// error the broker redelivers some of the messages, and the inbox detects the duplicates.
     ///
     /// # Errors
     ///

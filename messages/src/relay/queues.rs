@@ -1,7 +1,7 @@
 //! Tracks which messages in the relay's memory may be sent, have to wait, or were confirmed. This module does no IO.
 //!
 //! - At most one message of a key is in flight, so that the messages of a key keep their order at any broker.
-//! - A refused message stops its key until an operator has decided about it.
+//! - A refused message stops its key until an operator retries or discards it.
 //! - When the broker is unavailable for a topic, the relay retries one message of the topic with backoff, and drops the others from
 //!   memory, so that a full queue takes no memory from other topics. When the broker accepts messages for the topic again, the relay
 //!   first finishes its current pass over the outbox, and then reads the dropped messages in another pass. If it started again
@@ -65,7 +65,7 @@ pub(crate) enum PublishOutcome {
     },
 }
 
-/// The messages of a key, in their order, without the one in flight.
+/// The messages of a key, in order, without the one in flight.
 #[derive(Debug, Default)]
 struct KeyQueue {
     waiting: VecDeque<OutboxRow>,
@@ -489,7 +489,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_refused_message_stops_its_key_alone() {
+    fn a_refused_message_stops_only_its_key() {
         let mut world = World::new(9);
         world.add("a1 a2 b3 b4");
         assert_eq!(world.sent(), "a1 b3");

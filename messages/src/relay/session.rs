@@ -220,12 +220,12 @@ impl<P: Publisher> RelaySession<P> {
                 // If the same line was logged recently, a later retry logs it, unless the outage is over by then.
                 if must_log && self.is_new(format!("{topic}: {reason}")) {
                     self.causes.entry(topic.clone()).or_default().add(&reason);
-                    tracing::warn!(%topic, %reason, "the broker takes no messages; they wait in the outbox, and are retried");
+                    tracing::warn!(%topic, %reason, "publish failed; messages wait in the outbox, retrying with backoff");
                 }
             }
         }
         if !self.queues.is_unavailable(&topic) && self.causes.remove(&topic).is_some() {
-            tracing::info!(%topic, "the broker takes messages again");
+            tracing::info!(%topic, "publishing resumed");
         }
     }
 
@@ -253,7 +253,7 @@ async fn call<P: Publisher>(publisher: Arc<P>, row: OutboxRow) -> Call {
             reason: format!("no answer within {CALL_TIMEOUT:?}"),
         }),
         Err(_) => Err(PublishError::Refused {
-            reason: "the publisher panicked; its message is in the log".to_owned(),
+            reason: "the publisher panicked; see the log for the panic message".to_owned(),
         }),
     };
     (row, result)
@@ -327,7 +327,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_idle_relay_asks_less_than_20_times_a_second() {
+    async fn an_idle_relay_polls_less_than_20_times_a_second() {
         let (stop, mut stopped) = watch::channel(false);
         let mut store = EmptyOutbox::default();
         let session = session(Arc::new(NullPublisher), 1);
@@ -406,7 +406,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_queue_that_is_full_again_and_again_stops_no_other() {
+    async fn a_repeatedly_full_queue_starves_no_other_topic() {
         let rows = (1..20_000).map(|position| row(&format!("full/a{position}")));
         let rows = rows.chain([row("b20000")]).map(|row| (row.position, row));
         let mut store = SkippingOutbox {
@@ -504,7 +504,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_relay_that_waits_for_its_broker_asks_less_than_20_times_a_second() {
+    async fn a_relay_that_waits_for_its_broker_polls_less_than_20_times_a_second() {
         let (sender, new) = mpsc::unbounded_channel();
         sender.send(row("a1")).unwrap();
         let mut store = OutboxWithLog {
@@ -561,10 +561,10 @@ pub(crate) mod tests {
                     sender.send(row(text)).unwrap();
                 }
                 sleep(Duration::from_secs(40)).await;
-                assert_eq!(logged("the broker takes no messages"), [outages; 2]);
+                assert_eq!(logged("publish failed"), [outages; 2]);
             }
             sleep(Duration::from_secs(200)).await;
-            assert_eq!(logged("the broker takes messages again"), [2; 2]);
+            assert_eq!(logged("publishing resumed"), [2; 2]);
             stop.send_replace(true);
         };
         let (ended, ()) = tokio::join!(session.run(&mut store, &mut stopped), sending);

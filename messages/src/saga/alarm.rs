@@ -37,7 +37,7 @@ impl<D: Database, S> Alarm<D, S> {
     pub(super) async fn keep_waking(&self) {
         let outage = Outage::new(
             &self.saga.name,
-            "the table of sagas is unavailable or missing (saga_tables); their deadlines wait",
+            "the table of sagas is unavailable or missing (saga_tables); step timeouts are delayed",
         );
         loop {
             sleep(WAKE_EVERY).await;

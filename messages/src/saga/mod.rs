@@ -192,7 +192,11 @@ where
     fn receive(&self, state: &mut S, message: &Message) -> Result<(), BoxError> {
         match &self.receive {
             Some(receive) => receive(state, message),
-            None => Err(format!("the saga {} takes no messages: see Saga::on_message", self.name).into()),
+            None => Err(format!(
+                "the saga {} has no message handler: see Saga::on_message",
+                self.name
+            )
+            .into()),
         }
     }
 }
@@ -201,6 +205,6 @@ fn check_name(name: &str) {
     let is_name = problem_of(name).is_none() && name.len() <= MAX_BYTES && !name.contains(['/', ':']);
     assert!(
         is_name,
-        "{name:?} is no name for a saga or a step: use 1 to {MAX_BYTES} bytes without control characters, slashes and colons"
+        "invalid saga or step name {name:?}: use 1 to {MAX_BYTES} bytes without control characters, slashes and colons"
     );
 }

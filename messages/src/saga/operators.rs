@@ -60,8 +60,8 @@ pub enum SagaError {
         /// The id of the saga that was asked for.
         id: String,
     },
-    /// The saga has reached another step since the operator has looked at it.
-    #[error("the saga {id:?} has continued, and is at the step {step:?}: look at it again")]
+    /// The saga has reached another step since the operator read its state.
+    #[error("the saga {id:?} has advanced, and is at the step {step:?}: check its state again")]
     Moved {
         /// The id of the saga that was asked for.
         id: String,

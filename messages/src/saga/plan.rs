@@ -9,7 +9,7 @@ use super::step::{Action, Step};
 use crate::dead_letters::NEVER;
 use crate::sql::BoxError;
 
-/// After this time a saga gets its command again, because a broker may have lost it, or an operator may have discarded it. The timeout is
+/// After this time the alarm resends a command, because a broker may have lost it, or an operator may have discarded it. The timeout is
 /// long, because a command may also be late behind the backlog of a slow consumer. But a command may repeat a call, so the timeout stays
 /// below one day, a common retention of idempotency keys.
 pub(super) const LOST_AFTER: Duration = Duration::from_secs(12 * 60 * 60);
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_may_have_effects_is_compensated() {
+    fn only_steps_that_may_have_effects_are_compensated() {
         let plan = plan(&["reserve", "note", "charge", "ship"]);
         let failed = |step, waits: bool| {
             let mut record = at(&plan, step);
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_saga_that_waits_needs_no_command() {
+    fn commands_are_resent_unless_the_saga_waits() {
         let lost = after(0, LOST_AFTER);
         for (limit, waiting, working) in [(None, NEVER, lost), (Some(60), 60_000_000, 60_000_000)] {
             let mut plan = plan(&["pay"]);
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_saga_goes_on_in_another_version_of_the_service() {
+    fn a_saga_resumes_in_another_version_of_the_service() {
         let mut record = at(&plan(&["reserve", "charge", "ship"]), "charge");
         let later = plan(&["check", "reserve", "charge", "note", "ship"]);
         later.finish(&mut record, 0).unwrap();
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_have_keys_of_their_own() {
+    fn calls_have_distinct_idempotency_keys() {
         let plan = plan(&["reserve", "charge"]);
         let mut record = at(&plan, "charge");
         let run = record.call_keys("checkout");

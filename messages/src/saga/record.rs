@@ -56,7 +56,7 @@ pub(super) struct Record {
     pub(super) step: String,
     /// When the saga reached the step, in microseconds since 1970.
     pub(super) since: i64,
-    /// Incremented by each change. A command for an earlier revision is outdated or repeated, and ignored.
+    /// Incremented by each change. A command for an earlier revision is stale or a duplicate, and ignored.
     pub(super) revision: i64,
     /// The steps that have or may have effects, in order.
     pub(super) effects: Vec<String>,

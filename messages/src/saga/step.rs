@@ -32,7 +32,7 @@ impl Progress {
     }
 }
 
-/// The idempotency keys for a call to an external service, so that a repeated call has no further effect.
+/// The idempotency keys for a call to an external service, so that a retried call has no further effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallKeys {
     /// The key of this call, equal in all attempts. A compensation has another key than its step. At most 128 printable ASCII

@@ -6,7 +6,7 @@ use crate::schema::Schema;
 use crate::sql::{BoxError, Dialect, Sql, Value};
 use crate::statement::Statement;
 
-/// `begun` counts the inserts of a saga, so that MariaDB reports a repeated insert as a change.
+/// `begun` counts the inserts of a saga, so that MariaDB reports a duplicate insert as a change.
 const POSTGRES: [&str; 3] = [
     "create table if not exists unanimo_sagas (
     saga text collate \"C\" not null,
@@ -58,7 +58,7 @@ pub fn saga_tables(dialect: Dialect) -> String {
 ///
 /// # Errors
 ///
-/// The role may not create tables: run [`saga_tables`] as another one.
+/// The role may not create tables: run [`saga_tables`] as another role.
 pub async fn create_saga_tables(sql: &mut impl Sql) -> Result<(), BoxError> {
     TABLES.create(sql).await
 }

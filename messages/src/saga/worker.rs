@@ -1,7 +1,7 @@
 //! Handles the messages of a saga's topic: its own commands, and messages of services.
 //!
 //! One SQL transaction contains the mark of a message, the effects of a step, the saga's row and its next command. So after a crash
-//! either all of them are committed, or the message is delivered again. A saga always has one command in flight, except while it waits
+//! either all of them are committed, or the message is redelivered. A saga always has one command in flight, except while it waits
 //! for a message.
 
 use std::sync::Arc;
@@ -55,7 +55,7 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
             Some((Command::Run, _)) => return self.run(message, sql, record).await,
             Some((Command::Skip, _)) => plan.finish(&mut record, now())?,
             Some((Command::Compensate, _)) if record.status == Status::Running => {
-                plan.fail(&mut record, "an operator has given it up".to_owned(), now());
+                plan.fail(&mut record, "saga cancelled by an operator".to_owned(), now());
             }
             // The saga is being compensated already.
             Some((Command::Compensate, _)) => {}
@@ -133,7 +133,7 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
                     Progress::Waiting => {
                         record.add_effect();
                         if is_late {
-                            let reason = format!("the step {} has waited until its deadline", record.step);
+                            let reason = format!("step {} timed out", record.step);
                             plan.fail(&mut record, reason, now());
                         }
                     }

@@ -26,7 +26,7 @@ async fn outcome(publisher: &impl Publisher, message: &Message) -> Result<(), Pu
     timeout(TIMEOUT, publishing).await.unwrap()
 }
 
-/// Publishes repeatedly, until the outcome is the expected one.
+/// Retries a publish until the outcome is the expected one.
 pub(crate) async fn publish_until(
     publisher: &impl Publisher,
     expected: impl Fn(&Result<(), PublishError>) -> bool,

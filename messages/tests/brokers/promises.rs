@@ -226,7 +226,7 @@ pub(crate) async fn nothing_confirmed_is_lost_or_out_of_order(
         assert!(n <= *next, "{n} came before {next}");
         repeated += usize::from(n < *next);
         *next = (*next).max(n + 1);
-        // After an error the message is delivered again.
+        // After an error the broker redelivers the message.
         let _ = subscriber.acknowledge(vec![delivery.receipt]).await;
     }
     publishing.join_all().await;

@@ -99,13 +99,13 @@ impl QueueState {
         rand::random_range(0..1000) < self.faults
     }
 
-    /// Whether the next acknowledgement is lost. The first one always is, so that each run has a repeated message.
+    /// Whether the next acknowledgement is lost. The first one always is, so that each run has a redelivery.
     fn loses_acknowledgement(&mut self) -> bool {
         let is_first = !replace(&mut self.has_acknowledged, true);
         self.faults > 0 && (is_first || self.is_faulty())
     }
 
-    /// Queues the messages of a lost subscription again, before all others.
+    /// Requeues the messages of a lost subscription at the front.
     fn reset(&mut self, subscription: u64) {
         let receipts = self.unacknowledged.iter();
         let receipts = receipts.filter(|(_, (of, _))| *of == subscription);

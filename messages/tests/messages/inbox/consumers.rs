@@ -73,7 +73,7 @@ fn start(world: &World, broker: &Broker) -> JoinHandle<()> {
             take_effect(session, &message).await?;
         }
         if rand::random_ratio(1, 20) {
-            panic!("made up");
+            panic!("injected panic");
         }
         session.commit().await?;
         lease.give_back();
@@ -118,16 +118,16 @@ async fn survive(world: World) {
     };
     let expected = [KEYS * OF_EACH, 0, OF_EACH].map(|number| i64::try_from(number).unwrap());
     assert_eq!(world.integers(effects).await, expected);
-    assert!(broker.deliveries() > KEYS * OF_EACH, "nothing was repeated");
+    assert!(broker.deliveries() > KEYS * OF_EACH, "no message was redelivered");
     for process in processes {
         assert!(!process.is_finished());
         process.abort();
     }
 }
 
-/// Checks the test itself: the broker redelivers messages, and without an inbox their effects are repeated.
+/// Checks the test itself: the broker redelivers messages, and without an inbox their effects are duplicated.
 #[tokio::test(flavor = "multi_thread")]
-async fn without_an_inbox_effects_are_repeated() {
+async fn without_an_inbox_effects_are_duplicated() {
     const MESSAGES: u64 = 100;
     let world = World::new(Dialect::Postgres, "repeats").await;
     world.expect_keys(0..MESSAGES).await;
@@ -145,7 +145,7 @@ async fn without_an_inbox_effects_are_repeated() {
     until_empty(&broker).await;
     let effects = world.integers("select sum(handled)::bigint from effects").await;
     assert_eq!(effects, [i64::try_from(broker.deliveries()).unwrap()]);
-    assert!(broker.deliveries() > MESSAGES, "nothing was repeated");
+    assert!(broker.deliveries() > MESSAGES, "no message was redelivered");
     running.abort();
 }
 
@@ -237,7 +237,7 @@ impl Subscriber for SilentSubscription {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_consumer_stops_in_time_also_if_the_broker_is_silent() {
+async fn a_consumer_stops_in_time_even_if_the_broker_hangs() {
     let (broker, asked) = (Broker::default(), Arc::new(Notify::new()));
     broker.send([message(1, 1)]);
     let silent = SilentSubscription {

@@ -241,7 +241,7 @@ async fn a_handled_message_does_not_wait_behind_a_failed_one() {
 
 /// On MariaDB only the commit of a change waits until earlier commits are durable.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_waiting_message_that_is_repeated_changes_a_row() {
+async fn redelivery_of_a_waiting_message_changes_a_row() {
     for world in World::both("waits_again").await {
         world.expect_keys(0..1).await;
         let (broker, is_repaired) = (Broker::default(), Arc::new(AtomicBool::new(false)));

@@ -61,7 +61,7 @@ async fn a_message_is_new_until_its_effects_are_committed() {
 
 /// A character set may lack the characters in which two ids differ.
 #[tokio::test(flavor = "multi_thread")]
-async fn messages_are_told_apart_whatever_the_character_set_of_the_session() {
+async fn ids_stay_distinct_in_any_session_character_set() {
     let (world, inbox) = (
         World::new(Dialect::MariaDb, "character_sets").await,
         Inbox::new("billing"),
@@ -82,7 +82,7 @@ async fn messages_are_told_apart_whatever_the_character_set_of_the_session() {
 /// A handler may ignore the error of a statement. If the commit returned no error either, the consumer would acknowledge a message
 /// whose effects were rolled back.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_commit_says_that_it_was_a_rollback() {
+async fn a_commit_that_rolls_back_returns_an_error() {
     for world in World::both("ignored_errors").await {
         let inbox = Inbox::new("billing");
         let mut session = world.connect().await;
@@ -100,7 +100,7 @@ async fn a_commit_says_that_it_was_a_rollback() {
     }
 }
 
-/// The ways in which a first delivery ends, and whether the message is still new then.
+/// How a first delivery ends, and whether the message is still new then.
 const ENDS: [(End, bool); 4] = [
     (End::Commit, false),
     (End::Rollback, true),
@@ -171,7 +171,7 @@ async fn a_second_delivery_waits_for_the_end_of_the_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn old_marks_are_forgotten_beside_writers() {
+async fn old_marks_are_forgotten_during_concurrent_writes() {
     for world in World::both("clean_up").await {
         let inbox = Inbox::new("billing");
         let mut session = world.connect().await;

@@ -36,7 +36,7 @@ impl Database for CountingDatabase {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_is_not_tried_while_its_database_is_away() {
+async fn a_message_is_not_retried_while_its_database_is_down() {
     let world = World::new(Dialect::Postgres, "outage").await;
     world.expect_keys(0..1).await;
     let (server, _) = world.url.rsplit_once('/').unwrap();
@@ -97,7 +97,7 @@ async fn a_message_is_not_tried_while_its_database_is_away() {
 
 /// The answer to the commit is lost, and then the table of marks is missing until the next attempt.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_committed_message_is_not_given_up_while_its_mark_cannot_be_read() {
+async fn a_committed_message_is_not_set_aside_while_its_mark_is_unreadable() {
     // The last attempt is made in memory, or as a dead letter.
     for (name, attempts) in [("unread_mark", 1), ("unread_mark_later", 6)] {
         let world = World::new(Dialect::Postgres, name).await;
@@ -221,7 +221,7 @@ async fn each_cause_of_an_outage_is_logged_once() {
 
 /// This happens after an upgrade, if an administrator creates the tables and has not added the new one.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_database_that_lacks_the_table_of_windows_is_not_unavailable() {
+async fn a_missing_windows_table_is_not_reported_as_an_outage() {
     log::start();
     let world = World::new(Dialect::Postgres, "windowless").await;
     world

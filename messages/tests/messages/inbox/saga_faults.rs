@@ -23,7 +23,7 @@ async fn a_step_that_cannot_end_is_compensated_at_its_deadline() {
         let charge = async |keys: CallKeys, order: &mut Order| -> Result<Progress, BoxError> {
             match keys.step.rsplit('/').next() {
                 Some("hangs") => pending().await,
-                Some("panics") => panic!("made up"),
+                Some("panics") => panic!("injected panic"),
                 // Exceeds the maximum size of a state.
                 _ => order.log.push("x".repeat(MAX_PAYLOAD)),
             }
@@ -53,7 +53,7 @@ async fn a_step_that_cannot_end_is_compensated_at_its_deadline() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_step_whose_pipelined_message_fails_is_given_up_at_its_deadline() {
+async fn a_step_whose_pipelined_message_fails_times_out() {
     let shop = Shop::start(World::new(Dialect::Postgres, "saga_pipelined").await).await;
     shop.world
         .run("alter table unanimo_outbox add check (aggregatetype <> 'refused')")
@@ -72,7 +72,7 @@ async fn a_step_whose_pipelined_message_fails_is_given_up_at_its_deadline() {
 
 /// A refusal does not mean that there was no charge, because the provider may refuse a request before it looks up the idempotency key.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_charge_whose_answer_was_lost_is_refunded_also_if_the_next_attempt_is_refused() {
+async fn a_charge_whose_reply_was_lost_is_refunded_even_if_the_retry_is_refused() {
     for shop in Shop::both("saga_refused").await {
         let is_charged = Arc::new(AtomicBool::new(false));
         let charge = async move |_: CallKeys, _: &mut Order| -> Result<Progress, BoxError> {
@@ -127,7 +127,7 @@ fn stubborn(name: &'static str) -> Checkout {
 
 /// The refused message waits for an operator.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_message_holds_up_neither_a_deadline_nor_compensations() {
+async fn a_refused_message_blocks_neither_a_deadline_nor_compensations() {
     for shop in Shop::both("saga_messages").await {
         let saga = Arc::new(stubborn("before"));
         let process = shop.run(&saga, "before", shop.database(), quick());
@@ -179,7 +179,7 @@ async fn running_steps_do_not_delay_the_deadlines_of_other_sagas() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_saga_whose_command_is_lost_goes_on_after_a_day() {
+async fn a_saga_whose_command_is_lost_resumes_after_a_day() {
     for shop in Shop::both("saga_lost").await {
         let is_open = Arc::new(AtomicBool::new(false));
         let opened = Arc::clone(&is_open);
@@ -214,7 +214,7 @@ async fn a_saga_whose_command_is_lost_goes_on_after_a_day() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sagas_that_have_ended_are_forgotten_many_at_a_time() {
+async fn ended_sagas_are_forgotten_in_batches() {
     const ENDED: u32 = 500;
     for shop in Shop::both("saga_retention").await {
         let note = async |_: &mut CrashingSession, _: &mut Order| -> Result<Progress, BoxError> {
@@ -240,7 +240,7 @@ async fn sagas_that_have_ended_are_forgotten_many_at_a_time() {
 
 /// Without the second run, the step's changes before the deadlock would be lost.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_step_that_goes_on_after_a_deadlock_is_run_again() {
+async fn a_step_that_ignores_a_deadlock_is_retried() {
     let shop = Shop::start(World::new(Dialect::MariaDb, "saga_deadlock").await).await;
     shop.world
         .run("create table moves (amount bigint not null)")

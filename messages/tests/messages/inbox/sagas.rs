@@ -118,7 +118,7 @@ pub(crate) async fn wait_for(sagas: &Sagas<Service>, id: &str, status: Status) -
     order.log
 }
 
-/// The keys of all calls to a payment provider, which ignores repeated ones.
+/// The keys of all calls to a payment provider, which ignores duplicates.
 type Calls = Arc<Mutex<Vec<String>>>;
 
 /// A saga that charges, reserves, and then fails to ship.
@@ -175,7 +175,7 @@ async fn survive(shop: Shop) {
     calls.sort_unstable();
     calls.dedup();
     assert_eq!(i64::try_from(calls.len()).unwrap(), 2 * sagas);
-    assert!(made > calls.len(), "no call was repeated");
+    assert!(made > calls.len(), "no call was retried");
 }
 
 /// Runs a saga in a process that dies at call number `last`, and then in another process. Returns the number of calls of the
@@ -328,7 +328,7 @@ async fn a_step_waits_for_a_message_until_its_deadline() {
         assert_eq!(wait_for(&sagas, "paid", Status::Finished).await, [""; 0]);
         assert_eq!(wait_for(&sagas, "unpaid", Status::Compensated).await, ["cancel"]);
         let unpaid = sagas.state("unpaid").await.unwrap().unwrap();
-        assert!(unpaid.reason.unwrap().contains("until its deadline"));
+        assert!(unpaid.reason.unwrap().contains("timed out"));
         process.abort();
     }
 }

@@ -124,7 +124,7 @@ async fn send(world: &World) -> Result<(), SendError> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn relay_and_consumer_check_the_server_and_take_a_changed_password() {
+async fn relay_and_consumer_verify_the_server_and_use_a_rotated_password() {
     let folder = tempfile::tempdir().unwrap();
     for world in World::both("secrets").await {
         Outbox::create_tables(&mut world.connect().await).await.unwrap();

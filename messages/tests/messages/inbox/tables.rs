@@ -5,7 +5,7 @@ use unanimo_messages::{Connection as _, Database as _, Dialect, Outbox, create_c
 use super::world::World;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn processes_that_start_together_create_the_tables_in_turn() {
+async fn concurrent_table_creation_is_serialized() {
     const PROCESSES: i64 = 8;
     for world in World::both("together").await {
         let mut first = world.connect().await;

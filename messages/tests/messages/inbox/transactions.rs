@@ -165,7 +165,7 @@ async fn a_message_has_its_effects_in_all_services_once() {
         processes.push(tokio::spawn(running));
     }
     until_empty(&broker).await;
-    assert!(broker.deliveries() > MESSAGES, "nothing was repeated");
+    assert!(broker.deliveries() > MESSAGES, "no message was redelivered");
     shop.shipping
         .wait_for(0, "select count(*) from unanimo_blocked_keys")
         .await;

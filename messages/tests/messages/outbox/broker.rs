@@ -34,11 +34,9 @@ struct State {
 /// An answer other than a confirmation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Answer {
-    Refuse,
-    /// The queue is full.
-    Fail,
-    /// The queue is missing.
-    Miss,
+    Refusal,
+    QueueFull,
+    QueueMissing,
 }
 
 impl RefusingBroker {
@@ -56,7 +54,7 @@ impl RefusingBroker {
         self.state().answers.remove(which);
     }
 
-    /// Waits until this many messages are confirmed, and returns their texts. Repeated ones count once.
+    /// Waits until this many messages are confirmed, and returns their texts. Duplicates count once.
     pub(crate) async fn texts(&self, count: usize) -> Vec<String> {
         let messages = self.messages(count).await;
         messages.iter().map(text).collect()
@@ -125,13 +123,13 @@ impl Publisher for RefusingBroker {
                 }
                 Ok(())
             }
-            Some(Answer::Refuse) => Err(PublishError::Refused {
+            Some(Answer::Refusal) => Err(PublishError::Refused {
                 reason: format!("{text} is not wanted"),
             }),
-            Some(Answer::Fail) => Err(PublishError::Unavailable {
+            Some(Answer::QueueFull) => Err(PublishError::Unavailable {
                 reason: format!("the queue {} is full", message.topic),
             }),
-            Some(Answer::Miss) => Err(PublishError::Unavailable {
+            Some(Answer::QueueMissing) => Err(PublishError::Unavailable {
                 reason: format!("there is no queue {}", message.topic),
             }),
         };

@@ -95,7 +95,7 @@ async fn a_crash_undoes_no_transaction_whose_message_was_sent() {
 }
 
 #[tokio::test]
-async fn nothing_is_sent_that_cannot_be_deleted() {
+async fn a_relay_that_cannot_delete_sends_nothing() {
     log::start();
     let server = start(
         "undeletable",

@@ -11,9 +11,9 @@ use super::broker::RefusingBroker;
 use super::support::{TestOutbox, on_both_databases, postgres};
 use crate::servers::TIMEOUT;
 
-on_both_databases![a_transaction_waits_for_its_turn_and_others_do_not];
+on_both_databases![only_transactions_with_the_same_key_are_serialized];
 
-async fn a_transaction_waits_for_its_turn_and_others_do_not(world: TestOutbox) {
+async fn only_transactions_with_the_same_key_are_serialized(world: TestOutbox) {
     let broker = RefusingBroker::default();
     let _relay = world.relay(&broker).await;
     let (mut first, mut second) = (world.connect().await, world.connect().await);
@@ -36,7 +36,7 @@ async fn a_transaction_waits_for_its_turn_and_others_do_not(world: TestOutbox) {
 
 /// Compares the order with the server's own commit timestamps.
 #[tokio::test]
-async fn the_broker_gets_the_messages_of_a_key_as_they_were_committed() {
+async fn the_broker_gets_the_messages_of_a_key_in_commit_order() {
     const CLIENTS: usize = 12;
     const TRANSACTIONS: usize = 60;
     const KEYS: [&str; 3] = ["a", "b", "c"];

@@ -57,7 +57,7 @@ async fn a_branch_in_doubt_delays_the_log_and_no_other_message() {
     sql.run("prepare transaction 'log_in_doubt_1'").await;
     let _relay = Relay::start(options(&world), broker.clone()).await.unwrap();
     world.commit("b2").await;
-    assert_eq!(broker.texts(1).await, ["b2"], "it polls");
+    assert_eq!(broker.texts(1).await, ["b2"], "the relay must poll");
     sql.run("commit prepared 'log_in_doubt_1'").await;
     assert_eq!(broker.texts(2).await, ["b2", "a1"]);
 
@@ -73,7 +73,7 @@ async fn a_branch_in_doubt_delays_the_log_and_no_other_message() {
 }
 
 #[tokio::test]
-async fn a_relay_without_the_log_polls_and_says_why() {
+async fn a_relay_without_the_log_polls_and_reports_why() {
     log::start();
     let world = TestOutbox::postgres("log_replica").await;
     let broker = RefusingBroker::default();

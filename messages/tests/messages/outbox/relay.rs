@@ -12,12 +12,12 @@ use crate::log;
 on_both_databases![
     a_message_arrives_after_its_commit,
     a_transaction_that_commits_late_is_found,
-    a_refused_message_stops_its_key_alone,
+    a_refused_message_stops_only_its_key,
     a_refused_message_can_be_dropped,
-    a_backlog_of_a_stopped_key_holds_up_no_other,
-    a_full_queue_stops_its_topic_alone,
+    a_backlog_of_a_stopped_key_blocks_no_other_key,
+    a_full_queue_stops_only_its_topic,
     another_relay_takes_over,
-    a_relay_survives_its_connection,
+    a_relay_reconnects_to_its_database,
     a_backlog_keeps_its_order,
 ];
 
@@ -91,9 +91,9 @@ async fn a_transaction_that_commits_late_is_found(world: TestOutbox) {
     assert_eq!(last, ["a1", "a4"]);
 }
 
-async fn a_refused_message_stops_its_key_alone(world: TestOutbox) {
+async fn a_refused_message_stops_only_its_key(world: TestOutbox) {
     let broker = RefusingBroker::default();
-    broker.answer("a1", Answer::Refuse);
+    broker.answer("a1", Answer::Refusal);
     let relay = world.relay(&broker).await;
     world.commit("a1 a2 b3").await;
     assert_eq!(broker.texts(1).await, ["b3"]);
@@ -125,7 +125,7 @@ async fn a_refused_message_stops_its_key_alone(world: TestOutbox) {
 async fn a_refused_message_can_be_dropped(world: TestOutbox) {
     let broker = RefusingBroker::default();
     for text in ["a1", "b3"] {
-        broker.answer(text, Answer::Refuse);
+        broker.answer(text, Answer::Refusal);
     }
     let _relay = world.relay(&broker).await;
     world.commit("a1 a2 b3 b4").await;
@@ -145,10 +145,10 @@ async fn a_refused_message_can_be_dropped(world: TestOutbox) {
 }
 
 /// The rows of the stopped key lie between those of deleted messages, so the next relay finds a gap between each two of them.
-async fn a_backlog_of_a_stopped_key_holds_up_no_other(world: TestOutbox) {
+async fn a_backlog_of_a_stopped_key_blocks_no_other_key(world: TestOutbox) {
     const PAIRS: usize = 1100;
     let broker = RefusingBroker::default();
-    broker.answer("a0", Answer::Refuse);
+    broker.answer("a0", Answer::Refusal);
     let pairs: Vec<String> = (0..PAIRS).map(|n| format!("a{n} b{n}")).collect();
     world.commit(&pairs.join(" ")).await;
     let sent = "delete from unanimo_outbox where aggregateid = 'b'";
@@ -168,7 +168,7 @@ async fn a_refusal_is_logged_once_with_its_remedy() {
     log::start();
     let world = TestOutbox::postgres("refusals_logged").await;
     let broker = RefusingBroker::default();
-    broker.answer("oversized", Answer::Refuse);
+    broker.answer("oversized", Answer::Refusal);
     let _relay = world.relay(&broker).await;
     world.commit("oversized/a1 oversized/a2 b3").await;
     world.wait_for(STOPPED, 1).await;
@@ -182,9 +182,9 @@ async fn a_refusal_is_logged_once_with_its_remedy() {
     assert_eq!(log::lines(&line), 1);
 }
 
-async fn a_full_queue_stops_its_topic_alone(world: TestOutbox) {
+async fn a_full_queue_stops_only_its_topic(world: TestOutbox) {
     let broker = RefusingBroker::default();
-    broker.answer("full", Answer::Fail);
+    broker.answer("full", Answer::QueueFull);
     let _relay = world.relay(&broker).await;
     world.commit("full/a1 full/b2 full/a3 c4").await;
     assert_eq!(broker.texts(1).await, ["c4"]);
@@ -203,15 +203,15 @@ async fn each_cause_of_an_outage_is_logged_once() {
     log::start();
     let world = TestOutbox::postgres("causes").await;
     let broker = RefusingBroker::default();
-    broker.answer("causes", Answer::Miss);
+    broker.answer("causes", Answer::QueueMissing);
     let _relay = world.relay(&broker).await;
     world.commit("causes/a1").await;
     let causes = ["there is no queue causes", "the queue causes is full"];
-    wait_for_log(&["the broker takes no messages", causes[0]]).await;
-    broker.answer("causes", Answer::Fail);
-    wait_for_log(&["the broker takes no messages", causes[1]]).await;
+    wait_for_log(&["publish failed", causes[0]]).await;
+    broker.answer("causes", Answer::QueueFull);
+    wait_for_log(&["publish failed", causes[1]]).await;
     broker.confirm("causes");
-    wait_for_log(&["the broker takes messages again", "causes"]).await;
+    wait_for_log(&["publishing resumed", "causes"]).await;
     assert_eq!(causes.map(|cause| log::lines(&[cause])), [1, 1]);
 }
 
@@ -240,11 +240,11 @@ async fn another_relay_takes_over(world: TestOutbox) {
     assert_eq!(
         second.texts(1).await,
         ["a3"],
-        "what was confirmed is not sent again"
+        "confirmed messages must not be resent"
     );
 }
 
-async fn a_relay_survives_its_connection(world: TestOutbox) {
+async fn a_relay_reconnects_to_its_database(world: TestOutbox) {
     let broker = RefusingBroker::default();
     let _relay = world.relay(&broker).await;
     world.commit("a1").await;

@@ -9,7 +9,7 @@ use super::broker::RefusingBroker;
 use super::support::{TestOutbox, event, on_both_databases, postgres};
 use crate::servers::TIMEOUT;
 
-on_both_databases![limits_are_refused_before_the_database];
+on_both_databases![invalid_messages_are_refused_client_side];
 
 /// The columns of an outbox table in the manual of Debezium's event router: name, type, length, and whether it may be null. The
 /// payload is JSON there by default, and of any type with `BinaryDataConverter`.
@@ -67,7 +67,7 @@ async fn debezium_could_read_the_table_on_mariadb() {
 }
 
 #[tokio::test]
-async fn messages_of_a_restored_dump_are_sent_in_their_order() {
+async fn messages_of_a_restored_dump_are_sent_in_order() {
     let world = TestOutbox::postgres("restored").await;
     world.commit("a1 a2").await;
     // Simulates a restore from a dump: the row has a transaction id of another server, which is higher than any id of this server.
@@ -112,7 +112,7 @@ async fn a_process_starts_while_a_transaction_has_messages() {
         .unwrap();
 }
 
-async fn limits_are_refused_before_the_database(world: TestOutbox) {
+async fn invalid_messages_are_refused_client_side(world: TestOutbox) {
     let mut sql = world.connect().await;
     sql.run("begin").await;
     let (long, large) = ("ä".repeat(255), vec![b'x'; MAX_PAYLOAD]);
