@@ -29,11 +29,11 @@ pub(crate) enum Refusal {
     Interrupted,
     #[error("the content did not arrive in time")]
     Slow,
-    #[error("too many messages wait; send it again later")]
+    #[error("too many messages are queued; retry later")]
     Busy,
-    #[error("the message is not processed yet; send it again later")]
+    #[error("the message is not processed yet; retry later")]
     Unfinished,
-    #[error("the secrets cannot be read here; send it again later")]
+    #[error("the server cannot read its secrets; retry later")]
     Secrets,
 }
 

@@ -44,9 +44,9 @@ impl SecretFile {
         let file = self.path.display();
         match failure {
             Some(error) => {
-                tracing::error!(%file, %error, "secrets of webhooks not read; requests signed with them are refused");
+                tracing::error!(%file, %error, "cannot read webhook secrets; requests signed with them are refused");
             }
-            None => tracing::info!(%file, "secrets of webhooks read again"),
+            None => tracing::info!(%file, "webhook secrets are readable again"),
         }
         *last = failure.cloned();
     }

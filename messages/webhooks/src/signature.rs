@@ -18,7 +18,7 @@ pub enum SecretError {
     )]
     Unreadable,
     /// There is no secret.
-    #[error("the webhooks have no secret to check their signatures with: name one, or a secret_file")]
+    #[error("no secret to verify webhook signatures: set secrets or secret_file")]
     Missing,
 }
 
@@ -74,7 +74,7 @@ mod tests {
     const PAYLOAD: &[u8] = br#"{"test": 2432232314}"#;
 
     #[test]
-    fn a_signature_holds_for_its_id_time_and_content() {
+    fn a_signature_covers_id_time_and_content() {
         let keys = Keys::read(["whsec_AAAA", SECRET].into_iter()).unwrap();
         let several = format!("v1,AAAA v1a,{} {SIGNATURE}", &SIGNATURE[3..]);
         for signatures in [SIGNATURE, &several] {

@@ -33,7 +33,7 @@ impl Subscriber for WebhookSubscriber {
                 receipt: WebhookReceipt(answer),
             }),
             None => Err(SubscribeError::Refused {
-                reason: "the service that takes the webhooks was dropped".to_owned(),
+                reason: "the webhook service was dropped".to_owned(),
             }),
         }
     }

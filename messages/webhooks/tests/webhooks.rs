@@ -214,10 +214,14 @@ async fn a_changed_secret_needs_no_restart() {
         assert_eq!(send(address, &request).await.0, 503, "there is no file");
     }
     let path = file.to_str().unwrap();
-    assert_eq!(log::lines(&["secrets of webhooks not read", path]), 1);
+    assert_eq!(log::lines(&["cannot read webhook secrets", path]), 1);
     fs::write(&file, "whsec_%").unwrap();
-    assert_eq!(send(address, &request).await.0, 503, "it has no secret");
-    assert_eq!(log::lines(&["secrets of webhooks not read", path]), 2);
+    assert_eq!(
+        send(address, &request).await.0,
+        503,
+        "the file has no valid secret"
+    );
+    assert_eq!(log::lines(&["cannot read webhook secrets", path]), 2);
     fs::write(&file, secret(b"old")).unwrap();
     assert_eq!(send(address, &request).await.0, 401);
     fs::write(
