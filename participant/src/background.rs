@@ -16,7 +16,7 @@ use crate::resource_manager::{EndedTransactions, ResourceCalls};
 use crate::statistics::Counters;
 use crate::storage::Store;
 
-/// Interval of the scan for timed-out callers, who may wait this much longer than their timeout.
+/// Interval of the scan for timed-out callers. A timeout may fire this much too late.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Throttle: the pause after each check of the journal, in multiples of the check's duration. No caller waits for the result.

@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_seed_gives_the_same_jitter_and_another_one_does_not() {
+    fn the_seed_determines_the_jitter() {
         let of = |seed| {
             let jitter = Jitter::new(seed);
             let backoff: Vec<_> = (0..8).map(|_| jitter.of(Duration::from_secs(1))).collect();

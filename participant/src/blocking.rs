@@ -60,7 +60,7 @@ mod tests {
         has_begun.recv().unwrap();
         runtime.shutdown_background();
         go_on.send(()).unwrap();
-        assert!(!has_ended.recv().unwrap(), "it panicked");
+        assert!(!has_ended.recv().unwrap(), "the task panicked");
     }
 
     #[tokio::test]

@@ -106,7 +106,7 @@ impl BranchRecovery {
         for transaction in unpromised.iter().copied() {
             let (calls, lifecycle) = (Arc::clone(&self.calls), Arc::clone(&self.lifecycle));
             let mut aborting = spawn_watched(&self.lifecycle, async move {
-                // Both are cancel-safe; unfinished aborts are repeated after the next start.
+                // Both are cancel-safe; unfinished aborts are retried after the next start.
                 tokio::select! {
                     biased;
                     _ = lifecycle.stopped() => {}

@@ -372,7 +372,7 @@ impl Branches {
     pub(super) fn insert_recovered(&self, entry: Entry) {
         let transaction = entry.branch.transaction();
         let Some(since) = entry.prepared_at() else {
-            unreachable!("a promise is in doubt after a restart");
+            unreachable!("a recovered promise must be in doubt");
         };
         self.shards.lock(transaction).insert(transaction, Box::new(entry));
         self.in_flight.add_recovered();
