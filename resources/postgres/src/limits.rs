@@ -66,7 +66,7 @@ impl Limits {
             && limit < connections + self.reserved_connections
         {
             let remedy = format!(
-                "{who} may have {connections}, and superusers have {} for themselves. Run `alter system set max_connections = {}`{times} \
+                "{who} may have {connections}, and {} are reserved for superusers. Run `alter system set max_connections = {}`{times} \
                  and restart the server (standbys first), or lower PostgresOptions::connections",
                 self.reserved_connections,
                 2 * connections

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_global_identifier_is_read_back_and_short_enough() {
+    fn a_global_identifier_round_trips_and_fits_the_limit() {
         let mut names = names(&"n".repeat(64));
         names.cluster = "c".repeat(64).parse().unwrap();
         let transaction: TransactionId = "01890a5d-ac96-774b-bcce-b302099a8057".parse().unwrap();

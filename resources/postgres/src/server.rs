@@ -86,7 +86,7 @@ impl Server {
             Err(error) if has_code(&error, &SqlState::UNDEFINED_OBJECT) => Ok(false),
             Err(error) if has_code(&error, &SqlState::INSUFFICIENT_PRIVILEGE) => {
                 let remedy = "only the role that prepared a transaction, or a superuser, may end it. If the database user changes, set \
-                              PostgresOptions::role to one that stays, and grant it to each user";
+                              PostgresOptions::role to a permanent role, and grant it to each user";
                 Err(ResourceError::unavailable(format!(
                     "{verb} of {prepared}: {}: {remedy}",
                     error_chain(&error)

@@ -70,7 +70,7 @@ impl<D: Driver> Database<D> {
         // With a shared journal no process keeps its promises in memory, so every reservation would look as if it had ended.
         let own = open
             .iter()
-            .filter(|one| one.is_of_this_start && !self.shares_journal);
+            .filter(|one| one.is_from_this_run && !self.shares_journal);
         let reappeared = own.filter(|one| self.has_ended(one.transaction, &known)).count();
         let oldest = open.iter().map(|one| one.age).max().unwrap_or_default();
         let listed = open.iter().map(|one| one.transaction).collect();
@@ -110,7 +110,7 @@ impl<D: Driver> Database<D> {
                 lost += 1;
                 let participant = &self.server.names.participant;
                 tracing::error!(%participant, %transaction, "the server has lost a promise: it was rolled back by hand, or a \
-                    standby without it has become the primary; docs/operations/runbook.md, \"Branches changed by hand\"");
+                    stale standby has become the primary; docs/operations/runbook.md, \"Branches changed by hand\"");
             }
         }
         Ok(lost)

@@ -101,7 +101,7 @@ impl Connection {
 
     /// Whether the connection must be discarded: it is closed, or the client has prepared statements for type lookups that the pooler's
     /// next session may lack.
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn must_be_discarded(&self) -> bool {
         self.client.is_closed() || self.is_pooled && self.has_looked_up_types.load(Ordering::Relaxed)
     }
 

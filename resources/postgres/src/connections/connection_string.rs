@@ -17,7 +17,7 @@ pub enum UrlError {
     Malformed(#[from] tokio_postgres::Error),
     /// `sslmode` has an unknown value.
     #[error(
-        "sslmode={value} in the connection string is none of disable, allow, prefer, require, verify-ca, verify-full"
+        "sslmode={value} in the connection string is not one of disable, allow, prefer, require, verify-ca, verify-full"
     )]
     SslMode {
         /// What the connection string gives for `sslmode`.
@@ -157,7 +157,7 @@ fn is_local(config: &Config) -> bool {
     config.get_hosts().iter().all(is_local) && config.get_hostaddrs().iter().all(|ip| ip.is_loopback())
 }
 
-fn is_ours(name: &str) -> bool {
+fn is_tls_setting(name: &str) -> bool {
     ["sslmode", "sslrootcert"].contains(&name)
 }
 
@@ -171,7 +171,7 @@ fn split_url(url: &str) -> (String, Vec<(String, String)>) {
     let (mut others, mut settings) = (Vec::new(), Vec::new());
     for pair in url[query + 1..].split('&') {
         match pair.split_once('=') {
-            Some((name, value)) if is_ours(name) => {
+            Some((name, value)) if is_tls_setting(name) => {
                 let value = percent_decode_str(value).decode_utf8_lossy().into_owned();
                 settings.push((name.to_owned(), value));
             }
@@ -193,7 +193,7 @@ fn split_pairs(text: &str) -> (String, Vec<(String, String)>) {
         let after = after.trim_start();
         let (value, length) = read_value(after);
         let pair = &rest[..rest.len() - after.len() + length];
-        if is_ours(name.trim()) {
+        if is_tls_setting(name.trim()) {
             settings.push((name.trim().to_owned(), value));
         } else {
             others.push_str(pair);
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_elsewhere_has_to_prove_who_it_is() {
+    fn a_remote_server_defaults_to_verify_full() {
         let checked = (SslMode::Require, Some(Trust::IssuerAndName(Roots::System)));
         assert_eq!(parsed("postgres://a:b@db.example/shop"), checked);
         assert_eq!(parsed("host=db.example user=a"), checked);
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_string_with_several_hosts_becomes_one_for_each() {
+    fn a_multi_host_string_yields_one_url_per_host() {
         let text = "host=db1,db2 port=5433,5434 user='a b' password='it\\'s & more' dbname=shop options='-c a=b' \
                     sslrootcert='/a b.pem'";
         let ConnectionString { config, trust } = ConnectionString::parse(text).unwrap();

@@ -40,7 +40,7 @@ pub(crate) struct Lease<C> {
     permit: OwnedSemaphorePermit,
 }
 
-/// A connection that waits for its next user.
+/// An idle connection, with the state of its session.
 struct Idle<C> {
     connection: C,
     application: Option<String>,

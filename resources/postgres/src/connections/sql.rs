@@ -150,7 +150,7 @@ impl Driver for TokioPostgres {
     }
 
     fn is_closed(sql: &Sql) -> bool {
-        sql.connection.is_over()
+        sql.connection.must_be_discarded()
     }
 
     async fn run(sql: &mut Sql, statements: &str) -> Result<Vec<String>, BoxError> {

@@ -47,7 +47,7 @@ pub enum ConnectionError {
     Server(#[from] BoxError),
     /// The server has no TLS, which the connection string requires.
     #[error(
-        "the server does not support TLS. Switch it on there (`ssl = on`, with a certificate). Or add sslmode=disable to the connection \
+        "the server does not support TLS. Enable it (`ssl = on`, with a certificate). Or add sslmode=disable to the connection \
          string: then anyone on the network path can read and change all data, and pose as the server"
     )]
     WithoutTls,
@@ -62,7 +62,7 @@ pub enum ConnectionError {
     /// The server did not answer.
     #[error("the server did not answer within {within:?}")]
     TimedOut {
-        /// How long the wait lasted before it was given up.
+        /// The timeout.
         within: Duration,
     },
 }
@@ -266,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn idle_connections_find_a_dead_server() {
+    fn tcp_keepalives_have_overridable_defaults() {
         let own = "host=db keepalives_idle=60 keepalives_interval=20";
         let seconds = Duration::from_secs;
         for (text, idle, interval) in [

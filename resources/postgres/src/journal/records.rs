@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_record_waits_for_branches_that_had_none() {
+    fn the_oldest_record_lingers_for_concurrent_branches() {
         let since = Instant::now();
         let queued = |number: usize, others| QueuedRecord {
             transaction: TransactionId::new(Timestamp::from_unix_ms(1), number as u128),

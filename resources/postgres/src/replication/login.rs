@@ -31,7 +31,7 @@ impl Replication {
     /// Connects to the first host that accepts the user, and is writable if the connection string has `target_session_attrs=read-write`.
     pub(crate) async fn connect(config: &Config, tls: Option<&MakeRustlsConnect>) -> Result<Self, BoxError> {
         if config.get_channel_binding() == ChannelBinding::Require {
-            return Err("the log cannot be read with channel_binding=require: leave it out".into());
+            return Err("replication does not support channel_binding=require: remove the setting".into());
         }
         let hosts = config.get_hosts().len().max(config.get_hostaddrs().len());
         let limit = config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT);
@@ -78,9 +78,7 @@ impl Replication {
     }
 
     async fn log_in(&mut self, config: &Config) -> Result<(), BoxError> {
-        let user = config
-            .get_user()
-            .ok_or("name the user in the connection string")?;
+        let user = config.get_user().ok_or("the connection string names no user")?;
         let mut parameters = vec![
             ("client_encoding", "UTF8"),
             ("user", user),

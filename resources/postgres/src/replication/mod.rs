@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_refusal_has_the_reason_and_the_advice() {
+    async fn a_server_error_includes_message_and_hint() {
         let text = b"SERROR\0C53400\0Mall replication slots are in use\0HFree one.\0\0";
         let length = u32::try_from(text.len() + 4).unwrap().to_be_bytes();
         let refusal = [&b"E"[..], &length, text].concat();

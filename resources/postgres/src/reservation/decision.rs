@@ -39,7 +39,7 @@ pub(crate) struct OpenReservation {
     pub(crate) transaction: TransactionId,
     pub(crate) age: Duration,
     /// Whether this run has made the reservation.
-    pub(crate) is_of_this_start: bool,
+    pub(crate) is_from_this_run: bool,
 }
 
 impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
@@ -48,14 +48,14 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         let names = &self.database.server.names;
         let mut session = self.database.begin_decision(transaction).await?;
         let locked = run(&mut session, &table::lock(names, transaction)).await?;
-        let (is_over, operation) = match locked.as_slice() {
-            [is_over, operation] => (is_over == "t", operation),
+        let (is_applied, operation) = match locked.as_slice() {
+            [is_applied, operation] => (is_applied == "t", operation),
             _ => {
                 roll_back(session).await?;
                 return Ok(false);
             }
         };
-        if must_apply(is_over) {
+        if must_apply(is_applied) {
             let applying = self.apply(&mut session, transaction, end, operation);
             let Ok(applied) = timeout(TIMEOUT, applying).await else {
                 let method = match end {
@@ -75,7 +75,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         }
         let mark = match end {
             End::Confirm => table::confirm(names, transaction),
-            End::Cancel if is_over => {
+            End::Cancel if is_applied => {
                 roll_back(session).await?;
                 return Err(ResourceError::promise_lost(
                     "it is committed and cannot be cancelled",
@@ -162,7 +162,7 @@ impl<D: Driver> Database<D> {
             Some(OpenReservation {
                 transaction: column(Some(row), 0).parse().ok()?,
                 age: Duration::try_from_secs_f64(age).ok()?,
-                is_of_this_start: column(Some(row), 2) == "t",
+                is_from_this_run: column(Some(row), 2) == "t",
             })
         };
         Ok(rows.iter().filter_map(read).collect())

@@ -95,7 +95,7 @@ impl Shop {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_services_sell_what_is_in_stock_and_no_more() {
+async fn two_services_sell_out_without_overselling() {
     let world = World::new("shop").await;
     let tables = "create table orders (id bigint primary key, item text);
                   create table stock (item text primary key, number int check (number >= 0));

@@ -15,7 +15,7 @@ const PAGE: &str = include_str!("../../../../docs/postgres.md");
 const LAMP: &str = r#"{"id": 7, "item": "lamp"}"#;
 
 /// The environment that the page's program expects in its container.
-struct Place {
+struct Environment {
     coordinators: Vec<String>,
     address: String,
     url: String,
@@ -27,7 +27,7 @@ struct Order {
     item: String,
 }
 
-async fn program(place: Place) -> Result<(), Box<dyn std::error::Error>> {
+async fn program(place: Environment) -> Result<(), Box<dyn std::error::Error>> {
     let coordinators = place.coordinators;
     let address = place.address.clone();
     let mut options =
@@ -49,12 +49,12 @@ async fn program(place: Place) -> Result<(), Box<dyn std::error::Error>> {
 }
 
 #[test]
-fn the_page_has_the_program_that_is_tested() {
+fn the_documented_program_is_the_tested_one() {
     let (_, program) = PAGE.split_once("#[derive(Deserialize)]").unwrap();
     let mut program = program.split("```").next().unwrap().to_owned();
     for (there, here) in [
         ("#[tokio::main]", ""),
-        ("main()", "program(place: Place)"),
+        ("main()", "program(place: Environment)"),
         (
             r#"["10.0.0.1:7101", "10.0.0.2:7101", "10.0.0.3:7101"]"#,
             "place.coordinators",
@@ -78,7 +78,7 @@ fn the_page_has_the_program_that_is_tested() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_service_of_the_page_takes_an_order() {
+async fn the_documented_service_takes_an_order() {
     // Another test has a participant of this name.
     let server = server_url().await;
     let create = "create database documented template template0";
@@ -88,7 +88,7 @@ async fn the_service_of_the_page_takes_an_order() {
     let orders = "create table orders (id bigint primary key, item text)";
     world.client.batch_execute(orders).await.unwrap();
     let options = shop.options("orders", 1);
-    let place = Place {
+    let place = Environment {
         coordinators: options.coordinators,
         address: options.address,
         url: world.url.clone(),

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use tokio::time::Instant;
 use unanimo_postgres::Vote;
 
-use crate::holds::{HOUR, gets, id, order};
+use crate::holds::{HOUR, id, order, try_hold};
 use crate::reservations::take_lamp;
 use crate::support::{HANG, Plan, TIMEOUT, World, commit, no, yes};
 
@@ -23,13 +23,13 @@ async fn an_expired_hold_makes_room_for_the_next_customer() {
     assert_eq!(holds.hold(&first, take_lamp(), HOUR).await.unwrap(), Vote::Yes);
     let refused = holds.hold(&second, take_lamp(), HOUR).await.unwrap();
     assert!(matches!(&refused, Vote::No { reason } if reason.contains("23514")));
-    world.pass_time().await;
+    world.expire_holds().await;
     assert_eq!(holds.hold(&second, take_lamp(), HOUR).await.unwrap(), Vote::Yes);
     let reason = no(&manager, 1, order(&first)).await;
     assert!(reason.contains("has expired"), "{reason}");
     // Sold out: the second customer holds the lamp.
     no(&manager, 2, take_lamp()).await;
-    world.pass_time().await;
+    world.expire_holds().await;
     let redo = yes(&manager, 3, take_lamp()).await;
     commit(&manager, 3, redo).await;
     assert_eq!(world.lamps().await, (0, 1));
@@ -50,7 +50,7 @@ async fn expired_holds_are_released_by_the_sweep() {
 
 /// The holds that cannot be released are the oldest, so each sweep for expired holds finds them first.
 #[tokio::test]
-async fn a_hold_that_cannot_be_given_back_keeps_no_others() {
+async fn a_stuck_hold_does_not_block_other_releases() {
     let world = World::with_one_lamp("hanging_holds").await;
     let mut options = world.options();
     // This is also the timeout of a sweep for expired holds.
@@ -99,7 +99,7 @@ async fn concurrent_customers_get_exactly_one_hold_for_each_item_in_stock() {
     let holds = manager.holds().await.unwrap();
     let get = async |customer: String, number: usize, time| {
         let item = (number % ITEMS + 1).to_string();
-        gets(&holds, &id(&customer), &item, time).await
+        try_hold(&holds, &id(&customer), &item, time).await
     };
     let earlier =
         (0..ITEMS * IN_STOCK).map(|number| get(format!("earlier-{number}"), number, Duration::ZERO));

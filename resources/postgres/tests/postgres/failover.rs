@@ -93,7 +93,7 @@ async fn take_seats(shop: &Shop, names: &[&str], seats: std::ops::Range<u32>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_promoted_standby_keeps_the_promises_that_it_has() {
+async fn a_promoted_standby_keeps_replicated_promises() {
     let servers = Servers::start("promoted").await;
     let elsewhere = World::new("not_promoted").await;
     let shop = Shop::start().await;
@@ -128,7 +128,7 @@ async fn a_promoted_standby_keeps_the_promises_that_it_has() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_promoted_standby_that_lacks_something_is_refused() {
+async fn a_stale_promoted_standby_is_refused() {
     let servers = Servers::start("behind").await;
     let elsewhere = World::new("not_behind").await;
     let shop = Shop::start().await;

@@ -36,7 +36,7 @@ async fn an_operation_that_ends_its_transaction_itself_is_a_no() {
 }
 
 #[tokio::test]
-async fn an_operation_that_commits_and_claims_to_have_only_read_is_a_no() {
+async fn an_operation_that_commits_and_claims_read_only_is_a_no() {
     let world = World::new("claims_to_read").await;
     let postgres = world.start().await;
     let postgres = postgres.operation(
@@ -98,7 +98,7 @@ async fn a_swallowed_error_is_a_no() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_prepared_is_a_no_with_the_servers_reason() {
+async fn a_failed_prepare_is_a_no_with_the_servers_reason() {
     let world = World::new("unpreparable").await;
     let postgres = world.start().await;
     let insert = "insert into seats values (1, 'a')";
@@ -148,7 +148,7 @@ async fn refusals_say_whether_a_retry_may_succeed() {
 }
 
 #[tokio::test]
-async fn an_operation_that_only_reads_takes_no_part() {
+async fn an_operation_without_writes_votes_read_only() {
     let world = World::new("only_reads").await;
     let postgres = world.start().await;
     let read = Script::new(&["select * from seats"]).bytes();

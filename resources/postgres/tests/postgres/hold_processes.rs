@@ -52,7 +52,7 @@ async fn a_hold_and_its_promise_outlive_their_processes() {
     let submitted = submit_bytes(&shop, [("held_alone", order(&cart)), ("other", slow)]);
     wait_for_promise(&world).await;
     second.kill();
-    world.pass_time().await;
+    world.expire_holds().await;
     let next = customers(&world.url, &options()).await;
     let refused = next.hold(&id("other"), take_lamp(), HOUR).await.unwrap();
     assert!(matches!(refused, Vote::No { .. }), "{refused:?}");
@@ -69,7 +69,7 @@ async fn a_hold_and_its_promise_outlive_their_processes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_promised_hold_waits_for_a_coordinator_that_is_away() {
+async fn a_promised_hold_survives_a_coordinator_outage() {
     let world = World::with_one_lamp("held_long").await;
     let coordinator = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
@@ -106,7 +106,7 @@ async fn a_promised_hold_waits_for_a_coordinator_that_is_away() {
     stopped.await.unwrap();
     let unlock = "select pg_advisory_unlock(77)";
     world.client.batch_execute(unlock).await.unwrap();
-    world.pass_time().await;
+    world.expire_holds().await;
     let refused = holds.hold(&id("other"), take_lamp(), HOUR).await.unwrap();
     assert!(matches!(refused, Vote::No { .. }), "{refused:?}");
     assert!(!holds.release(&cart).await.unwrap());

@@ -30,7 +30,12 @@ fn take(item: &str) -> Bytes {
 }
 
 /// Takes a hold on an item, and retries while the service is busy. False if the item is sold out.
-pub(crate) async fn gets(holds: &Holds<Plans, Driver>, hold: &HoldId, item: &str, time: Duration) -> bool {
+pub(crate) async fn try_hold(
+    holds: &Holds<Plans, Driver>,
+    hold: &HoldId,
+    item: &str,
+    time: Duration,
+) -> bool {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         match holds.hold(hold, take(item), time).await {
@@ -53,15 +58,14 @@ impl World {
         world
     }
 
-    /// Expires all holds.
-    pub(crate) async fn pass_time(&self) {
+    pub(crate) async fn expire_holds(&self) {
         let pass = "update unanimo_holds set expires = now()";
         self.client.batch_execute(pass).await.unwrap();
     }
 }
 
 #[tokio::test]
-async fn a_promised_hold_outlives_its_time_until_the_decision() {
+async fn a_promised_hold_does_not_expire_before_the_decision() {
     let world = World::with_one_lamp("promised_holds").await;
     let manager = world.reserving().await;
     let holds = manager.holds().await.unwrap();
@@ -72,7 +76,7 @@ async fn a_promised_hold_outlives_its_time_until_the_decision() {
         let reason = no(&manager, 9, order(&cart)).await;
         assert!(reason.starts_with("busy:"), "{reason}");
         // The transaction stays in doubt while its hold expires.
-        world.pass_time().await;
+        world.expire_holds().await;
         let refused = holds.hold(&other, take_lamp(), HOUR).await.unwrap();
         assert!(matches!(refused, Vote::No { .. }), "{refused:?}");
         assert!(!holds.release(&cart).await.unwrap());
@@ -87,7 +91,7 @@ async fn a_promised_hold_outlives_its_time_until_the_decision() {
     assert!(holds.release(&other).await.unwrap());
 
     let redo = promise(2).await;
-    // The decision arrives after a crash of the service, and is repeated.
+    // The decision arrives after a crash of the service, and is redelivered.
     let next = world.reserving().await;
     for _ in 0..2 {
         commit(&next, 2, redo.clone()).await;
@@ -99,7 +103,7 @@ async fn a_promised_hold_outlives_its_time_until_the_decision() {
 }
 
 #[tokio::test]
-async fn a_hold_is_made_once_and_ends_once() {
+async fn hold_and_release_are_idempotent() {
     let world = World::with_stock("repeated_holds").await;
     let manager = world.reserving().await;
     let holds = manager.holds().await.unwrap();
@@ -124,13 +128,13 @@ async fn a_hold_is_made_once_and_ends_once() {
     }
 
     // One order takes over all holds of a customer.
-    assert!(gets(&holds, &lamp, "lamp", HOUR).await && gets(&holds, &sofa, "sofa", HOUR).await);
+    assert!(try_hold(&holds, &lamp, "lamp", HOUR).await && try_hold(&holds, &sofa, "sofa", HOUR).await);
     let both = || Operation::of_holds([&lamp, &sofa]).to_shared();
     let redo = yes(&manager, 1, both()).await;
     commit(&manager, 1, redo).await;
     assert_eq!(world.lamps().await, (19, 2));
 
-    assert!(gets(&holds, &lamp, "lamp", HOUR).await);
+    assert!(try_hold(&holds, &lamp, "lamp", HOUR).await);
     let reason = no(&manager, 2, both()).await;
     assert!(reason.contains("the hold cart.sofa has expired"), "{reason}");
     let redo = yes(&manager, 3, order(&lamp)).await;

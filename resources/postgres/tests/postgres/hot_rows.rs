@@ -72,7 +72,7 @@ async fn sell_out(
 
 /// Orders that wait for a row occupy connections. The row is released only by a commit, which also needs a connection.
 #[tokio::test(flavor = "multi_thread")]
-async fn all_orders_that_can_succeed_do() {
+async fn contended_orders_sell_out() {
     let (world, shop) = (stocked("hot_shop").await, Shop::start().await);
     let participant = shop.options("hot-orders", 1);
     let postgres = connect(&world, &participant).await;
@@ -90,7 +90,7 @@ async fn all_orders_that_can_succeed_do() {
 
 /// One service has a data folder, and the other one has none.
 #[tokio::test(flavor = "multi_thread")]
-async fn all_reservations_that_can_succeed_do() {
+async fn contended_reservations_sell_out() {
     let (world, shop) = (stocked("hot_reserving").await, Shop::start().await);
     let with_folder = shop.options("reserving-orders", 1);
     let without_folder = shop.without_folder("reserving-stock", 2);
@@ -135,7 +135,7 @@ async fn orders_for_few_rows_all_succeed_through_few_connections() {
 }
 
 #[tokio::test]
-async fn rows_are_free_between_promise_and_decision() {
+async fn reservations_hold_no_row_locks_in_doubt() {
     let world = World::with_stock("free_rows").await;
     let mut options = world.options();
     (options.connections, options.finishing_connections) = (4, 2);

@@ -96,7 +96,7 @@ async fn a_branch_commits_whichever_process_receives_the_vote_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn work_of_a_dead_process_is_aborted_with_the_advice_to_retry() {
+async fn work_of_a_dead_process_is_aborted_as_retryable() {
     let (world, shop) = (World::new("joined_dead").await, Shop::start().await);
     let one = Process::start(&world.url, shop.without_folder("joined_dead", 1)).await;
     let other = Process::start(&world.url, shop.without_folder("joined_dead", 2)).await;
@@ -119,7 +119,7 @@ async fn operate(sql: &mut Connection, plan: Plan) -> Result<Vote, BoxError> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_process_that_has_only_read_is_found_for_its_vote() {
+async fn a_read_only_branch_is_bound_to_its_process() {
     let (world, shop) = (World::new("looking").await, Shop::start().await);
     let mut look = Plan::new([&["select * from seats"], &[], &[]]);
     look.only_reads = true;

@@ -9,7 +9,7 @@ use crate::driver::{Connection, execute};
 use crate::support::{Script, World, commit, take_seat, transaction, vote, yes};
 
 #[tokio::test]
-async fn a_connection_that_the_server_closed_costs_no_vote() {
+async fn a_killed_idle_connection_does_not_fail_a_vote() {
     let world = World::new("closed").await;
     let postgres = world.start().await;
     let redo = yes(&postgres, 1, take_seat(1)).await;
@@ -22,7 +22,7 @@ async fn a_connection_that_the_server_closed_costs_no_vote() {
 }
 
 #[tokio::test]
-async fn a_connection_lost_during_an_operation_leaves_nothing() {
+async fn a_connection_lost_during_an_operation_leaves_no_locks() {
     let world = World::new("lost_connection").await;
     let postgres = world.start().await;
     let end_itself = "select pg_terminate_backend(pg_backend_pid())";
@@ -60,7 +60,7 @@ pub(crate) const IS_WAITING: &str = "select count(*) > 0 from pg_stat_activity
     where starts_with(application_name, 'unanimo/test/' || current_schema::text || '/') and wait_event = 'advisory'";
 
 #[tokio::test]
-async fn a_start_ends_what_an_earlier_one_is_still_preparing() {
+async fn a_restart_kills_an_in_flight_prepare() {
     let world = World::new("preparing").await;
     add_slow_trigger(&world).await;
     hold_preparing(&world).await;
@@ -82,7 +82,7 @@ async fn a_start_ends_what_an_earlier_one_is_still_preparing() {
 }
 
 #[tokio::test]
-async fn an_operation_that_takes_too_long_ends_at_the_server_too() {
+async fn a_timed_out_operation_is_cancelled_at_the_server() {
     let world = World::new("too_long").await;
     let mut options = world.options();
     options.operation_timeout = Duration::from_millis(300);
@@ -98,7 +98,7 @@ async fn an_operation_that_takes_too_long_ends_at_the_server_too() {
 }
 
 #[tokio::test]
-async fn a_panic_in_an_operation_leaves_nothing() {
+async fn a_panicking_operation_leaves_no_locks() {
     let world = World::new("panics").await;
     let postgres = world.start().await.operation_bytes(
         async |sql: &mut Connection, _: Bytes| -> Result<Vote, BoxError> {

@@ -36,7 +36,7 @@ pub(crate) async fn why_stopped(process: &Process) -> StopReason {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_older_copy_of_the_database_is_refused() {
+async fn a_stale_database_backup_is_refused() {
     let settings = [("max_prepared_transactions", "400")];
     let mut server = PostgresServer::start(&fresh_folder(), &settings).unwrap();
     let world = World::at(&server.url("postgres"), "copied").await;
@@ -316,7 +316,7 @@ async fn roll_back_by_hand(world: &World) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_promise_rolled_back_by_hand_is_lost_also_after_a_refused_repetition() {
+async fn a_manually_rolled_back_promise_stays_lost_after_a_refused_retry() {
     let world = World::new("refused_again").await;
     let (one, records) = registered(&world.options(), "127.0.0.1:1").await;
     let (other, other_records) = registered(&world.options(), "127.0.0.1:2").await;
@@ -339,7 +339,7 @@ async fn a_promise_rolled_back_by_hand_is_lost_also_after_a_refused_repetition()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_process_knows_what_an_operator_has_committed_by_hand() {
+async fn every_process_sees_a_manual_commit() {
     let world = World::new("by_hand").await;
     let (one, records) = registered(&world.options(), "127.0.0.1:1").await;
     let (other, other_records) = registered(&world.options(), "127.0.0.1:2").await;
@@ -351,7 +351,7 @@ async fn every_process_knows_what_an_operator_has_committed_by_hand() {
     let found = other_records.find(tx).await.unwrap();
     assert!(matches!(found, Lookup::Unprepared { .. }), "{found:?}");
     assert!(other.commit(tx, Bytes::new()).await.is_err());
-    // Repeats the call, because the first reply may be lost.
+    // Retries the call, because the first reply may be lost.
     for _ in 0..2 {
         records.settle(tx, request).await.unwrap();
         assert_eq!(
@@ -378,7 +378,7 @@ async fn an_abort_leaves_the_record_of_a_later_promise_alone() {
 
 /// The server may still run the last statement of the dead process.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restarted_process_is_not_asked_about_the_work_of_the_dead_one() {
+async fn a_restarted_process_does_not_own_its_predecessors_branch() {
     let world = World::new("same_address").await;
     let (dead, _) = registered(&world.options(), "127.0.0.1:1").await;
     dead.prepare(transaction(1), take_seat(1)).await.unwrap();
@@ -417,7 +417,7 @@ async fn a_process_sends_heartbeats_while_all_connections_for_commits_wait() {
 
 /// A WAL consumer such as Debezium would look up a topic for each logical message.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_journal_has_no_messages_for_readers_of_the_log() {
+async fn the_journal_emits_no_logical_wal_messages() {
     let settings = [("max_prepared_transactions", "400"), ("wal_level", "logical")];
     let server = PostgresServer::start(&fresh_folder(), &settings).unwrap();
     let world = World::at(&server.url("postgres"), "followed").await;
@@ -439,7 +439,7 @@ async fn the_journal_has_no_messages_for_readers_of_the_log() {
 
 /// A service may change from prepared transactions to reservations process by process.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_process_that_reserves_ends_what_another_has_prepared() {
+async fn a_reserving_process_ends_a_peers_prepared_transactions() {
     let world = World::new("two_kinds").await;
     let mut options = world.options();
     options.shares_journal = true;

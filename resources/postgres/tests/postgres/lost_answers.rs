@@ -27,13 +27,13 @@ async fn lose_an_answer(world: &World) -> PostgresOptions {
         loop {
             let (client, _) = listener.accept().await.unwrap();
             let server = TcpStream::connect(("127.0.0.1", server)).await.unwrap();
-            tokio::spawn(pass_on(client, server, Arc::clone(&has_lost)));
+            tokio::spawn(forward(client, server, Arc::clone(&has_lost)));
         }
     });
     options
 }
 
-async fn pass_on(mut client: TcpStream, mut server: TcpStream, has_lost: Arc<AtomicBool>) {
+async fn forward(mut client: TcpStream, mut server: TcpStream, has_lost: Arc<AtomicBool>) {
     let (mut request, mut answer) = ([0; 4096], [0; 4096]);
     loop {
         tokio::select! {
@@ -59,7 +59,7 @@ async fn pass_on(mut client: TcpStream, mut server: TcpStream, has_lost: Arc<Ato
 }
 
 #[tokio::test]
-async fn the_reservation_is_looked_up_before_the_vote() {
+async fn a_reservation_is_looked_up_after_a_lost_reply() {
     let world = World::with_stock("lost_answer").await;
     let manager = world.reserving_with(lose_an_answer(&world).await).await;
     let redo = yes(&manager, 1, take_lamp()).await;
@@ -69,7 +69,7 @@ async fn the_reservation_is_looked_up_before_the_vote() {
 }
 
 #[tokio::test]
-async fn a_shared_journal_has_the_promise() {
+async fn a_shared_promise_survives_a_lost_reply() {
     let world = World::with_stock("lost_shared_answer").await;
     let (manager, journal) = process(lose_an_answer(&world).await, "127.0.0.1:1").await;
     hold(&manager, 1, take_lamp()).await;

@@ -205,7 +205,7 @@ async fn the_last_of_two_poolers_may_be_down() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pooler_that_takes_the_place_of_a_server_is_refused() {
+async fn a_pooler_that_replaces_a_server_is_refused() {
     let ignored = "extra_float_digits, options";
     let (pooler, mut world) = Pooler::start_ignoring("pooled_later", "transaction", ignored).await;
     // Nothing listens on the first host yet.

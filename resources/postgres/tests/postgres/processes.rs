@@ -151,7 +151,7 @@ pub(crate) fn wait_for_lock(number: u32) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_process_that_dies_leaves_its_promise_to_the_next() {
+async fn a_restarted_process_recovers_its_promise() {
     let world = World::new("alone").await;
     let shop = Shop::start().await;
     let first = Process::start(&world.url, shop.without_folder("alone", 1)).await;
@@ -231,7 +231,10 @@ impl Pair {
             if let Some(worker) = self.processes.iter().position(works) {
                 return self.processes.remove(worker).kill();
             }
-            assert!(tokio::time::Instant::now() < deadline, "no process works");
+            assert!(
+                tokio::time::Instant::now() < deadline,
+                "no process has a branch in flight"
+            );
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
@@ -347,7 +350,7 @@ async fn a_process_dies_between_its_reservation_and_the_decision() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_promise_that_no_leader_and_no_process_knows_is_inquired_about() {
+async fn an_orphaned_promise_is_resolved_by_inquiry() {
     let pair = Pair::start("orphaned").await;
     // Simulates the crash of the process and of the leader: the transaction is prepared, and no coordinator knows it.
     let world = &pair.world;

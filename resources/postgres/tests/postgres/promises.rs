@@ -1,4 +1,4 @@
-//! Promises and their ends.
+//! Prepared transactions: commit, abort and recovery.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::reservations::take_lamp;
 use crate::support::{Plans, World, commit, no, run, server_url, take_seat, transaction, yes};
 
 #[tokio::test]
-async fn a_repeated_commit_changes_nothing_also_after_a_restart() {
+async fn commit_is_idempotent_across_restarts() {
     let world = World::new("commits_again").await;
     let postgres = world.start().await;
     let redo = yes(&postgres, 1, take_seat(1)).await;
@@ -23,7 +23,7 @@ async fn a_repeated_commit_changes_nothing_also_after_a_restart() {
 }
 
 #[tokio::test]
-async fn an_abort_releases_what_is_held_and_may_be_repeated() {
+async fn abort_releases_holds_and_is_idempotent() {
     let world = World::new("aborts").await;
     let postgres = world.start().await;
     let redo = yes(&postgres, 1, take_seat(1)).await;

@@ -44,7 +44,7 @@ async fn a_promise_is_recorded_while_all_connections_for_commits_are_in_use() {
     });
     let recorded = "select exists (select from unanimo_promises)";
     world.wait_until(recorded).await;
-    assert!(!finding.is_finished(), "its connection was free");
+    assert!(!finding.is_finished(), "the lookup did not block");
     marks.commit().await.unwrap();
     let promised = promising.await.unwrap();
     assert!(matches!(promised, Ok(Promise::Yes(_))), "{promised:?}");
@@ -53,7 +53,7 @@ async fn a_promise_is_recorded_while_all_connections_for_commits_are_in_use() {
 
 /// The isolation level of the database user must apply only to operations, not to the library's own statements.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_promise_is_recorded_although_another_process_changes_the_journal() {
+async fn a_promise_is_recorded_despite_a_concurrent_journal_update() {
     let world = World::new("isolated").await;
     let mut options = world.options();
     let level = "-cdefault_transaction_isolation%3Dserializable%20-c";

@@ -87,14 +87,14 @@ async fn a_reservation_is_confirmed_or_cancelled_once() {
     decide(&manager).await;
     let manager = world.reserving().await;
     decide(&manager).await;
-    // A late, repeated Prepare takes no second lamp.
+    // A late duplicate Prepare takes no second lamp.
     let reason = no(&manager, 1, take_lamp()).await;
     assert!(reason.contains("reserved before"), "{reason}");
     assert_eq!(world.lamps().await, (19, 1));
 }
 
 #[tokio::test]
-async fn a_refused_reservation_leaves_nothing_and_says_whether_a_retry_may_succeed() {
+async fn a_refused_reservation_rolls_back_and_says_whether_to_retry() {
     let world = World::with_stock("refused").await;
     let mut options = world.options();
     options.lock_timeout = Duration::from_millis(50);
@@ -133,7 +133,7 @@ async fn a_refused_reservation_leaves_nothing_and_says_whether_a_retry_may_succe
 }
 
 #[tokio::test]
-async fn a_decision_is_repeated_until_it_succeeds() {
+async fn a_decision_is_retried_until_it_succeeds() {
     let world = World::with_stock("decides_again").await;
     let manager = world.reserving().await;
     let (deadlock, timeout) = (fail_before("later", "40P01"), fail_before("later", "55P03"));
@@ -161,7 +161,7 @@ async fn a_decision_is_repeated_until_it_succeeds() {
 }
 
 #[tokio::test]
-async fn a_server_that_takes_no_more_connections_still_confirms() {
+async fn confirm_succeeds_at_the_connection_limit() {
     let world = World::with_stock("full_server").await;
     let role = "create role full_server login; grant usage, create on schema full_server to full_server;
                 grant all on all tables in schema full_server to full_server";
@@ -177,7 +177,7 @@ async fn a_server_that_takes_no_more_connections_still_confirms() {
 }
 
 #[tokio::test]
-async fn a_decision_that_goes_on_after_an_error_does_not_count() {
+async fn a_decision_that_swallows_an_error_fails() {
     let world = World::with_stock("goes_on").await;
     let manager = world.reserving().await;
     let mut plan = Plan::new([&[TAKE], &["select 1/0"], &["select 1/0"]]);
@@ -213,7 +213,7 @@ async fn a_reservation_that_cannot_be_confirmed_is_reported_as_lost() {
 }
 
 #[tokio::test]
-async fn an_interrupted_reservation_ends_at_the_server_too() {
+async fn an_interrupted_reservation_releases_its_locks() {
     let world = World::with_stock("interrupted_reserving").await;
     let manager = world.reserving().await;
     let waits = "select exists (select from pg_stat_activity where query = 'select pg_sleep(601)')";

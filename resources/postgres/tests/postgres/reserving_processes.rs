@@ -9,7 +9,6 @@ use unanimo_postgres::{Postgres, PostgresOptions, Reservations};
 
 use crate::support::{Plan, Plans, World, transaction};
 
-/// Takes a sofa.
 fn take_sofa() -> Bytes {
     let plan = Plan::new([
         &["update stock set free = free - 1 where item = 'sofa'"],
@@ -42,7 +41,7 @@ pub(crate) async fn hold(manager: &Reservations<Plans>, number: u64, operation: 
 }
 
 #[tokio::test]
-async fn any_process_can_apply_a_decision_and_it_is_applied_once() {
+async fn any_process_can_apply_a_decision_exactly_once() {
     let world = World::with_stock("any_process").await;
     let (first, journal) = process(world.options(), "127.0.0.1:1").await;
     let (second, other_journal) = process(world.options(), "127.0.0.1:2").await;
@@ -107,7 +106,7 @@ async fn any_process_can_apply_a_decision_and_it_is_applied_once() {
 }
 
 #[tokio::test]
-async fn every_process_knows_what_an_operator_has_committed_by_hand() {
+async fn every_process_sees_a_manual_commit() {
     let world = World::with_stock("settled").await;
     let (first, journal) = process(world.options(), "127.0.0.1:1").await;
     let (second, other_journal) = process(world.options(), "127.0.0.1:2").await;

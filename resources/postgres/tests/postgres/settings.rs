@@ -14,7 +14,7 @@ async fn refused(options: PostgresOptions) -> ConnectError {
     Postgres::connect_with(options)
         .await
         .err()
-        .expect("it is refused")
+        .expect("connect must fail")
 }
 
 #[tokio::test]
@@ -60,7 +60,7 @@ async fn a_service_with_reservations_needs_connections_for_its_decisions() {
 
 /// With the default settings, a process whose machine loses power would leave its locks for minutes to hours.
 #[tokio::test]
-async fn the_server_probes_the_clients_of_operations() {
+async fn operation_sessions_have_tcp_keepalives() {
     let world = World::new("probes").await;
     let postgres = world.start().await;
     let note = "insert into seats values (1, current_setting('tcp_keepalives_idle'))";
@@ -71,7 +71,7 @@ async fn the_server_probes_the_clients_of_operations() {
 }
 
 #[tokio::test]
-async fn missing_rights_come_with_the_sql_that_grants_them() {
+async fn a_privilege_error_includes_the_grant_statement() {
     let world = World::new("no_rights").await;
     let role = "create role no_rights login; grant usage on schema no_rights to no_rights";
     world.client.batch_execute(role).await.unwrap();
@@ -133,7 +133,7 @@ async fn a_pooler_is_refused_where_it_would_break_promises() {
 }
 
 #[tokio::test]
-async fn no_timeout_of_the_database_user_cuts_off_a_decision() {
+async fn decisions_ignore_the_users_statement_timeout() {
     let world = World::with_stock("user_timeout").await;
     let mut options = world.options();
     options.url = options.url.replace("-c", "-cstatement_timeout%3D60000%20-c");
@@ -160,7 +160,7 @@ async fn no_timeout_of_the_database_user_cuts_off_a_decision() {
 
 /// If a timeout interrupted a promise, the server would report success although a synchronous standby lacks the promise.
 #[tokio::test]
-async fn no_setting_of_a_service_cuts_off_a_promise() {
+async fn prepare_overrides_unsafe_session_settings() {
     let world = World::new("promise_settings").await;
     // A deferred trigger runs within `PREPARE TRANSACTION`.
     let note = "create table settings (timeout text not null, waits text not null);
