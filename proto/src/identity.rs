@@ -121,7 +121,7 @@ pub fn check_identity(settings: Option<Settings>, metadata: &MetadataMap) -> Res
             ErrorReason::WrongCluster,
             format!(
                 "the call is for the cluster with identity {meant}, and this one has {ours}: it formed anew or was restored, and \
-                 does not know all that the other one has decided; nothing was started"
+                 may lack decisions of the expected cluster; nothing was started"
             ),
         ));
     }
@@ -151,7 +151,7 @@ pub fn check_coordinator(ours: Option<ClusterIdentity>, metadata: &MetadataMap) 
         (Some(theirs), Some(ours)) if theirs != ours => Err(refusal(
             ErrorReason::WrongCluster,
             format!(
-                "the participant belongs to the cluster with identity {ours}, and the call is of {theirs}, which formed anew: \
+                "the participant belongs to the cluster with identity {ours}, and the call comes from {theirs}, which formed anew: \
                  see docs/operations/runbook.md, \"All data folders empty\""
             ),
         )),

@@ -53,7 +53,10 @@ async fn a_server_without_file_descriptors_logs_once_and_recovers() {
     let accepted = timeout(Duration::from_secs(1), acceptor.accept()).await;
     assert!(accepted.is_err(), "there was a descriptor left");
     let used = processor_time() - before;
-    assert!(used < Duration::from_millis(100), "it spun for {used:?}");
+    assert!(
+        used < Duration::from_millis(100),
+        "the accept loop spun for {used:?}"
+    );
     let logged = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
     assert_eq!(logged.matches("cannot accept connections").count(), 1, "{logged}");
 

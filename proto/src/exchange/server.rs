@@ -213,7 +213,7 @@ where
         let mut begun = 0;
         while self.queue.lock().pending() < self.max_pending {
             if begun >= PER_MESSAGE {
-                // Starting a call takes some microseconds, so this task yields to others of its worker.
+                // Starting a call takes some microseconds, so this task yields to the other tasks of its worker thread.
                 context.waker().wake_by_ref();
                 return Ok(());
             }

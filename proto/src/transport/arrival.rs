@@ -260,7 +260,7 @@ impl http_body::Body for ArrivingBody {
 
 fn timeout_status() -> Status {
     Status::deadline_exceeded(format!(
-        "the request was not complete within {ARRIVAL_TIMEOUT:?}, and nothing was started; send it as a whole"
+        "the request was not complete within {ARRIVAL_TIMEOUT:?}, and nothing was started; retry with the complete request"
     ))
 }
 
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_never_arrives_as_a_whole_is_refused() {
+    async fn an_incomplete_request_times_out() {
         let second = Duration::from_secs(1);
         let (first, rest) = MESSAGES.split_at(FIRST);
         for (parts, pause, is_stream, is_late) in [
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_client_leaves_room_for_the_others() {
+    async fn one_client_cannot_exhaust_the_budget() {
         let all = Budget::new(12);
         let mut unfinished = Vec::new();
         for (caller, code) in [
@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn services_that_anyone_may_call_take_no_room_from_the_others() {
+    async fn public_services_have_a_separate_budget() {
         let layer = ArrivalLayer {
             own: Budget::new(3),
             public: Budget::new(3),
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn methods_with_a_stream_of_messages_are_known() {
+    fn every_client_streaming_method_is_listed() {
         let files = FileDescriptorSet::decode(crate::FILE_DESCRIPTOR_SET)
             .unwrap()
             .file;

@@ -284,7 +284,7 @@ mod tests {
         let (_client, connection) = connected();
         let mut connection = connection.short_lived();
         let sent = timeout(PREFACE_TIMEOUT * 2, connection.write_all(&[0; 4096])).await;
-        let error = sent.expect("it ends").unwrap_err();
+        let error = sent.expect("the write should fail at the deadline").unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }
 

@@ -116,7 +116,7 @@ impl ConnectionSlots {
         if let Some(times) = due {
             tracing::warn!(
                 %peer, times, limit = self.limit,
-                "connection refused: too many are open{which}. The limits of gRPC ports follow from that of file \
+                "connection refused: too many are open{which}. The connection limit of a gRPC port depends on the limit of file \
                  descriptors (ulimit -n, LimitNOFILE= of systemd)"
             );
         }

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timeout_is_read_as_grpc_writes_it() {
+    fn the_grpc_timeout_header_is_parsed() {
         let cases = [
             ("2H", Some(7200 * 1_000_000_000)),
             ("3M", Some(180 * 1_000_000_000)),

@@ -60,7 +60,7 @@ mod tests {
     const FIRST: usize = 8;
 
     #[test]
-    fn messages_are_told_apart_wherever_they_are_cut() {
+    fn message_boundaries_are_found_for_every_split() {
         for first in 0..=MESSAGES.len() {
             for second in first..=MESSAGES.len() {
                 let mut message = UnfinishedMessage::default();

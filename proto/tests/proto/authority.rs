@@ -27,7 +27,7 @@ pub(crate) enum Validity {
     InTheFuture,
     /// Once this time has passed.
     After(Duration),
-    /// For this time from the issue on.
+    /// For this long after issuance.
     For(Duration),
 }
 

@@ -6,13 +6,15 @@ use unanimo_core::access::Call;
 use unanimo_proto::FILE_DESCRIPTOR_SET;
 
 #[test]
-fn every_method_has_a_place_in_the_policy() {
+fn the_access_policy_covers_every_method() {
     let mut known = Vec::new();
     for file in FileDescriptorSet::decode(FILE_DESCRIPTOR_SET).unwrap().file {
         for service in &file.service {
             for method in &service.method {
                 let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
-                known.push(Call::of_path(&path).unwrap_or_else(|| panic!("{path} has no place")));
+                known.push(
+                    Call::of_path(&path).unwrap_or_else(|| panic!("{path} is missing from the policy")),
+                );
             }
         }
     }

@@ -230,7 +230,7 @@ async fn an_empty_call_is_refused_and_the_others_are_served() {
 }
 
 #[tokio::test]
-async fn a_malformed_envelope_is_not_replaced_by_the_one_before() {
+async fn a_malformed_envelope_is_not_replaced_by_the_previous() {
     let called = ["stock", "seats", "seats", "stock"];
     let called = called
         .iter()
@@ -252,7 +252,7 @@ async fn a_malformed_envelope_is_not_replaced_by_the_one_before() {
 }
 
 #[test]
-fn malformed_members_are_not_replaced_by_those_of_the_prepare_before() {
+fn a_malformed_prepare_invalidates_the_previous_member_list() {
     let calls = (1..4).map(|number| (number, prepare(vec![])));
     let mut calls = Participants::pack_calls(calls.collect());
     let prepares = calls.calls.iter_mut().map(|call| match &mut call.call {
@@ -260,7 +260,7 @@ fn malformed_members_are_not_replaced_by_those_of_the_prepare_before() {
         other => panic!("{other:?}"),
     });
     let [first, second, third] = &mut prepares.collect::<Vec<_>>()[..] else {
-        unreachable!("there are three")
+        unreachable!("the batch has three calls")
     };
     assert!(second.members.is_none() && third.members.is_none(), "sent once");
     second.members = first.members.clone();
@@ -299,7 +299,7 @@ async fn no_more_calls_are_accepted_while_4096_answers_are_unsent() {
 async fn an_unreadable_answer_is_an_error_of_that_call_only() {
     let commits = (1..4).map(|number| match commit(number).message {
         ParticipantMessage::Commit(message) => (number, Ok(committed(&message))),
-        _ => unreachable!("it is a commit"),
+        _ => unreachable!("`commit` returns a Commit"),
     });
     let mut answers = Participants::pack_answers(commits.collect());
     assert!(answers.answers[1].sender.is_none(), "sent once");
@@ -396,12 +396,12 @@ async fn a_server_without_streams_gets_unary_calls() {
     assert_eq!(
         opened.load(Ordering::SeqCst),
         1,
-        "no stream is tried for each call"
+        "the client does not retry the stream for each call"
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_without_an_answer_times_out_alone() {
+async fn calls_time_out_individually() {
     const TIMEOUT: Duration = Duration::from_secs(5);
     let server = TestServer::new(0);
     let client = Arc::new(server.new_client().with_timeout(TIMEOUT));
@@ -537,7 +537,7 @@ async fn a_call_that_is_dropped_while_it_is_queued_is_not_sent() {
 }
 
 #[test]
-fn a_stream_whose_runtime_has_ended_is_opened_again() {
+fn a_stream_is_reopened_after_its_runtime_ends() {
     let server = TestServer::new(2);
     let client = server.client();
     for number in 0..2 {
@@ -598,7 +598,11 @@ async fn a_listener_gets_each_answer_with_the_number_of_its_call() {
     assert_eq!(overdue, Some((7, Err("no answer within 50ms".to_owned()))));
     let large = prepare(vec![0; MAX_MESSAGE_BYTES]);
     let refused = client.call_for(Arc::clone(&answers) as _, 1, large.clone(), SendTiming::Soon);
-    assert_eq!(refused.err(), Some(large), "it would break the stream");
+    assert_eq!(
+        refused.err(),
+        Some(large),
+        "an oversized call would break the stream"
+    );
 }
 
 #[tokio::test]
@@ -648,7 +652,7 @@ async fn a_lingering_call_is_sent_with_the_next_urgent_one_or_after_the_linger_t
         linger(number);
         yield_now().await;
     }
-    assert_eq!(sent(), [0; 0], "they linger");
+    assert_eq!(sent(), [0; 0], "the calls linger");
     sleep(Duration::from_millis(4)).await;
     assert_eq!(sent(), [20], "the linger time is over");
     linger(21);
@@ -659,7 +663,10 @@ async fn a_lingering_call_is_sent_with_the_next_urgent_one_or_after_the_linger_t
         linger(number);
     }
     let messages = sent();
-    assert!((2..10).contains(&messages[1]), "they are batched: {messages:?}");
+    assert!(
+        (2..10).contains(&messages[1]),
+        "the calls are batched: {messages:?}"
+    );
     // The Prepare has no answer yet, and may block on locks that a Commit releases.
     assert!(messages.iter().sum::<usize>() > 30, "{messages:?}");
     blocking.forget();

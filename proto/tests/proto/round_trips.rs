@@ -371,12 +371,12 @@ fn record() -> impl Strategy<Value = Record> {
 
 proptest! {
     #[test]
-    fn commands_survive_the_log(commands in prop::collection::vec(command(), 0..8)) {
+    fn commands_round_trip(commands in prop::collection::vec(command(), 0..8)) {
         prop_assert_eq!(decode_commands(encode_commands(&commands)).unwrap(), commands);
     }
 
     #[test]
-    fn bindings_round_trip_and_without_an_owner_are_those_of_the_first_release(binding in binding()) {
+    fn bindings_round_trip_and_ownerless_bindings_have_a_stable_encoding(binding in binding()) {
         prop_assert_eq!(&decode_binding(&encode_binding(&binding)).unwrap(), &binding);
         let unowned = Binding { owner: None, others: Default::default(), ..binding };
         // Fields 1 and 2: an id of 16 bytes, and a hash of 32.

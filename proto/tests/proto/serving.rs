@@ -122,7 +122,7 @@ async fn a_connection_with_repeated_protocol_errors_is_closed() {
                 _ => {}
             }
         }
-        assert!(reset < 3000, "no end after {reset} streams");
+        assert!(reset < 3000, "connection still open after {reset} resets");
     }
 }
 
@@ -142,7 +142,7 @@ async fn connections_beyond_the_limit_are_closed_and_the_others_still_work() {
 }
 
 #[tokio::test]
-async fn one_host_does_not_take_all_places() {
+async fn one_host_cannot_take_all_slots() {
     let address = serve(32).await;
     let mut silent = Vec::new();
     for number in 0..32 {
@@ -235,7 +235,7 @@ impl tower::Service<http::Request<tonic::body::Body>> for Reader {
                 match poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
                     Some(Ok(_)) => {}
                     Some(Err(error)) => break error,
-                    None => break tonic::Status::ok("it has an end"),
+                    None => break tonic::Status::ok("request complete"),
                 }
             };
             Ok(status.into_http())
@@ -256,7 +256,7 @@ async fn connect_in_memory() -> h2::client::SendRequest<bytes::Bytes> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_without_an_end_is_refused() {
+async fn an_unfinished_request_times_out() {
     let mut client = connect_in_memory().await;
     let request = http::Request::post("http://test/unanimo.v1.Coordinator/Submit");
     let request = request.header("content-type", "application/grpc").body(());

@@ -116,7 +116,7 @@ async fn caller(channel: &Channel) -> String {
 }
 
 #[tokio::test]
-async fn one_port_takes_both_and_knows_who_calls() {
+async fn one_port_accepts_tls_and_plain_text() {
     let authority = authority("authority");
     let node = authority.folder("node/1");
     let (address, _) = serve(Some(&node)).await;
@@ -133,7 +133,7 @@ async fn one_port_takes_both_and_knows_who_calls() {
 }
 
 #[tokio::test]
-async fn a_refused_end_gets_a_definite_error_with_the_reason() {
+async fn a_refused_handshake_is_a_definite_error_with_a_reason() {
     // All authorities of one cluster have the same name.
     let [authority, namesake, other] = ["authority", "authority", "other authority"].map(authority);
     let good = authority.folder("node/1");
@@ -201,7 +201,7 @@ async fn a_server_with_another_role_gets_no_call() {
 }
 
 #[tokio::test]
-async fn a_service_whose_server_also_takes_http_1_is_reached() {
+async fn a_server_that_also_accepts_http_1_is_reachable() {
     let authority = authority("authority");
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -215,7 +215,7 @@ async fn a_service_whose_server_also_takes_http_1_is_reached() {
     assert_eq!(caller(&channel).await, "spiffe://test/node/1");
 }
 
-/// Connects with rustls alone, with the certificate of this folder.
+/// Connects with rustls directly, with the certificate of this folder.
 #[allow(deprecated, reason = "the provider that the library uses")]
 async fn connect(authority: &Authority, address: &str, folder: Option<&Path>) -> TlsStream<TcpStream> {
     let mut roots = RootCertStore::empty();
@@ -244,7 +244,7 @@ async fn connect(authority: &Authority, address: &str, folder: Option<&Path>) ->
 /// A server that prefers P-384 accepts the client's only key share, and needs no second round trip.
 #[tokio::test]
 #[allow(deprecated, reason = "the provider that the library uses")]
-async fn a_client_offers_only_quick_key_exchanges() {
+async fn a_client_offers_only_fast_key_exchanges() {
     let authority = authority("authority");
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -270,7 +270,7 @@ async fn a_client_offers_only_quick_key_exchanges() {
 }
 
 #[tokio::test]
-async fn a_client_without_a_certificate_is_told_so() {
+async fn a_missing_client_certificate_gets_an_alert() {
     let authority = authority("authority");
     let node = authority.folder("node/1");
     let (address, credentials) = serve(Some(&node)).await;
@@ -282,7 +282,7 @@ async fn a_client_without_a_certificate_is_told_so() {
 }
 
 #[tokio::test]
-async fn plain_text_is_a_fall_back_only_until_the_server_speaks_tls() {
+async fn plain_text_is_a_fallback_only_until_the_server_speaks_tls() {
     let authority = authority("authority");
     let (node, client) = (authority.folder("node/1"), authority.folder("client/billing"));
     let (plain, _) = serve(None).await;
@@ -322,7 +322,7 @@ async fn plain_text_is_a_fall_back_only_until_the_server_speaks_tls() {
 }
 
 #[tokio::test]
-async fn a_participant_in_plain_text_may_have_a_server_of_its_own() {
+async fn the_error_for_a_plain_text_participant_names_the_remedy() {
     let authority = authority("authority");
     let node = authority.folder("node/1");
     let (plain, _) = serve(None).await;
@@ -342,7 +342,7 @@ async fn a_participant_in_plain_text_may_have_a_server_of_its_own() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_full_has_places_for_nodes() {
+async fn a_full_server_has_reserved_slots_for_nodes() {
     let authority = authority("authority");
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -386,7 +386,7 @@ fn switch(link: &Path, folder: &Path) {
 }
 
 #[tokio::test]
-async fn certificates_change_under_open_connections() {
+async fn certificates_rotate_with_open_connections() {
     let (first, second) = (authority("first"), authority("second"));
     let (node, client) = (first.folder("node/1"), first.folder("client/a"));
     let place = tempfile::tempdir().unwrap();
@@ -453,7 +453,7 @@ async fn a_reload_refuses_certificates_that_do_not_fit_the_process() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_comes_before_it_is_valid_is_used_once_it_is() {
+async fn a_postdated_certificate_is_loaded_once_it_is_valid() {
     let authority = authority("authority");
     let place = tempfile::tempdir().unwrap();
     let link = place.path().join("certificates");

@@ -109,7 +109,7 @@ impl TlsConfig {
         let is_same_role = started.role().to_string() == found.role().to_string();
         if started.cluster() != found.cluster() || !is_same_role {
             return Err(format!(
-                "it is for {found}, and this process has started as {started}"
+                "it is for {found}, and this process was started as {started}"
             ));
         }
         match next.check_own() {
@@ -175,7 +175,10 @@ fn cluster(certificate: &Certificate) -> Result<ClusterId, String> {
             Ok(principal) => Ok(principal.cluster().clone()),
             Err(error) => Err(error.to_string()),
         },
-        uris => Err(format!("one URI has to name its role, and it has {}", uris.len())),
+        uris => Err(format!(
+            "expected one URI that names the role, found {}",
+            uris.len()
+        )),
     }
 }
 

@@ -250,7 +250,7 @@ impl CredentialsState {
 
     fn note_failed_reload(&self, error: &CredentialsError) {
         self.failed_reloads.fetch_add(1, Ordering::Relaxed);
-        tracing::error!(folder = %self.folder.display(), %error, "certificates not reloaded; the earlier ones stay in use");
+        tracing::error!(folder = %self.folder.display(), %error, "certificates not reloaded; the previous certificates stay in use");
     }
 }
 

@@ -48,9 +48,9 @@ pub enum CredentialsError {
     /// A name of another authority's certificates, or its role, is malformed.
     #[error(transparent)]
     BadName(#[from] BadEntry),
-    /// The program has no cryptography for TLS.
+    /// The program has no crypto provider for TLS.
     #[error(
-        "no cryptography for TLS: switch on the feature `tls` of unanimo-client or unanimo-participant, or install a CryptoProvider \
+        "no TLS crypto provider: enable the feature `tls` of unanimo-client or unanimo-participant, or install a CryptoProvider \
          of rustls first"
     )]
     NoProvider,

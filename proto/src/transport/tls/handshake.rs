@@ -177,7 +177,7 @@ fn explain(error: &Error) -> String {
                 "the peer refused the certificate of this process as expired or not yet valid: renew it, or correct the clocks"
             }
             AlertDescription::CertificateRevoked => {
-                "the peer refused the certificate of this process, because an operator has revoked it: make another one"
+                "the peer refused the certificate of this process, because an operator has revoked it: issue a new certificate"
             }
             AlertDescription::UnknownCA | AlertDescription::DecryptError => {
                 "the peer refused the certificate of this process, because it does not trust its authority: use a certificate of \
@@ -191,7 +191,7 @@ fn explain(error: &Error) -> String {
                  make one with `unanimo cert`"
             }
             AlertDescription::UnsupportedCertificate => {
-                "the peer refused the certificate of this process, because its extended key usage is another one: nodes and \
+                "the peer refused the certificate of this process, because its extended key usage is wrong: nodes and \
                  participants need server and client authentication, others client authentication"
             }
             _ => return format!("the peer refused the connection with the TLS alert {alert:?}"),
@@ -204,16 +204,16 @@ fn explain(error: &Error) -> String {
                 "the peer's certificate is not valid yet: correct the clocks"
             }
             CertificateError::Revoked => {
-                "an operator has revoked the peer's certificate: give the peer another one"
+                "an operator has revoked the peer's certificate: give the peer a new certificate"
             }
             // Authorities of one cluster have the same name: the library may try the wrong authority's key and report a bad signature.
             CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-                "the authority of the peer's certificate is not trusted: use one of the cluster's authority there, or add its \
-                 authority to ca.crt here"
+                "the authority of the peer's certificate is not trusted: give the peer a certificate of the cluster's authority, or \
+                 add its authority to ca.crt here"
             }
             _ => return format!("the peer's certificate is not usable: {problem}"),
         },
-        Error::NoCertificatesPresented => "the peer has shown no certificate: give it a certificate folder",
+        Error::NoCertificatesPresented => "the peer presented no certificate: give it a certificate folder",
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
             "the peer speaks plain text: give it a certificate folder, too"
         }

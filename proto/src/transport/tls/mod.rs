@@ -1,6 +1,6 @@
 //! Mutual TLS: credentials from a folder that is watched for changes, and connections in both directions.
 //!
-//! Both ends of a connection show a certificate of an authority that the other end trusts, with a role in the same cluster. Sessions
+//! Both ends of a connection present a certificate of an authority that the other end trusts, with a role in the same cluster. Sessions
 //! are never resumed, because a resumed one is not checked against the current authorities.
 
 mod admission;

@@ -19,7 +19,7 @@ use crate::transport::Peer;
 pub enum Socket {
     /// Plain text.
     Plain(TcpStream),
-    /// TLS, with a peer that has shown its certificate.
+    /// TLS, with a peer that has presented its certificate.
     Tls(Box<TlsSocket>),
 }
 
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn split_and_merged_writes_lose_exactly_what_was_sent() {
+    fn split_and_merged_writes_skip_exactly_the_sent_bytes() {
         for (writes, skipped) in [
             ([24, 9, 9], [Some(24), None, None]),
             ([33, 9, 9], [Some(24), None, None]),

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_server_is_remembered_under_its_name_and_for_a_time() {
+    async fn a_server_is_remembered_by_name_until_it_expires() {
         let servers = TlsServers::default();
         let bank = |name| Server::Participant(ParticipantId::new(name).unwrap());
         servers.note("10.0.0.1:7201", &bank("north"));
