@@ -26,7 +26,7 @@ pub(crate) enum Branch {
     /// A promise that is being rolled back. The server may have completed the rollback already.
     RollingBack(Option<Session>),
     /// An earlier run has prepared the branch, and may have rolled it back without a durable record.
-    Earlier,
+    FromEarlierRun,
 }
 
 /// The branches of the current run.
@@ -107,7 +107,7 @@ impl Branches {
     /// Adds a promise of an earlier run.
     pub(crate) fn insert_earlier(&self, transaction: TransactionId) {
         let mut branches = self.lock();
-        branches.entry(transaction).or_insert(Branch::Earlier);
+        branches.entry(transaction).or_insert(Branch::FromEarlierRun);
     }
 
     /// Marks a promise as being rolled back, so that the sweep does not report it as lost.
