@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_held_is_not_spent_twice_and_a_commit_counts_once() {
+    fn holds_prevent_double_spending_and_commit_is_idempotent() {
         let mut bank = Bank::new(10);
         let first = bank.prepare(transaction(1), &operation("-7"));
         assert!(matches!(first, Resolution::Yes { redo } if redo == "-7"));
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn work_adds_up() {
+    fn holds_accumulate() {
         let mut bank = Bank::new(10);
         bank.prepare(transaction(1), &operation("-7"));
         let more = bank.prepare(transaction(1), &operation("-3"));

@@ -145,7 +145,7 @@ pub(crate) enum Event<'a> {
         transaction: TransactionId,
         /// Duration of the voting phase.
         voting: Time,
-        /// Interval before an unanswered call is repeated.
+        /// Interval before an unanswered call is retried.
         attempt: Time,
     },
     /// A vote reaches a run that is collecting votes.

@@ -10,7 +10,7 @@ use unanimo_core::{
 use crate::chance::Chance;
 use crate::counters::Sometimes;
 use crate::event::{Conclusion, Event};
-use crate::message::{Ask, CoordinatorReply, Message, RefusalReason, Reply};
+use crate::message::{CoordinatorReply, CoordinatorRequest, Message, RefusalReason, Reply};
 use crate::node::Node;
 use crate::schedule::{MS, Move, RequestKind, Time, Work};
 use crate::state::{Initiator, Stage};
@@ -54,7 +54,7 @@ impl World {
                     self.expect(id, request.hash(), &moves);
                 }
                 self.initiators[place].request = Some(request);
-                self.initiators[place].stage = Stage::Asking;
+                self.initiators[place].stage = Stage::Requesting;
             }
             RequestKind::Interactive { moves, .. } => {
                 if there(moves).is_empty() {
@@ -62,11 +62,11 @@ impl World {
                 }
                 self.initiators[place].stage = Stage::Beginning;
             }
-            RequestKind::Abort { .. } | RequestKind::Ask => {
+            RequestKind::Abort { .. } | RequestKind::Query => {
                 if self.initiators[place].id.is_none() {
                     return;
                 }
-                self.initiators[place].stage = Stage::Asking;
+                self.initiators[place].stage = Stage::Requesting;
             }
         }
         self.attempt(place);
@@ -79,7 +79,9 @@ impl World {
             RequestKind::Interactive { .. } => EarlierCall::Join,
             RequestKind::Submit { key: None, .. } if is_new => EarlierCall::None,
             RequestKind::Submit { key: Some(_), .. } if is_new => EarlierCall::SameKey,
-            RequestKind::Submit { .. } | RequestKind::Abort { .. } | RequestKind::Ask => EarlierCall::SameId,
+            RequestKind::Submit { .. } | RequestKind::Abort { .. } | RequestKind::Query => {
+                EarlierCall::SameId
+            }
         }
     }
 
@@ -115,35 +117,37 @@ impl World {
         let me = Node::Initiator(place as u16);
         let (stage, node, id) = (initiator.stage, initiator.node, initiator.id);
         let ask = match (stage, &work.want, id) {
-            (Stage::Beginning, ..) => Ask::Begin,
+            (Stage::Beginning, ..) => CoordinatorRequest::Begin,
             (Stage::Joining(which), RequestKind::Interactive { moves, .. }, Some(id)) => {
                 return self.call_participant(place, call, id, moves[which]);
             }
-            (Stage::Asking, RequestKind::Submit { key, .. }, Some(transaction)) => {
+            (Stage::Requesting, RequestKind::Submit { key, .. }, Some(transaction)) => {
                 let Some(request) = initiator.request.clone() else {
                     return;
                 };
-                Ask::Submit {
+                CoordinatorRequest::Submit {
                     transaction,
                     request,
                     key: *key,
                 }
             }
-            (Stage::Asking, RequestKind::Interactive { moves, .. }, Some(transaction)) => {
+            (Stage::Requesting, RequestKind::Interactive { moves, .. }, Some(transaction)) => {
                 let members = Rc::new(self.members_of(moves.iter().map(|(who, _)| *who)));
-                Ask::Commit { transaction, members }
+                CoordinatorRequest::Commit { transaction, members }
             }
             (Stage::Aborting, RequestKind::Interactive { moves, .. }, Some(transaction)) => {
                 let members = Rc::new(self.members_of(moves.iter().map(|(who, _)| *who)));
-                Ask::Abort { transaction, members }
+                CoordinatorRequest::Abort { transaction, members }
             }
-            (Stage::Asking, RequestKind::Abort { members }, Some(transaction)) => {
+            (Stage::Requesting, RequestKind::Abort { members }, Some(transaction)) => {
                 let count = self.knobs.participants as u8;
                 let there = members.iter().copied().filter(|who| *who < count);
                 let members = Rc::new(self.members_of(there));
-                Ask::Abort { transaction, members }
+                CoordinatorRequest::Abort { transaction, members }
             }
-            (Stage::Asking, RequestKind::Ask, Some(transaction)) => Ask::Outcome { transaction },
+            (Stage::Requesting, RequestKind::Query, Some(transaction)) => {
+                CoordinatorRequest::Outcome { transaction }
+            }
             _ => return,
         };
         self.send(me, Node::Coordinator(node), Message::Call { call, ask });
@@ -264,7 +268,7 @@ impl World {
         let next = which + 1;
         self.initiators[place].stage = match (next < moves.len(), *aborts) {
             (true, _) => Stage::Joining(next),
-            (false, false) => Stage::Asking,
+            (false, false) => Stage::Requesting,
             (false, true) => Stage::Aborting,
         };
         self.attempt(place);
@@ -320,11 +324,11 @@ impl World {
                 let request = self.initiators[place].request.as_ref();
                 (request.map(|request| request.hash()), *key)
             }
-            RequestKind::Interactive { moves, .. } if stage == Stage::Asking => {
+            RequestKind::Interactive { moves, .. } if stage == Stage::Requesting => {
                 let members = self.members_of(moves.iter().map(|(who, _)| *who));
                 (Some(RequestHash::of_members(&members)), None)
             }
-            RequestKind::Interactive { .. } | RequestKind::Abort { .. } | RequestKind::Ask => (None, None),
+            RequestKind::Interactive { .. } | RequestKind::Abort { .. } | RequestKind::Query => (None, None),
         };
         let asked_again = self.initiators[place].lacks_outcome();
         match conclusion {
@@ -346,7 +350,7 @@ impl World {
             conclusion: &conclusion,
         });
         self.initiators[place].conclusion = Some(conclusion);
-        // The application repeats each call at most once, which bounds the number of calls.
+        // The application retries each call at most once, which bounds the number of calls.
         let is_first = self.initiators[place].earlier != EarlierCall::SameId;
         let mut chance = Chance::of(self.schedule.seed, "lost result", u64::from(work.transaction));
         if self.is_faulty && is_first && chance.permille(self.knobs.lost_results) {
@@ -354,7 +358,7 @@ impl World {
         }
     }
 
-    /// The application restarts before it has stored the result, and repeats the call with the same id and key.
+    /// The application restarts before it has stored the result, and retries the call with the same id and key.
     fn restart_application(&mut self, place: usize) {
         self.watch.sometimes(Sometimes::ResultLostAndCallRepeated);
         let work = self.work(place);
@@ -384,7 +388,7 @@ impl World {
         let initiator = &mut self.initiators[place];
         initiator.stage = match self.schedule.works[place].want {
             RequestKind::Interactive { aborts: true, .. } => Stage::Aborting,
-            _ => Stage::Asking,
+            _ => Stage::Requesting,
         };
         if matches!(self.schedule.works[place].want, RequestKind::Interactive { .. })
             && initiator.joined.len() < self.schedule.works[place].members()

@@ -27,7 +27,7 @@ pub(crate) struct Append {
     pub(crate) term: u64,
     pub(crate) round: u64,
     pub(crate) commit: u64,
-    /// The term and the index of the entry before them.
+    /// The term and the index of the entry before `entries`.
     pub(crate) previous: (u64, u64),
     pub(crate) entries: Vec<Rc<Entry>>,
 }

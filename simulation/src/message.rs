@@ -31,7 +31,7 @@ pub(crate) struct Envelope {
 
 /// A request of an initiator or a participant to a coordinator.
 #[derive(Clone, Debug)]
-pub(crate) enum Ask {
+pub(crate) enum CoordinatorRequest {
     Submit {
         transaction: TransactionId,
         request: Rc<Request>,
@@ -55,7 +55,7 @@ pub(crate) enum Ask {
     Inquire(Rc<Vec<BranchInquiry>>),
 }
 
-impl Ask {
+impl CoordinatorRequest {
     /// The members of the request, as far as the call names them.
     pub(crate) fn members(&self) -> Members {
         match self {
@@ -154,7 +154,7 @@ pub(crate) enum Reply {
 #[derive(Clone, Debug)]
 pub(crate) enum Message {
     /// A call to a coordinator.
-    Call { call: u64, ask: Ask },
+    Call { call: u64, ask: CoordinatorRequest },
     /// The reply to a `Call`.
     Answered { call: u64, answer: CoordinatorReply },
     /// A call to a branch, from a coordinator or the application.
@@ -218,8 +218,8 @@ impl Message {
     pub(crate) const fn kind(&self) -> u8 {
         match self {
             Self::Call { ask, .. } => match ask {
-                Ask::Inquire(_) => 9,
-                Ask::Register(_) => 11,
+                CoordinatorRequest::Inquire(_) => 9,
+                CoordinatorRequest::Register(_) => 11,
                 _ => 0,
             },
             Self::Answered { answer, .. } => match answer {
@@ -252,11 +252,13 @@ impl Message {
     pub(crate) const fn transaction(&self) -> Option<TransactionId> {
         match self {
             Self::Call { ask, .. } => match ask {
-                Ask::Submit { transaction, .. }
-                | Ask::Commit { transaction, .. }
-                | Ask::Abort { transaction, .. }
-                | Ask::Outcome { transaction } => Some(*transaction),
-                Ask::Begin | Ask::Register(_) | Ask::Inquire(_) => None,
+                CoordinatorRequest::Submit { transaction, .. }
+                | CoordinatorRequest::Commit { transaction, .. }
+                | CoordinatorRequest::Abort { transaction, .. }
+                | CoordinatorRequest::Outcome { transaction } => Some(*transaction),
+                CoordinatorRequest::Begin
+                | CoordinatorRequest::Register(_)
+                | CoordinatorRequest::Inquire(_) => None,
             },
             Self::Answered {
                 answer: CoordinatorReply::Decided(transaction, _),
@@ -268,8 +270,8 @@ impl Message {
         }
     }
 
-    /// Whether the message may be lost but neither repeated nor replayed. The application sends each of its own calls once.
-    /// (`docs/interactive.md`, "Calls that arrive twice", covers a proxy that repeats one.)
+    /// Whether the message may be lost but neither duplicated nor replayed. The application sends each of its own calls once.
+    /// (`docs/interactive.md`, "Calls that arrive twice", covers a proxy that retries one.)
     pub(crate) fn is_sent_once(&self) -> bool {
         let is_joining = |input: &BranchInput| matches!(input, BranchInput::Join(_));
         matches!(self, Self::Input { input, .. } if is_joining(input))

@@ -21,7 +21,7 @@ impl World {
         let has_quorum = self.has_quorum(place);
         let node = &mut self.coordinators[place];
         if !has_quorum {
-            self.clear_readiness(place, "no majority answers");
+            self.clear_readiness(place, "quorum lost");
         } else if node.driver.ready.is_none() && !node.driver.becomes_ready {
             node.driver.becomes_ready = true;
             let term = node.replica.term;

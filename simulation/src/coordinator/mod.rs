@@ -88,11 +88,11 @@ impl World {
         match (then, passed) {
             (Continuation::Ready { term }, LogResult::Confirmed) => self.ready(place, term),
             (Continuation::Ready { .. }, _) => self.coordinators[place].driver.becomes_ready = false,
-            (Continuation::Asked(caller), LogResult::Confirmed) => {
+            (Continuation::RequestBarrier(caller), LogResult::Confirmed) => {
                 self.handle_request(place, caller, Freshness::Confirmed);
             }
-            (Continuation::Asked(caller), _) => self.refuse(place, &caller, RefusalReason::NoLeader),
-            (Continuation::Recorded(caller) | Continuation::Starts(caller), passed) => {
+            (Continuation::RequestBarrier(caller), _) => self.refuse(place, &caller, RefusalReason::NoLeader),
+            (Continuation::Proposal(caller) | Continuation::StartProposal(caller), passed) => {
                 self.finish_proposal(place, caller, passed);
             }
             (Continuation::Run(run), passed) => self.run_recorded(place, run, passed),

@@ -9,7 +9,7 @@ use unanimo_core::{ClientId, Decision, IdempotencyKey, Request, RequestHash, Tra
 use crate::counters::Sometimes;
 use crate::event::Event;
 use crate::log::LogResult;
-use crate::message::{Ask, CoordinatorReply, RefusalReason};
+use crate::message::{CoordinatorReply, CoordinatorRequest, RefusalReason};
 use crate::node::Node;
 use crate::state::{Caller, Continuation};
 use crate::world::World;
@@ -42,13 +42,13 @@ impl World {
         match next {
             Err(why) => self.refuse(place, &caller, why),
             Ok(RequestStep::Answer(answer)) => self.answer_caller(place, &caller, answer),
-            Ok(RequestStep::ReadBarrier) => self.barrier(place, Continuation::Asked(caller)),
+            Ok(RequestStep::ReadBarrier) => self.barrier(place, Continuation::RequestBarrier(caller)),
             Ok(RequestStep::Join(transaction, hash)) => self.join_run(place, caller, transaction, hash),
             Ok(RequestStep::Propose(command)) => {
-                self.propose(place, Some(command), Some(Continuation::Recorded(caller)));
+                self.propose(place, Some(command), Some(Continuation::Proposal(caller)));
             }
             Ok(RequestStep::Start(command)) => {
-                self.propose(place, Some(command), Some(Continuation::Starts(caller)));
+                self.propose(place, Some(command), Some(Continuation::StartProposal(caller)));
                 self.report_load(place);
             }
         }
@@ -62,8 +62,10 @@ impl World {
     ) -> Result<RequestStep, RefusalReason> {
         let is_ready = self.coordinators[place].driver.ready.is_some();
         Ok(match &caller.ask {
-            Ask::Begin => RequestStep::Answer(CoordinatorReply::Begun(self.time_of_new_id(place))),
-            Ask::Outcome { transaction } => {
+            CoordinatorRequest::Begin => {
+                RequestStep::Answer(CoordinatorReply::Begun(self.time_of_new_id(place)))
+            }
+            CoordinatorRequest::Outcome { transaction } => {
                 match coordinator::outcome(&self.rules(place), *transaction, freshness)? {
                     OutcomeStep::Answer(decision) => RequestStep::decided(*transaction, decision),
                     OutcomeStep::ReadBarrier if !is_ready => return Err(RefusalReason::NoLeader),
@@ -71,9 +73,9 @@ impl World {
                     OutcomeStep::Undecided => RequestStep::Answer(CoordinatorReply::Undecided),
                 }
             }
-            Ask::Inquire(questions) => self.answer_inquiries(place, questions, freshness),
+            CoordinatorRequest::Inquire(questions) => self.answer_inquiries(place, questions, freshness),
             _ if !is_ready => return Err(RefusalReason::NoLeader),
-            Ask::Submit {
+            CoordinatorRequest::Submit {
                 transaction,
                 request,
                 key,
@@ -104,11 +106,11 @@ impl World {
                     }
                 }
             }
-            Ask::Commit { transaction, members } => {
+            CoordinatorRequest::Commit { transaction, members } => {
                 let request = CommitRequest::interactive(*transaction, members);
                 self.join_or_start(place, &request, freshness)?
             }
-            Ask::Abort { transaction, members } => {
+            CoordinatorRequest::Abort { transaction, members } => {
                 let now = self.wall_clock(Node::Coordinator(place as u8));
                 match coordinator::abort(&self.rules(place), *transaction, members, now, freshness)? {
                     AbortStep::Answer(decision) => RequestStep::decided(*transaction, decision),
@@ -117,7 +119,7 @@ impl World {
                     AbortStep::Decide(proposal) => RequestStep::Propose(Command::Decide(proposal)),
                 }
             }
-            Ask::Register(command) => RequestStep::Propose(command.clone()),
+            CoordinatorRequest::Register(command) => RequestStep::Propose(command.clone()),
         })
     }
 
@@ -128,19 +130,19 @@ impl World {
         };
         let next = match (&caller.ask, applied) {
             (
-                Ask::Submit {
+                CoordinatorRequest::Submit {
                     transaction, request, ..
                 },
                 CommandResult::Bound(binding),
             ) => self.run_bound_transaction(place, &binding, (*transaction, request), Freshness::Applied),
-            (Ask::Abort { transaction, .. }, CommandResult::Decided(record)) => {
+            (CoordinatorRequest::Abort { transaction, .. }, CommandResult::Decided(record)) => {
                 let decision = record.decision.clone();
                 self.resume(place, *transaction, record);
                 Ok(RequestStep::decided(*transaction, decision))
             }
-            (Ask::Register(_), applied) => Ok(RequestStep::Answer(CoordinatorReply::Registered(
-                applied == CommandResult::Registered,
-            ))),
+            (CoordinatorRequest::Register(_), applied) => Ok(RequestStep::Answer(
+                CoordinatorReply::Registered(applied == CommandResult::Registered),
+            )),
             (_, _) => Err(RefusalReason::Expired),
         };
         self.proceed(place, caller, next);

@@ -13,7 +13,7 @@ use unanimo_core::{
 use crate::counters::Sometimes;
 use crate::event::Event;
 use crate::log::LogResult;
-use crate::message::{Ask, CoordinatorReply, Message, RefusalReason, Reply};
+use crate::message::{CoordinatorReply, CoordinatorRequest, Message, RefusalReason, Reply};
 use crate::node::{Node, participant_place};
 use crate::schedule::MS;
 use crate::state::{Call, Caller, Continuation, Run, RunId};
@@ -75,7 +75,7 @@ impl World {
         let Some(run) = self.coordinators[place].driver.runs.get_mut(&id) else {
             return self.refuse(place, &caller, RefusalReason::Unknown);
         };
-        let (number, aborts) = (run.number, matches!(caller.ask, Ask::Abort { .. }));
+        let (number, aborts) = (run.number, matches!(caller.ask, CoordinatorRequest::Abort { .. }));
         run.waiting.push((caller, hash));
         self.answer_run(place, id, None);
         if aborts {
@@ -177,7 +177,7 @@ impl World {
         self.make_calls(place, run);
     }
 
-    /// Makes the calls that are due. A run without calls records its acknowledgements and ends. If too many runs deliver, repeated
+    /// Makes the calls that are due. A run without calls records its acknowledgements and ends. If too many runs deliver, retried
     /// deliveries are parked, and the sweep resumes them from the table.
     pub(super) fn make_calls(&mut self, place: usize, run: RunId) {
         let (me, now, cluster) = (Node::Coordinator(place as u8), self.now, self.cluster.clone());
@@ -293,7 +293,7 @@ impl World {
         let is_preparing = run.is_preparing();
         let call = run.calls.get_mut(&member);
         let input = match (reply, call) {
-            // A vote counts while the run collects votes, even if it is late or repeated (R9).
+            // A vote counts while the run collects votes, even if it is late or a duplicate (R9).
             (Reply::Voted(vote, witness), _)
                 if is_preparing
                     && other_generation(&node.replica.table, &participant, witness) == Ok(None) =>

@@ -76,7 +76,7 @@ impl fmt::Display for Line<'_> {
             } => {
                 write!(f, "{node} is elected in term {term}, log @{last_index}")
             }
-            Event::Resigned { node, term } => write!(f, "{node} no longer leads term {term}"),
+            Event::Resigned { node, term } => write!(f, "{node} steps down in term {term}"),
             Event::Ready { node, term } => write!(f, "{node} is ready to lead term {term}"),
             Event::Unready { node, why } => write!(f, "{node} stops being ready: {why}"),
             Event::Truncated { node, entries, .. } => write!(f, "{node} drops {entries} entries"),

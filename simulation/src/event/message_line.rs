@@ -7,7 +7,7 @@ use unanimo_core::{BranchInput, Operation, RequestHash, TransactionId};
 
 use super::command_line::CommandLine;
 use crate::log_message::LogMessage;
-use crate::message::{Ask, CoordinatorReply, InquiryAnswer, Message, Reply};
+use crate::message::{CoordinatorReply, CoordinatorRequest, InquiryAnswer, Message, Reply};
 use crate::names::Names;
 
 pub(super) struct MessageLine<'a> {
@@ -21,7 +21,7 @@ impl fmt::Display for MessageLine<'_> {
         let r = |id: &TransactionId, hash: &RequestHash| names.request(*id, *hash);
         match self.message {
             Message::Call { ask, .. } => match ask {
-                Ask::Submit {
+                CoordinatorRequest::Submit {
                     transaction,
                     request,
                     key,
@@ -34,19 +34,21 @@ impl fmt::Display for MessageLine<'_> {
                         write!(f, " {who}={}", String::from_utf8_lossy(operation.as_bytes()))
                     })
                 }
-                Ask::Begin => f.write_str("Begin"),
-                Ask::Commit { transaction, members } => {
+                CoordinatorRequest::Begin => f.write_str("Begin"),
+                CoordinatorRequest::Commit { transaction, members } => {
                     write!(f, "Commit t{} {members:?}", names.number(*transaction))
                 }
-                Ask::Abort { transaction, members } => {
+                CoordinatorRequest::Abort { transaction, members } => {
                     write!(f, "Abort t{} {members:?}", names.number(*transaction))
                 }
-                Ask::Outcome { transaction } => write!(f, "GetOutcome t{}", names.number(*transaction)),
-                Ask::Register(command) => {
+                CoordinatorRequest::Outcome { transaction } => {
+                    write!(f, "GetOutcome t{}", names.number(*transaction))
+                }
+                CoordinatorRequest::Register(command) => {
                     let command = Some(command);
                     write!(f, "{}", CommandLine { command, names })
                 }
-                Ask::Inquire(questions) => {
+                CoordinatorRequest::Inquire(questions) => {
                     f.write_str("Inquire")?;
                     questions
                         .iter()

@@ -54,7 +54,7 @@ impl Invariant for RetentionWindow {
                 for member in &record.members {
                     let at = participant_place(member) as u8;
                     let promised = history
-                        .said_yes
+                        .voted_yes
                         .contains(&(at, *transaction, record.request_hash));
                     if promised && !history.ever_committed.contains(&(at, *transaction)) {
                         return Err(format!(

@@ -10,7 +10,7 @@ use unanimo_core::{RequestHash, TransactionId};
 use super::{History, Invariant, Verdict};
 use crate::event::{Conclusion, Event};
 use crate::idempotency_key::Key;
-use crate::message::{Ask, CoordinatorReply, Message, RefusalReason};
+use crate::message::{CoordinatorReply, CoordinatorRequest, Message, RefusalReason};
 use crate::node::Node;
 use crate::schedule::Time;
 
@@ -19,7 +19,7 @@ use crate::schedule::Time;
 enum RequestState {
     /// The request may have been started, or may still be.
     Open,
-    /// An earlier outcome was unknown, or a call arrived twice: the answer to one copy says nothing about the other.
+    /// An earlier outcome was unknown, or a call arrived twice: the answer to one copy says nothing about its duplicate.
     Uncertain,
     /// The call ended definitely, without having started the request.
     Refused,
@@ -47,7 +47,7 @@ struct SubmittedRequest {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Definite {
+pub(super) struct DefiniteAnswers {
     submitted: BTreeMap<Node, SubmittedRequest>,
     /// The watermark of each coordinator, as applied since its start.
     closed: BTreeMap<Node, TransactionId>,
@@ -55,7 +55,7 @@ pub(super) struct Definite {
     arrived: BTreeSet<u64>,
 }
 
-impl Invariant for Definite {
+impl Invariant for DefiniteAnswers {
     const NAME: &'static str = "R13 definite answers";
 
     fn observe(&mut self, history: &History, event: &Event<'_>, now: Time) -> Verdict {
@@ -92,7 +92,7 @@ impl Invariant for Definite {
                 ..
             } => {
                 if !self.arrived.insert(*call) {
-                    self.is_uncertain(*from);
+                    self.mark_uncertain(*from);
                 }
                 Ok(())
             }
@@ -104,7 +104,7 @@ impl Invariant for Definite {
                 ..
             } => match &entry.command {
                 Some(Command::Decide(proposal)) if *first && before.is_none() => {
-                    self.was_started(history, proposal.transaction)
+                    self.check_started(history, proposal.transaction)
                 }
                 Some(Command::Advance(horizon)) => {
                     self.closed.insert(*node, horizon.watermark);
@@ -134,16 +134,22 @@ impl Invariant for Definite {
     }
 }
 
-impl Definite {
-    fn record_call(&mut self, initiator: Node, ask: &Ask, now: Time) {
+impl DefiniteAnswers {
+    fn record_call(&mut self, initiator: Node, ask: &CoordinatorRequest, now: Time) {
         let (transaction, request_hash, key) = match ask {
-            Ask::Submit {
+            CoordinatorRequest::Submit {
                 transaction,
                 request,
                 key,
             } => (*transaction, request.hash(), key.map(Key::owned)),
-            Ask::Commit { transaction, members } => (*transaction, RequestHash::of_members(members), None),
-            Ask::Begin | Ask::Abort { .. } | Ask::Outcome { .. } | Ask::Register(_) | Ask::Inquire(_) => {
+            CoordinatorRequest::Commit { transaction, members } => {
+                (*transaction, RequestHash::of_members(members), None)
+            }
+            CoordinatorRequest::Begin
+            | CoordinatorRequest::Abort { .. }
+            | CoordinatorRequest::Outcome { .. }
+            | CoordinatorRequest::Register(_)
+            | CoordinatorRequest::Inquire(_) => {
                 return;
             }
         };
@@ -162,7 +168,7 @@ impl Definite {
         }
     }
 
-    fn is_uncertain(&mut self, initiator: Node) {
+    fn mark_uncertain(&mut self, initiator: Node) {
         if let Some(submission) = self.submitted.get_mut(&initiator) {
             submission.state = RequestState::Uncertain;
         }
@@ -189,7 +195,7 @@ impl Definite {
 
     /// Checks that some call may have started a committed request: that call was not definitely refused, and no later call received "not
     /// started".
-    fn was_started(&self, history: &History, transaction: TransactionId) -> Verdict {
+    fn check_started(&self, history: &History, transaction: TransactionId) -> Verdict {
         let Some(decided) = history.decided.get(&transaction) else {
             return Ok(());
         };
@@ -239,7 +245,7 @@ impl Definite {
                         .is_some_and(|one| one.record.request_hash == hash)
                 });
                 for id in ours {
-                    self.was_started(history, id)?;
+                    self.check_started(history, id)?;
                 }
             }
             Conclusion::Unknown => submission.state = RequestState::Uncertain,

@@ -25,7 +25,7 @@ impl Invariant for ExactlyOnce {
             return match reply {
                 Reply::Voted(vote, _) => self.check_vote(history, asked, vote),
                 Reply::Acknowledged(Some(_))
-                    if history.said_yes.contains(&asked)
+                    if history.voted_yes.contains(&asked)
                         && !history.committed.contains_key(&(at, transaction)) =>
                 {
                     Err("commit acknowledged before sync".to_owned())

@@ -28,7 +28,7 @@ pub(crate) struct RecordedDecision {
 pub(crate) struct History {
     pub(crate) decided: BTreeMap<TransactionId, RecordedDecision>,
     /// Every Yes vote, of any generation.
-    pub(crate) said_yes: BTreeSet<(u8, TransactionId, RequestHash)>,
+    pub(crate) voted_yes: BTreeSet<(u8, TransactionId, RequestHash)>,
     /// Every promise on the disk in use.
     pub(crate) promised: BTreeMap<(u8, TransactionId), Prepared>,
     /// The commits on each participant's disk, with their journal positions.
@@ -70,7 +70,7 @@ impl History {
 
     pub(crate) fn add(&mut self, event: &Event<'_>, now: Time) {
         if let Some((at, transaction, request_hash, Reply::Voted(Vote::Yes, _))) = event.sent_reply() {
-            self.said_yes.insert((at, transaction, request_hash));
+            self.voted_yes.insert((at, transaction, request_hash));
         }
         match event {
             Event::Applied {
@@ -187,7 +187,7 @@ impl History {
     pub(crate) fn coverage_of(&self, event: &Event<'_>) -> Option<Sometimes> {
         if let Some((at, transaction, request_hash, reply)) = event.sent_reply() {
             return match reply {
-                Reply::Voted(Vote::Yes, _) if self.said_yes.contains(&(at, transaction, request_hash)) => {
+                Reply::Voted(Vote::Yes, _) if self.voted_yes.contains(&(at, transaction, request_hash)) => {
                     Some(Sometimes::RepeatedPrepareAnsweredYes)
                 }
                 Reply::Refused {
@@ -294,7 +294,7 @@ impl History {
     pub(crate) fn has_lost_a_promise(&self, at: u8) -> bool {
         self.decided.iter().any(|(id, RecordedDecision { record, .. })| {
             record.decision.is_commit()
-                && self.said_yes.contains(&(at, *id, record.request_hash))
+                && self.voted_yes.contains(&(at, *id, record.request_hash))
                 && !self.promised.contains_key(&(at, *id))
                 && !self.committed.contains_key(&(at, *id))
                 && !self.is_closed(*id)

@@ -10,7 +10,7 @@ use crate::message::RefusalReason;
 use crate::schedule::Time;
 
 #[derive(Debug, Default)]
-pub(super) struct Idempotent {
+pub(super) struct IdempotentInitiators {
     /// The last reported outcome of each key, by [`Key::owned`](crate::idempotency_key::Key::owned).
     reported: BTreeMap<(u64, bool), ReportedOutcome>,
 }
@@ -22,7 +22,7 @@ struct ReportedOutcome {
     at: Time,
 }
 
-impl Invariant for Idempotent {
+impl Invariant for IdempotentInitiators {
     const NAME: &'static str = "R12 idempotent initiators";
 
     fn observe(&mut self, history: &History, event: &Event<'_>, now: Time) -> Verdict {

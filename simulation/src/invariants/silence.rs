@@ -16,7 +16,7 @@ use crate::node::{Node, participant_place};
 #[derive(Debug, Default)]
 struct Member {
     /// Unanswered Prepare calls, by caller.
-    owed: BTreeMap<(Node, TransactionId, RequestHash), u32>,
+    unanswered: BTreeMap<(Node, TransactionId, RequestHash), u32>,
     at_work: BTreeSet<TransactionId>,
     /// The position of the record for which each branch waits.
     recording: BTreeMap<TransactionId, u64>,
@@ -48,7 +48,7 @@ impl Silence {
                     },
             } => {
                 let asked = (*from, *transaction, request.request_hash);
-                *self.member(*at).owed.entry(asked).or_default() += 1;
+                *self.member(*at).unanswered.entry(asked).or_default() += 1;
             }
             Event::Sent { to, .. } => return self.answers(history, *to, event),
             Event::WorkBegan { at, transaction, .. } => {
@@ -130,10 +130,10 @@ impl Silence {
             _ => return Ok(()),
         };
         let asked = (to, transaction, request_hash);
-        if let Some(owed) = member.owed.get_mut(&asked) {
-            *owed -= 1;
-            if *owed == 0 {
-                member.owed.remove(&asked);
+        if let Some(unanswered) = member.unanswered.get_mut(&asked) {
+            *unanswered -= 1;
+            if *unanswered == 0 {
+                member.unanswered.remove(&asked);
             }
         }
         let promised = member.promised.contains(&(transaction, request_hash));
@@ -150,7 +150,7 @@ impl Silence {
     }
 
     /// Whether the member has an unanswered call from this leader, and nothing prevents a reply.
-    pub(super) fn owes(
+    pub(super) fn owes_reply(
         &self,
         at: u8,
         leader: Node,
@@ -158,7 +158,9 @@ impl Silence {
         request_hash: RequestHash,
     ) -> bool {
         self.members.get(&at).is_some_and(|member| {
-            member.owed.contains_key(&(leader, transaction, request_hash))
+            member
+                .unanswered
+                .contains_key(&(leader, transaction, request_hash))
                 && !member.at_work.contains(&transaction)
                 && !member.recording.contains_key(&transaction)
         })
@@ -177,7 +179,7 @@ impl Silence {
 
 impl Member {
     fn clear(&mut self) {
-        self.owed.clear();
+        self.unanswered.clear();
         self.at_work.clear();
         self.recording.clear();
     }

@@ -13,7 +13,7 @@ use unanimo_core::{
 use super::silence::Silence;
 use super::{History, Invariant, Verdict};
 use crate::event::Event;
-use crate::message::{Ask, Message, Reply};
+use crate::message::{CoordinatorRequest, Message, Reply};
 use crate::node::{Node, participant_place};
 use crate::schedule::Time;
 
@@ -41,7 +41,7 @@ struct ExpiredDeadline {
 
 #[derive(Debug, Default)]
 pub(super) struct Takeover {
-    said_no: BTreeSet<(u8, TransactionId, RequestHash)>,
+    voted_no: BTreeSet<(u8, TransactionId, RequestHash)>,
     runs: BTreeMap<(Node, TransactionId), VotingRun>,
     late: BTreeMap<(Node, TransactionId), Vec<ExpiredDeadline>>,
     asked: BTreeSet<TransactionId>,
@@ -54,7 +54,7 @@ impl Invariant for Takeover {
     fn observe(&mut self, history: &History, event: &Event<'_>, now: Time) -> Verdict {
         self.silence.observe(history, event)?;
         if let Some((at, transaction, hash, Reply::Voted(Vote::No { .. }, _))) = event.sent_reply() {
-            self.said_no.insert((at, transaction, hash));
+            self.voted_no.insert((at, transaction, hash));
         }
         match event {
             Event::TransactionMoved {
@@ -136,7 +136,7 @@ impl Invariant for Takeover {
             Event::Delivered {
                 message:
                     Message::Call {
-                        ask: Ask::Abort { transaction, .. },
+                        ask: CoordinatorRequest::Abort { transaction, .. },
                         ..
                     },
                 ..
@@ -158,7 +158,7 @@ impl Invariant for Takeover {
                     Decision::Commit => true,
                     Decision::Abort(AbortReason::VotedNo { participant, .. }) => {
                         let at = participant_place(participant) as u8;
-                        self.said_no.contains(&(at, id, record.request_hash))
+                        self.voted_no.contains(&(at, id, record.request_hash))
                     }
                     Decision::Abort(AbortReason::DeadlinePassed { missing }) => {
                         let place = (Node::Coordinator(entry.by), id);
@@ -215,7 +215,7 @@ impl VotingRun {
         let excused = |(at, last): (&u8, &Time)| {
             let asked_again = now <= last + attempt;
             let answered = self.counted.contains(at) || self.ignored.contains(at);
-            let silent = !answered && !silence.owes(*at, node, id, self.request_hash);
+            let silent = !answered && !silence.owes_reply(*at, node, id, self.request_hash);
             (asked_again && silent).then_some(*at)
         };
         self.asked.iter().filter_map(excused).collect()

@@ -15,7 +15,7 @@ use super::{History, Invariants, NAMES};
 use crate::event::{Conclusion, Event, ResourceCall};
 use crate::idempotency_key::{Key, KeyUser};
 use crate::log_message::Entry;
-use crate::message::{Ask, CoordinatorReply, InquiryAnswer, Message, Reply};
+use crate::message::{CoordinatorReply, CoordinatorRequest, InquiryAnswer, Message, Reply};
 use crate::node::{Node, participant_id};
 
 mod deadlines;
@@ -137,7 +137,7 @@ impl Feed {
 
     fn decided(decision: Decision) -> Self {
         let mut feed = Self::default();
-        let ask = Ask::Abort {
+        let ask = CoordinatorRequest::Abort {
             transaction: t(5),
             members: Rc::default(),
         };
@@ -158,7 +158,7 @@ impl Feed {
         assert_eq!(self.apply(command, CommandResult::Advanced), None);
     }
 
-    /// Puts the promise of this participant on its disk.
+    /// Records a durable promise of this participant.
     fn promises(&mut self, at: u8) {
         self.history.members.insert((t(5), HASH), members());
         self.history.promised.insert((at, t(5)), prepared());
@@ -227,7 +227,7 @@ fn no() -> Vote {
 }
 
 #[test]
-fn every_invariant_has_a_name_of_its_own() {
+fn invariant_names_are_unique() {
     let mut names = NAMES.to_vec();
     names.sort_unstable();
     names.dedup();
@@ -329,16 +329,16 @@ fn promise() {
     };
     assert_eq!(Feed::default().see(&serving), rule);
     let promised = BranchPhase::Prepared(prepared());
-    let lets_go = BranchPhase::Aborting {
+    let aborting = BranchPhase::Aborting {
         redo: "-1".into(),
         reason: String::new(),
     };
-    assert_eq!(Feed::default().sees_move(&promised, &lets_go), rule);
+    assert_eq!(Feed::default().sees_move(&promised, &aborting), rule);
     assert_eq!(
-        Feed::decided(Decision::Commit).sees_move(&promised, &lets_go),
+        Feed::decided(Decision::Commit).sees_move(&promised, &aborting),
         rule
     );
-    assert_eq!(Feed::decided(abort()).sees_move(&promised, &lets_go), None);
+    assert_eq!(Feed::decided(abort()).sees_move(&promised, &aborting), None);
     let commits = BranchPhase::Committing(prepared());
     assert_eq!(Feed::decided(abort()).sees_move(&promised, &commits), rule);
 }
@@ -363,7 +363,7 @@ fn tombstone() {
         }),
         None
     );
-    assert_eq!(feed.see(&works), None, "it was not on disk");
+    assert_eq!(feed.see(&works), None, "the tombstone was not durable");
 }
 
 #[test]
@@ -480,7 +480,7 @@ fn closing() {
     );
     let closed = |below| Event::Closed { at: 0, below };
     assert_eq!(feed.see(&closed(t(6))), None);
-    assert_eq!(feed.see(&closed(t(7))), rule, "that is not closed");
+    assert_eq!(feed.see(&closed(t(7))), rule, "ahead of the table's watermark");
     let works = Event::WorkBegan {
         at: 0,
         transaction: t(3),
@@ -555,7 +555,7 @@ fn closing_by_simulated_time() {
     assert_eq!(
         closes(46 * SECOND, 166_001, 110 * SECOND),
         None,
-        "it was read long before"
+        "the time was read a window ago"
     );
 }
 
@@ -692,7 +692,7 @@ fn definite() {
     assert_eq!(
         feed.concludes(&Conclusion::Undecided, None, 5),
         rule,
-        "it was decided before"
+        "decided before the query"
     );
     let mismatch = Conclusion::Refused(crate::message::RefusalReason::Mismatch);
     assert_eq!(feed.concludes(&mismatch, None, 5), rule);
@@ -701,7 +701,7 @@ fn definite() {
 /// An initiator's commit request.
 fn asks(initiator: u16, call: u64, transaction: TransactionId) -> (Node, Message) {
     let members = Rc::new(members());
-    let ask = Ask::Commit { transaction, members };
+    let ask = CoordinatorRequest::Commit { transaction, members };
     (Node::Initiator(initiator), Message::Call { call, ask })
 }
 
@@ -750,20 +750,20 @@ fn definite_refusals() {
     let mut feed = Feed::default();
     feed.sees_call(&asks(1, 1, t(5)));
     assert_eq!(feed.commits_members(), None);
-    assert_eq!(feed.is_refused(1), rule, "it was committed before");
+    assert_eq!(feed.is_refused(1), rule, "already committed");
 
     let mut feed = Feed::default();
     feed.sees_call(&asks(1, 1, t(5)));
     feed.sees_call(&asks(2, 2, t(5)));
     assert_eq!(feed.is_refused(1), None);
-    assert_eq!(feed.commits_members(), None, "another initiator has asked for it");
+    assert_eq!(feed.commits_members(), None, "another initiator sent the request");
     assert_eq!(feed.is_refused(2), rule);
 
     let mut feed = Feed::default();
     feed.sees_call(&asks(1, 1, t(5)));
     feed.sees_call(&asks(1, 1, t(5)));
     assert_eq!(feed.is_refused(1), None);
-    assert_eq!(feed.commits_members(), None, "its call came twice");
+    assert_eq!(feed.commits_members(), None, "the call was duplicated");
 }
 
 #[test]
@@ -783,11 +783,11 @@ fn a_call_that_started_nothing() {
     feed.sees_call(&asks(1, 1, t(5)));
     assert_eq!(feed.ends_call(1, &Conclusion::NotStarted), None);
     feed.sees_call(&asks(1, 2, t(5)));
-    assert_eq!(feed.commits_members(), None, "the next call has started it");
+    assert_eq!(feed.commits_members(), None, "the next call started the request");
 }
 
 #[test]
-fn a_repeated_call_that_started_nothing_rules_out_the_earlier_one() {
+fn a_retry_that_started_nothing_rules_out_the_earlier_call() {
     let rule = Some("R13 definite answers");
     let repeated = || {
         let mut feed = Feed::default();
@@ -801,7 +801,7 @@ fn a_repeated_call_that_started_nothing_rules_out_the_earlier_one() {
 
     let mut feed = repeated();
     assert_eq!(feed.ends_call(2, &Conclusion::NotStarted), None);
-    assert_eq!(feed.commits_members(), rule, "the first call has started it");
+    assert_eq!(feed.commits_members(), rule, "the first call started the request");
 
     let mut feed = Feed::default();
     feed.sees_call(&asks(1, 1, t(5)));
@@ -809,7 +809,7 @@ fn a_repeated_call_that_started_nothing_rules_out_the_earlier_one() {
     let (from, message) = &asks(2, 2, t(5));
     let (from, to) = (*from, C1);
     assert_eq!(feed.see_at(&Event::Sent { from, to, message }, 3_000_000), None);
-    assert_eq!(feed.commits_members(), None, "a later call has started it");
+    assert_eq!(feed.commits_members(), None, "a later call started the request");
 }
 
 #[test]
@@ -864,7 +864,7 @@ fn definite_expiry() {
     assert_eq!(feed.commits_members(), None);
     feed.close_below(t(6));
     assert_eq!(feed.ends_call(1, &Conclusion::Expired), None);
-    assert_eq!(feed.ends_call(1, &refused), rule, "it was committed before");
+    assert_eq!(feed.ends_call(1, &refused), rule, "already committed");
 }
 
 #[test]

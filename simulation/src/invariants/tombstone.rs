@@ -56,7 +56,7 @@ impl Invariant for Tombstone {
             } => {
                 let branch = (*at, *transaction);
                 if self.tombstones.contains(&branch) || self.durable.contains(&branch) {
-                    return Err("the resource manager works for an aborted branch".to_owned());
+                    return Err("resource manager called for an aborted branch".to_owned());
                 }
             }
             _ => {}

@@ -78,7 +78,7 @@ impl World {
         if term <= self.coordinators[place].replica.term {
             return;
         }
-        self.resign(place, "there is a later term");
+        self.resign(place, "higher term seen");
         let replica = &mut self.coordinators[place].replica;
         replica.term = term;
         replica.voted_for = None;
@@ -161,7 +161,7 @@ impl World {
             echoed: vec![0; count],
             first: last_index + 1,
             waiting: std::collections::BTreeMap::new(),
-            given_up: std::collections::BTreeSet::new(),
+            timed_out: std::collections::BTreeSet::new(),
             barriers: Vec::new(),
         });
         replica.leader = Some(place as u8);

@@ -57,7 +57,7 @@ impl World {
             return;
         }
         if let Some(then) = leading.waiting.remove(&index) {
-            leading.given_up.insert(index);
+            leading.timed_out.insert(index);
             self.watch.sometimes(Sometimes::ProposalTimedOut);
             self.run_continuation(place, then, LogResult::Unknown);
         }
@@ -475,7 +475,7 @@ impl World {
         }
         let replica = &mut self.coordinators[place].replica;
         if let Role::Leader(leading) = &mut replica.role {
-            if leading.given_up.remove(&index) {
+            if leading.timed_out.remove(&index) {
                 self.watch.sometimes(Sometimes::TimedOutProposalApplied);
             }
             if let (Some(then), Some(applied)) = (leading.waiting.remove(&index), applied) {

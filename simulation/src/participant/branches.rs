@@ -9,7 +9,7 @@ use crate::counters::Sometimes;
 use crate::event::Event;
 use crate::message::{Message, RefusalReason, Reply};
 use crate::node::{Node, Sender};
-use crate::state::{Asks, BranchCaller, BranchEntry};
+use crate::state::{BranchCaller, BranchEntry, CallKind};
 use crate::world::{Timer, World};
 
 impl World {
@@ -28,27 +28,27 @@ impl World {
         let now = self.wall_clock(Node::Participant(place as u8));
         let participant = &mut self.participants[place];
         let deadline = now.after(Duration::from_millis(remaining_ms));
-        let asks = match &mut input {
+        let kind = match &mut input {
             BranchInput::Prepare(request) => {
                 request.deadline = deadline;
-                Asks::Vote
+                CallKind::Vote
             }
             BranchInput::Join(request) => {
                 request.deadline = deadline;
-                Asks::Join
+                CallKind::Join
             }
             BranchInput::Commit { .. } => {
                 transaction = commit_target(transaction, || participant.in_doubt.in_doubt().collect());
-                Asks::Commit
+                CallKind::Commit
             }
-            _ => Asks::Abort,
+            _ => CallKind::Abort,
         };
         participant.watermark.raise(watermark, now);
         let caller = BranchCaller {
             sender,
             request_hash,
             call,
-            asks,
+            kind,
         };
         if participant.is_serving {
             self.step_branch(place, transaction, input, Some(caller));
@@ -159,7 +159,7 @@ impl World {
         let durable = || node.durable.state.watermark();
         let why = match node.watermark.admit(transaction, input, now, durable) {
             Admission::Acknowledge => {
-                if caller.asks == Asks::Commit {
+                if caller.kind == CallKind::Commit {
                     self.watch
                         .sometimes(Sometimes::LateCommitOfTheForgottenAcknowledged);
                 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use unanimo_core::{BranchInput, RequestHash, TransactionId};
 
-use crate::message::{Ask, BranchInquiry, InquiryAnswer};
+use crate::message::{BranchInquiry, CoordinatorRequest, InquiryAnswer};
 use crate::node::Node;
 use crate::schedule::{MS, Time};
 use crate::world::{Timer, World};
@@ -30,7 +30,7 @@ impl World {
             }
             let questions = std::mem::take(&mut self.participants[place].questions);
             if !questions.is_empty() {
-                let call = self.call_coordinator(place, Ask::Inquire(Rc::new(questions)));
+                let call = self.call_coordinator(place, CoordinatorRequest::Inquire(Rc::new(questions)));
                 self.participants[place].inquiry = call;
             }
         }

@@ -7,7 +7,7 @@ use crate::counters::Sometimes;
 use crate::event::{Event, ResourceCall};
 use crate::message::{Message, RefusalReason, Reply};
 use crate::node::Node;
-use crate::state::{Asks, BranchCaller};
+use crate::state::{BranchCaller, CallKind};
 use crate::world::{Timer, World};
 
 impl World {
@@ -65,18 +65,20 @@ impl World {
         effect: &BranchEffect,
     ) -> Option<Reply> {
         let node = &self.participants[place];
-        Some(match (caller.asks, effect) {
-            (Asks::Join, BranchEffect::TellJoiner(answer) | BranchEffect::AnswerJoin(answer)) => {
+        Some(match (caller.kind, effect) {
+            (CallKind::Join, BranchEffect::TellJoiner(answer) | BranchEffect::AnswerJoin(answer)) => {
                 Reply::Joined(Some((node.process, answer.clone())))
             }
-            (Asks::Vote, BranchEffect::Vote(vote) | BranchEffect::Answer(vote)) => {
+            (CallKind::Vote, BranchEffect::Vote(vote) | BranchEffect::Answer(vote)) => {
                 let entry = node.branches.get(&id);
                 let promised_at = entry.and_then(|entry| entry.promised_at);
                 Reply::Voted(vote.clone(), vote_witness(vote, promised_at, node.start))
             }
-            (Asks::Commit | Asks::Abort, BranchEffect::Refuse(_)) => caller.refusal(RefusalReason::Violation),
-            (Asks::Abort, BranchEffect::Acknowledge) => Reply::Acknowledged(None),
-            (Asks::Commit, BranchEffect::Acknowledge) => {
+            (CallKind::Commit | CallKind::Abort, BranchEffect::Refuse(_)) => {
+                caller.refusal(RefusalReason::Violation)
+            }
+            (CallKind::Abort, BranchEffect::Acknowledge) => Reply::Acknowledged(None),
+            (CallKind::Commit, BranchEffect::Acknowledge) => {
                 let durable = Position(node.disks.used.journal.durable());
                 match commit_witness(node.is_registered, node.start.generation, durable) {
                     None => caller.refusal(RefusalReason::Unregistered),

@@ -8,7 +8,7 @@ mod effects;
 mod forgetting;
 mod recovery;
 
-use crate::message::{Ask, CoordinatorReply, Message};
+use crate::message::{CoordinatorReply, CoordinatorRequest, Message};
 use crate::node::{Node, Sender};
 use crate::world::{Timer, World};
 
@@ -40,7 +40,7 @@ impl World {
     }
 
     /// Calls the next coordinator. Returns the number of the call.
-    fn call_coordinator(&mut self, place: usize, ask: Ask) -> u64 {
+    fn call_coordinator(&mut self, place: usize, ask: CoordinatorRequest) -> u64 {
         let node = &mut self.participants[place];
         node.coordinator = (node.coordinator + 1) % self.coordinators.len() as u8;
         let to = Node::Coordinator(node.coordinator);

@@ -8,7 +8,7 @@ use unanimo_core::{BranchPhase, Position, Record, TransactionId};
 
 use crate::counters::Sometimes;
 use crate::event::Event;
-use crate::message::Ask;
+use crate::message::CoordinatorRequest;
 use crate::node::Node;
 use crate::schedule::MS;
 use crate::state::{BranchEntry, Participant};
@@ -88,8 +88,8 @@ impl World {
         let state = node.durable.state;
         // Two generations that start from copies of the same disk differ in their random half.
         node.process = state.generation.next(incarnation);
-        let goes_on = self.knobs.shared_journal > 0 && state.reach.position().is_none();
-        node.is_unlisted = goes_on && journal.end() > 0 && !runs_from_a_copy;
+        let can_continue = self.knobs.shared_journal > 0 && state.reach.position().is_none();
+        node.is_unlisted = can_continue && journal.end() > 0 && !runs_from_a_copy;
         node.start = Witness {
             generation: if node.is_unlisted {
                 state.generation
@@ -166,7 +166,7 @@ impl World {
                 participant: self.ids[place].clone(),
                 registration: self.registration(place),
             };
-            self.call_coordinator(place, Ask::Register(command));
+            self.call_coordinator(place, CoordinatorRequest::Register(command));
             let me = Node::Participant(place as u8);
             self.wait(me, REGISTRATION_RETRY_MS * MS, Timer::Register);
         }

@@ -6,7 +6,7 @@ use std::error::Error;
 /// M24, M28 and M34 (Raft), M27 (backoff), M30 (faults of real processes), M32 and M33 (a node's tasks and its log), and M36 (holds in
 /// databases).
 #[cfg(feature = "mutants")]
-const OF_THE_PROTOCOL: [&str; 22] = [
+const PROTOCOL_MUTANTS: [&str; 22] = [
     "M1", "M3", "M4", "M5", "M6", "M7", "M8", "M12", "M13", "M14", "M15", "M16", "M17", "M18", "M19", "M21",
     "M22", "M23", "M25", "M29", "M31", "M35",
 ];
@@ -37,7 +37,7 @@ pub(crate) fn test_mutants(only: &[String], max_runs: u64, is_json: bool) -> Res
     use serde_json::json;
     use unanimo_core::mutants::Mutant;
 
-    let chosen = OF_THE_PROTOCOL
+    let chosen = PROTOCOL_MUTANTS
         .into_iter()
         .filter(|name| only.is_empty() || only.iter().any(|one| one == name));
     let mut found = Vec::new();
@@ -72,9 +72,9 @@ pub(crate) fn test_mutants(only: &[String], max_runs: u64, is_json: bool) -> Res
 
 /// The run in which an assertion failed, and the output line with its location. A crash without both does not count as a detection.
 #[cfg(any(test, feature = "mutants"))]
-fn panic_in(said: &str) -> Option<(u64, String)> {
-    let what = said.lines().find(|line| line.contains("panicked at"))?;
-    let seed = said.lines().find_map(|line| {
+fn panic_in(stderr_text: &str) -> Option<(u64, String)> {
+    let what = stderr_text.lines().find(|line| line.contains("panicked at"))?;
+    let seed = stderr_text.lines().find_map(|line| {
         let number = line.strip_prefix("seed ")?.strip_suffix(": panicked")?;
         number.parse().ok()
     })?;
@@ -99,10 +99,10 @@ fn test_mutant(name: &str, seeds: u64) -> Result<(u64, Option<String>), Box<dyn 
         .output()?;
     let text = String::from_utf8_lossy(&output.stdout);
     let Some(report) = text.lines().last() else {
-        let said = String::from_utf8_lossy(&output.stderr);
-        let (seed, what) = panic_in(&said).ok_or_else(|| {
+        let stderr_text = String::from_utf8_lossy(&output.stderr);
+        let (seed, what) = panic_in(&stderr_text).ok_or_else(|| {
             format!(
-                "{name}: the process ended without a report, {}:\n{said}",
+                "{name}: the process ended without a report, {}:\n{stderr_text}",
                 output.status
             )
         })?;
@@ -121,9 +121,9 @@ mod tests {
     use super::panic_in;
 
     #[test]
-    fn only_a_panic_in_a_run_is_a_find() {
-        let said = "thread '<unnamed>' panicked at core/src/tally.rs:7:9:\nno\nseed 62: panicked\n";
-        let (seed, what) = panic_in(said).unwrap();
+    fn only_a_panic_in_a_run_kills_a_mutant() {
+        let stderr_text = "thread '<unnamed>' panicked at core/src/tally.rs:7:9:\nno\nseed 62: panicked\n";
+        let (seed, what) = panic_in(stderr_text).unwrap();
         assert_eq!(seed, 62);
         assert!(what.contains("tally.rs"));
         assert_eq!(panic_in(""), None);

@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_never_went_wrong_is_missing_as_what_never_happened_is() {
+    fn uncovered_faults_and_situations_are_reported_as_missing() {
         let mut report = Report {
             seeds: MIN_RUNS_FOR_COVERAGE,
             ..Report::default()

@@ -145,7 +145,7 @@ fn draw_transaction(
         RequestKind::Submit { moves, key }
     };
     add(chance, at_ms, number, submit(moves.clone()));
-    // Repeats the request, concurrently and much later.
+    // Retries the request, concurrently and much later.
     if chance.permille(150) {
         let later = at_ms + chance.below(20);
         add(chance, later, number, submit(moves.clone()));
@@ -154,7 +154,7 @@ fn draw_transaction(
         let later = at_ms + chance.below(8_000);
         add(chance, later, number, submit(moves.clone()));
     }
-    // Repeats the request from another process, which knows only the key, so the request has a new id.
+    // Retries the request from another process, which knows only the key, so the request has a new id.
     if key.is_some() && chance.permille(500) {
         let later = at_ms + *chance.pick(&[1, 30, 3_000]);
         add(chance, later, number + 10_000, submit(moves.clone()));
@@ -191,7 +191,7 @@ fn draw_transaction(
         let others = draw_moves(knobs.participants, chance);
         add(chance, later, number, submit(others));
     }
-    // Repeats the request under its id, with a key that is bound to another request.
+    // Retries the request under its id, with a key that is bound to another request.
     if keys && key.is_none() && chance.permille(80) {
         let taken = Some(Key {
             number: u64::from(number) + 20_000,
@@ -210,7 +210,7 @@ fn draw_transaction(
     }
     if chance.permille(250) {
         let later = at_ms + *chance.pick(&[5, 100, 1_000, 10_000]);
-        add(chance, later, number, RequestKind::Ask);
+        add(chance, later, number, RequestKind::Query);
     }
 }
 
@@ -309,8 +309,8 @@ fn draw_cut(
     (from, to)
 }
 
-/// Crashes a participant with loss of its unsynced records, replays all messages to it, and slows down a second participant. The first then
-/// receives repeated Prepares for lost branches while the second's votes are missing.
+/// Crashes a participant with loss of its unsynced records, replays all messages to it, and slows down a second participant. The crashed
+/// participant then receives duplicate Prepares for lost branches while the slow participant's votes are missing.
 fn draw_memory_loss(at_ms: u64, knobs: &Knobs, chance: &mut Chance, faults: &mut Vec<Fault>) {
     let forgetful = chance.below(knobs.participants);
     let slow = (forgetful + 1 + chance.below(knobs.participants - 1)) % knobs.participants;

@@ -57,7 +57,7 @@ knobs! {
     apply_lag_us = 0;
     /// Maximum duration of the voting phase.
     voting_ms = 1_000;
-    /// Interval before a coordinator repeats a call, and its maximum backoff.
+    /// Interval before a coordinator retries a call, and its maximum backoff.
     attempt_ms = 500;
     pause_max_ms = 500;
     /// Timeout of an initiator's attempt.
@@ -96,7 +96,7 @@ knobs! {
     propose_timeout_ms = 5_000;
     /// Whether several processes share a participant's journal: after a crash another one continues in the same generation.
     shared_journal = 0;
-    /// Of a thousand first calls: how many the application repeats after a restart that lost the result.
+    /// Of a thousand first calls: how many the application retries after a restart that lost the result.
     lost_results = 0;
 }
 

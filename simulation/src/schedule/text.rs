@@ -120,7 +120,7 @@ fn work_line(work: &Work) -> String {
             let members: String = members.iter().map(|who| format!(" p{}", who + 1)).collect();
             format!("{head} abort{members}")
         }
-        RequestKind::Ask => format!("{head} ask"),
+        RequestKind::Query => format!("{head} ask"),
     }
 }
 
@@ -147,7 +147,7 @@ fn read_work(words: &[&str]) -> Option<Work> {
         "abort" => RequestKind::Abort {
             members: rest.iter().map(|word| participant(word)).collect::<Option<_>>()?,
         },
-        "ask" => RequestKind::Ask,
+        "ask" => RequestKind::Query,
         _ => return None,
     };
     Some(Work {
@@ -310,7 +310,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_schedule_is_read_back_as_it_was() {
+    fn a_schedule_round_trips() {
         for seed in 0..200 {
             let drawn = super::super::draw(seed);
             assert_eq!(Schedule::from_text(&drawn.to_text()), Ok(drawn));
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn fates_are_read_back_and_nonsense_is_refused() {
+    fn fates_round_trip_and_bad_lines_are_rejected() {
         let text = "seed 1\nfate c1 p1 Prepare t3 0 lost\nfate p1 c1 Voted t3 2 held 500\n";
         let schedule = Schedule::from_text(text).unwrap();
         assert_eq!(schedule.to_text(), text);

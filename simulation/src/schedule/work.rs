@@ -48,7 +48,7 @@ pub(crate) enum RequestKind {
     /// Aborts the transaction, from any initiator; these are its assumed members.
     Abort { members: Vec<u8> },
     /// Queries the outcome of the transaction.
-    Ask,
+    Query,
 }
 
 /// One call of an initiator, retried until it is answered.
@@ -73,7 +73,7 @@ impl Work {
                 places.len()
             }
             RequestKind::Abort { members } => members.len(),
-            RequestKind::Ask => 0,
+            RequestKind::Query => 0,
         }
     }
 }

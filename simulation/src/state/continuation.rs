@@ -2,7 +2,7 @@
 
 use unanimo_core::TransactionId;
 
-use crate::message::Ask;
+use crate::message::CoordinatorRequest;
 use crate::node::Sender;
 
 /// A run of a transaction: its id, and a number, because a transaction may be run again.
@@ -13,7 +13,7 @@ pub(crate) type RunId = (TransactionId, u64);
 pub(crate) struct Caller {
     pub(crate) sender: Sender,
     pub(crate) call: u64,
-    pub(crate) ask: Ask,
+    pub(crate) ask: CoordinatorRequest,
 }
 
 /// The continuation of a proposal or a read barrier.
@@ -22,11 +22,11 @@ pub(crate) enum Continuation {
     /// A read barrier of a new leader.
     Ready { term: u64 },
     /// The read barrier of a request.
-    Asked(Caller),
+    RequestBarrier(Caller),
     /// The proposal of a request.
-    Recorded(Caller),
-    /// Like `Recorded`, for a proposal that starts a transaction, which already counts as in flight.
-    Starts(Caller),
+    Proposal(Caller),
+    /// Like `Proposal`, for a proposal that starts a transaction, which already counts as in flight.
+    StartProposal(Caller),
     /// The decision of a run, or the acknowledgements that end it.
     Run(RunId),
 }

@@ -1,4 +1,4 @@
-//! The disks of a participant: the one in use, and an old copy that may take its place.
+//! The disks of a participant: the active disk, and a stale backup that may be restored.
 
 use crate::bank::Bank;
 use crate::journal::Journal;
@@ -14,9 +14,9 @@ pub(crate) struct Disk {
 pub(crate) struct Disks {
     /// The disk in use.
     pub(crate) used: Disk,
-    /// An earlier copy of the disk.
+    /// The backup: an earlier copy of the disk.
     copied: Option<Disk>,
-    /// The newest disk, while an old copy is in its place.
+    /// The newest disk, while the participant runs from the backup.
     newest: Option<Disk>,
     /// Number of old copies used so far. The participant's address contains it, so each copy changes the address.
     pub(crate) count: u32,
@@ -29,7 +29,7 @@ impl Disks {
         disks
     }
 
-    /// Whether an old disk is in the place of the newest.
+    /// Whether the participant runs from a stale backup.
     pub(crate) const fn runs_from_a_copy(&self) -> bool {
         self.newest.is_some()
     }
@@ -46,7 +46,7 @@ impl Disks {
         self.newest.is_none() && self.copied.is_some()
     }
 
-    /// Puts the old copy in the place of the disk in use. False if there is none.
+    /// Restores the stale backup. False if there is none.
     pub(crate) fn fall_back(&mut self) -> bool {
         let Some(copy) = self.copied.take() else {
             return false;
@@ -56,7 +56,7 @@ impl Disks {
         true
     }
 
-    /// Puts the newest disk back in its place. False if it is in use.
+    /// Restores the newest disk. False if that disk is already in use.
     pub(crate) fn restore_newest(&mut self) -> bool {
         let Some(newest) = self.newest.take() else {
             return false;

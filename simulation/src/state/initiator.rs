@@ -16,7 +16,7 @@ pub(crate) enum Stage {
     /// Calls the participant at this index of the operations.
     Joining(usize),
     /// Has sent its final request.
-    Asking,
+    Requesting,
     /// Aborts the transaction, as planned or after a failure.
     Aborting,
     Done,
@@ -33,7 +33,7 @@ pub(crate) struct Initiator {
     pub(crate) since: Time,
     /// The earlier call that may have started the transaction.
     pub(crate) earlier: EarlierCall,
-    /// Whether an attempt of this call may have started it.
+    /// Whether an attempt of this call may have started the transaction.
     pub(crate) may_have_started: bool,
     pub(crate) id: Option<TransactionId>,
     pub(crate) request: Option<Rc<Request>>,

@@ -12,5 +12,5 @@ pub(crate) use continuation::{Caller, Continuation, RunId};
 pub(crate) use coordinator::{Call, Coordinator, Run};
 pub(crate) use disks::Disks;
 pub(crate) use initiator::{Initiator, Stage};
-pub(crate) use participant::{Asks, BranchCaller, BranchEntry, Participant};
+pub(crate) use participant::{BranchCaller, BranchEntry, CallKind, Participant};
 pub(crate) use replica::{Barrier, LeaderState, Role};

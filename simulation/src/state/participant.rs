@@ -27,7 +27,7 @@ pub(crate) struct Participant {
     /// Whether this process continues the generation of a crashed one, and the cluster has not confirmed its address.
     pub(crate) is_unlisted: bool,
     pub(crate) is_registered: bool,
-    pub(crate) durable: Durable,
+    pub(crate) durable: DurableState,
     pub(crate) branches: BTreeMap<TransactionId, BranchEntry>,
     /// Branches that wait for a durable record, by its position.
     pub(crate) recording: BTreeMap<u64, TransactionId>,
@@ -68,12 +68,12 @@ impl Participant {
 
 /// The state according to the journal's durable records.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Durable {
+pub(crate) struct DurableState {
     pub(crate) state: JournalState,
     pub(crate) retention: RetentionIndex,
 }
 
-impl Durable {
+impl DurableState {
     pub(crate) fn apply(&mut self, position: Position, record: &Record) {
         self.state.apply(position, record);
         match record {
@@ -103,27 +103,27 @@ pub(crate) struct BranchCaller {
     pub(crate) sender: Sender,
     pub(crate) request_hash: RequestHash,
     pub(crate) call: u64,
-    pub(crate) asks: Asks,
+    pub(crate) kind: CallKind,
 }
 
 impl BranchCaller {
     pub(crate) fn refusal(self, why: RefusalReason) -> Reply {
-        match self.asks {
-            Asks::Join => Reply::Joined(None),
-            asks => Reply::Refused {
-                prepare: asks == Asks::Vote,
+        match self.kind {
+            CallKind::Join => Reply::Joined(None),
+            kind => Reply::Refused {
+                prepare: kind == CallKind::Vote,
                 why,
             },
         }
     }
 }
 
-/// What a call waits for.
+/// The kind of a call, which determines the reply that it waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asks {
+pub(crate) enum CallKind {
     Vote,
     Commit,
     Abort,
-    /// The end of an operation.
+    /// Waits for the end of an operation.
     Join,
 }

@@ -64,7 +64,7 @@ pub(crate) struct LeaderState {
     pub(crate) first: u64,
     pub(crate) waiting: BTreeMap<u64, Continuation>,
     /// Proposals whose callers have timed out.
-    pub(crate) given_up: BTreeSet<u64>,
+    pub(crate) timed_out: BTreeSet<u64>,
     pub(crate) barriers: Vec<Barrier>,
 }
 
@@ -145,7 +145,7 @@ impl Replica {
         let Role::Leader(leading) = &self.role else {
             return 0;
         };
-        let starts = |then: &&Continuation| matches!(then, Continuation::Starts(_));
+        let starts = |then: &&Continuation| matches!(then, Continuation::StartProposal(_));
         leading.waiting.values().filter(starts).count() as u64
     }
 

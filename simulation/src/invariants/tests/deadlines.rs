@@ -5,7 +5,7 @@ use unanimo_core::{PrepareRequest, TransactionPhase};
 use super::*;
 use crate::message::RefusalReason;
 
-/// Duration of the voting phase, and the interval of repeated calls.
+/// Duration of the voting phase, and the retry interval.
 const VOTING: u64 = 1_000;
 const ATTEMPT: u64 = 500;
 
@@ -151,7 +151,7 @@ fn a_deadline_counts_after_its_full_time_if_missing_members_were_called_until_th
 }
 
 #[test]
-fn a_member_that_has_the_call_needs_an_excuse_for_its_silence() {
+fn a_member_that_received_prepare_is_silent_only_with_a_cause() {
     let (at, transaction) = (0, t(5));
     let began = Event::WorkBegan {
         at,
@@ -187,14 +187,14 @@ fn a_member_that_has_the_call_needs_an_excuse_for_its_silence() {
             }
         })
     };
-    assert_eq!(asked_and(&[]), RULE, "it has the call and does not reply");
-    assert_eq!(asked_and(&[&began]), None, "its resource manager works");
+    assert_eq!(asked_and(&[]), RULE, "p1 ignores a delivered Prepare");
+    assert_eq!(asked_and(&[&began]), None, "the resource manager is busy");
     assert_eq!(
         asked_and(&[&began, &done]),
         RULE,
-        "its resource manager has finished"
+        "the resource manager has finished"
     );
-    assert_eq!(asked_and(&[&written]), None, "its promise is not on disk");
+    assert_eq!(asked_and(&[&written]), None, "the promise is not on disk");
     assert_eq!(
         asked_and(&[&written, &Event::Synced { at, upto: 2 }]),
         None,
@@ -203,7 +203,7 @@ fn a_member_that_has_the_call_needs_an_excuse_for_its_silence() {
     assert_eq!(
         asked_and(&[&written, &Event::Synced { at, upto: 3 }]),
         RULE,
-        "its promise is on disk"
+        "the promise is on disk"
     );
     assert_eq!(asked_and(&[&crashed]), None, "the call is lost with the process");
 }
@@ -225,22 +225,22 @@ fn a_delivered_vote_counts_unless_its_generation_is_not_registered() {
         None,
         "the vote is lost or late"
     );
-    assert_eq!(answered(&yes_of(1), true, true), RULE, "it has voted");
+    assert_eq!(answered(&yes_of(1), true, true), RULE, "p1 voted");
     assert_eq!(
         answered(&yes_of(1), true, false),
         RULE,
-        "it has voted, and the leader ignored it"
+        "the leader ignored the vote"
     );
     assert_eq!(
         answered(&yes_of(2), true, false),
         None,
-        "it has to register first (R11)"
+        "unregistered generation (R11)"
     );
     assert_eq!(answered(&refusal(RefusalReason::Overloaded), true, false), None);
 }
 
 #[test]
-fn a_member_that_has_to_vote_again_is_called_again() {
+fn prepare_is_resent_for_a_superseded_vote() {
     let voted_before = |asked_again| {
         with(|run| {
             run.asks(0, true);
@@ -257,7 +257,7 @@ fn a_member_that_has_to_vote_again_is_called_again() {
 }
 
 #[test]
-fn a_prepared_branch_does_not_refuse_a_repeated_prepare() {
+fn a_prepared_branch_does_not_refuse_a_duplicate_prepare() {
     let refuses = |why| {
         let mut run = DeadlineScenario::new();
         assert_eq!(run.feed.sees_vote(&Vote::Yes, true), None);
@@ -265,7 +265,7 @@ fn a_prepared_branch_does_not_refuse_a_repeated_prepare() {
         run.feed.see(&Event::Sent { from, to, message })
     };
     assert_eq!(refuses(RefusalReason::Overloaded), RULE);
-    assert_eq!(refuses(RefusalReason::NoLeader), None, "it does not serve yet");
+    assert_eq!(refuses(RefusalReason::NoLeader), None, "p1 is still recovering");
     let mut run = DeadlineScenario::new();
     run.asks(0, true);
     run.says(0, &refusal(RefusalReason::Overloaded), true);
