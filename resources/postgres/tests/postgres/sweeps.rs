@@ -32,7 +32,7 @@ async fn wait_for(metrics: &Snapshotter, name: &str, holds: impl Fn(f64) -> bool
 }
 
 #[tokio::test]
-async fn the_age_of_promises_and_their_loss_are_exported() {
+async fn promise_age_and_lost_promises_are_exported() {
     let recorder = DebuggingRecorder::new();
     let metrics = recorder.snapshotter();
     let _installed = metrics::set_default_local_recorder(&recorder);
@@ -89,7 +89,7 @@ async fn a_prepared_transaction_without_a_record_is_exported() {
 }
 
 #[tokio::test]
-async fn marks_of_earlier_starts_are_deleted_unless_a_commit_may_be_repeated() {
+async fn marks_of_earlier_starts_are_deleted_unless_a_commit_may_be_retried() {
     let world = World::new("old_marks").await;
     let earlier = world.start().await;
     let finished = yes(&earlier, 1, take_seat(1)).await;
@@ -114,7 +114,7 @@ async fn marks_of_earlier_starts_are_deleted_unless_a_commit_may_be_repeated() {
 }
 
 #[tokio::test]
-async fn marks_are_deleted_unless_a_confirmation_may_be_repeated() {
+async fn marks_are_deleted_unless_a_confirmation_may_be_retried() {
     let world = World::with_stock("reserved_marks").await;
     let earlier = world.reserving().await;
     let mut redos = Vec::new();

@@ -6,7 +6,7 @@ use crate::driver::{ACCEPTS_OTHER_NAMES, Driver, Postgres};
 use crate::support::{SERVER, World};
 
 #[tokio::test]
-async fn a_server_is_trusted_for_its_certificate() {
+async fn server_certificates_are_verified() {
     let world = World::new("tls").await;
     SERVER.lock().unwrap().make_certificates().unwrap();
     let folder = SERVER.lock().unwrap().folder().to_owned();

@@ -95,7 +95,7 @@ async fn locks_are_traced_to_their_holders_and_a_lost_promise_is_settled() {
 }
 
 #[tokio::test]
-async fn operators_learn_for_whom_a_reservation_waits() {
+async fn a_blocked_reservation_reports_its_lock_holder() {
     let world = World::with_stock("reserves_late").await;
     let manager = world.reserving().await;
     let lock = "begin; update stock set free = 19 where item = 'lamp'";
