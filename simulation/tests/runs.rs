@@ -60,7 +60,7 @@ fn a_seed_gives_the_same_transcript_in_every_process() {
 }
 
 #[test]
-fn how_many_run_at_a_time_changes_nothing() {
+fn parallelism_does_not_change_results() {
     let report = |jobs| {
         let report = simulate(1..21, jobs, true, false);
         (report.hashes, report.events, report.transactions)
@@ -91,7 +91,7 @@ fn a_report_is_one_line_of_json() {
 }
 
 #[test]
-fn what_a_script_found_once_does_not_come_back() {
+fn regression_scripts_pass() {
     assert!(scripts().len() >= 3);
     for path in scripts() {
         let text = std::fs::read_to_string(&path).unwrap();
@@ -103,7 +103,7 @@ fn what_a_script_found_once_does_not_come_back() {
 
 /// An artificial failure: with a limit of zero transactions awaiting acknowledgements, the cluster never redelivers a lost decision.
 #[test]
-fn a_failure_is_shrunk_to_a_script_that_shows_it() {
+fn a_failure_is_shrunk_to_a_reproducing_script() {
     let folder = std::env::temp_dir().join(format!("unanimo-shrink-{}", std::process::id()));
     std::fs::create_dir_all(&folder).unwrap();
     let (large, small) = (folder.join("large.txt"), folder.join("small.txt"));
@@ -118,7 +118,7 @@ fn a_failure_is_shrunk_to_a_script_that_shows_it() {
     let output = program(&["--script", large, "--shrink", "--save", small]);
     assert!(!output.status.success());
     let saved = std::fs::read_to_string(small).unwrap();
-    assert_eq!(saved, stdout(&output), "what is printed is what is saved");
+    assert_eq!(saved, stdout(&output), "the saved script equals the output");
     let count = |word: &str| saved.lines().filter(|line| line.starts_with(word)).count();
     assert_eq!(count("work"), 1, "{saved}");
     assert!(count("fault") + count("fate") <= 1, "{saved}");
@@ -130,7 +130,7 @@ fn a_failure_is_shrunk_to_a_script_that_shows_it() {
 
 /// All old transactions finish here, because none ever starts.
 #[test]
-fn a_cluster_that_refuses_all_that_is_new_is_found() {
+fn refusing_all_new_work_violates_progress() {
     for knob in ["in_flight", "branches_in_flight"] {
         let (broken, transcript) = replay(&format!("seed 1\nknob {knob} 0\n")).unwrap();
         let broken = broken.unwrap();
@@ -144,7 +144,7 @@ fn a_cluster_that_refuses_all_that_is_new_is_found() {
 
 /// The participant refuses new transactions until an operator corrects its clock.
 #[test]
-fn a_participant_whose_clock_is_days_behind_keeps_nothing_from_coming_to_rest() {
+fn a_participant_clock_days_behind_does_not_block_progress() {
     let script = "seed 1\nknob clocks_put_right 0\nfault 2000 jump p2 by=-864000000\n";
     let (broken, transcript) = replay(script).unwrap();
     assert_eq!(broken, None, "{transcript}");
@@ -152,7 +152,7 @@ fn a_participant_whose_clock_is_days_behind_keeps_nothing_from_coming_to_rest() 
 
 /// The first call commits. The second one finds coordinators without a leader until its timeout.
 #[test]
-fn a_repeated_call_without_an_answer_does_not_know_the_outcome() {
+fn an_unanswered_retry_has_an_unknown_outcome() {
     let cut = |ends: &str| format!("fault 2500 cut {ends} for=5000\n");
     let cuts = ["c1 c2", "c2 c1", "c1 c3", "c3 c1", "c2 c3", "c3 c2"].map(cut);
     let call = |at_ms: u64| format!("work {at_ms} t1 c1 500 submit p1=-1 p2=+1\n");
@@ -165,7 +165,7 @@ fn a_repeated_call_without_an_answer_does_not_know_the_outcome() {
 }
 
 #[test]
-fn an_application_that_loses_its_result_gets_the_same_one_again() {
+fn a_retry_after_a_lost_result_gets_the_same_outcome() {
     for (call, concluded) in [
         ("submit", "Committed"),
         ("submit-with-key 1", "Committed"),
@@ -183,7 +183,7 @@ fn an_application_that_loses_its_result_gets_the_same_one_again() {
 }
 
 #[test]
-fn a_run_is_saved_as_it_is_printed_also_if_it_breaks_no_rule() {
+fn a_passing_run_is_saved_as_printed() {
     let path = std::env::temp_dir().join(format!("unanimo-saved-{}.txt", std::process::id()));
     let output = program(&["--seed", "7", "--save", path.to_str().unwrap()]);
     assert!(output.status.success());
@@ -196,7 +196,7 @@ fn a_run_is_saved_as_it_is_printed_also_if_it_breaks_no_rule() {
 }
 
 #[test]
-fn what_is_meant_for_one_run_is_refused_for_many() {
+fn single_run_options_are_refused_for_many_seeds() {
     for arguments in [["--seeds=2", "--shrink"], ["--seeds=2", "--save=/nowhere"]] {
         let output = program(&arguments);
         assert!(!output.status.success());
@@ -210,7 +210,7 @@ fn what_is_meant_for_one_run_is_refused_for_many() {
 }
 
 #[test]
-fn a_script_that_is_none_is_refused() {
+fn an_invalid_or_missing_script_is_refused() {
     assert!(replay("sing a song").unwrap_err().to_string().contains("sing"));
     let output = program(&["--script", "/nowhere"]);
     assert!(!output.status.success());

@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_counts_when_it_happens_and_not_when_it_is_tried() {
+    fn only_faults_that_take_effect_are_counted() {
         // `p1` and `c1` are down, there is no copy of a disk, and `p2` is idle.
         let tried = "seed 1
 fault 2000 crash p1 after=0 down=2500 keep=0

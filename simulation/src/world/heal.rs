@@ -34,7 +34,8 @@ impl World {
     pub(super) fn begin_healing(&mut self) {
         self.healing.due = self.now + BOUND;
         self.healing.old = self.initiators.len();
-        self.queue.put(self.now + POLL_INTERVAL, ScheduledEvent::Look);
+        self.queue
+            .put(self.now + POLL_INTERVAL, ScheduledEvent::PollHealing);
     }
 
     pub(super) fn poll_healing(&mut self) {
@@ -45,7 +46,9 @@ impl World {
             return;
         };
         if self.now <= self.healing.due {
-            return self.queue.put(self.now + POLL_INTERVAL, ScheduledEvent::Look);
+            return self
+                .queue
+                .put(self.now + POLL_INTERVAL, ScheduledEvent::PollHealing);
         }
         // Everything still active belongs to the new transactions.
         let is_for_something_new =
@@ -174,7 +177,7 @@ impl World {
             .table
             .registration(&self.ids[place]);
         if known.is_none_or(|known| known.addresses != self.registration(place).addresses) {
-            return Some("is called at an earlier address".to_owned());
+            return Some("is registered at a stale address".to_owned());
         }
         if participant.disks.runs_from_a_copy() {
             return Some("runs from an old copy".to_owned());
@@ -249,7 +252,7 @@ mod tests {
     use crate::watch::Transcript;
 
     #[test]
-    fn at_rest_every_replica_is_at_the_end_of_the_log_and_compared() {
+    fn replicas_catch_up_and_are_compared_at_the_end_of_a_run() {
         for seed in 1..20 {
             let mut world = World::new(Rc::new(draw(seed)), Transcript::Nothing);
             world.run();

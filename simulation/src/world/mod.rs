@@ -194,7 +194,7 @@ impl World {
             ScheduledEvent::Start { node, incarnation } => self.start_again(node, incarnation),
             ScheduledEvent::FaultEnded { repair } => self.end_fault(repair),
             ScheduledEvent::FaultsStop => self.stop_faults(),
-            ScheduledEvent::Look => self.poll_healing(),
+            ScheduledEvent::PollHealing => self.poll_healing(),
         }
     }
 
@@ -206,7 +206,7 @@ impl World {
         }
     }
 
-    /// How often a node has started, and whether it runs. Unlike the generation, this rises at each start even if processes
+    /// How often a node has started, and whether it is up. Unlike the generation, this rises at each start even if processes
     /// share a journal.
     pub(crate) fn incarnation(&self, node: Node) -> (u32, bool) {
         let host = self.hosts.get(&node);

@@ -32,7 +32,7 @@ pub(crate) enum ScheduledEvent {
     },
     FaultsStop,
     /// Checks whether everything has finished.
-    Look,
+    PollHealing,
 }
 
 /// The fault that ends.
