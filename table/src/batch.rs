@@ -8,7 +8,7 @@ use crate::error::Part;
 use crate::key::Key;
 use crate::limits::{MAX_BATCH_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES};
 
-/// Keys and their new values; `None` removes the key. Sorted, so that runs of a simulation can be repeated. A hash
+/// Keys and their new values; `None` removes the key. Sorted, so that simulation runs are deterministic. A hash
 /// map would also be slower: it moves its entries as it grows.
 pub(crate) type Changes = BTreeMap<Key, Option<Vec<u8>>>;
 

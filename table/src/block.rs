@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_that_is_too_large_leaves_two_halves() {
+    fn an_oversized_block_is_split_in_half() {
         let value = [7; 100];
         let changes: Vec<_> = (0..39).map(|key| (key * 2, Some(value.as_slice()))).collect();
         let blocks = changed(Some(&block(&changes)), &[(7, Some(value.as_slice()))]);

@@ -21,10 +21,7 @@ impl Digest {
 
     /// Removes an entry that the table has.
     pub(crate) fn subtract(&mut self, key: &[u8], value: &[u8]) {
-        assert!(
-            self.entries > 0,
-            "an entry can only be taken out after it was added"
-        );
+        assert!(self.entries > 0, "cannot subtract an entry from an empty digest");
         self.entries -= 1;
         self.sum = self.sum.wrapping_sub(fingerprint(key, value));
     }
@@ -111,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_digest_is_decoded_as_it_was_encoded() {
+    fn a_digest_round_trips() {
         let digest = Digest {
             batches: 1,
             entries: 2,

@@ -88,7 +88,7 @@ impl State {
     /// Makes the first `count` of the unsynced batches durable, and drops the others.
     fn keep(&mut self, count: usize) {
         for batch in std::mem::take(&mut self.unsynced).into_iter().take(count) {
-            carry_out(&mut self.durable, batch);
+            apply_batch(&mut self.durable, batch);
         }
     }
 }
@@ -111,7 +111,7 @@ impl Table for MemoryTable {
         if std::mem::take(&mut state.fail_next_apply) {
             return Err(state.failure.fail("apply a batch", "simulated error"));
         }
-        carry_out(&mut state.visible, batch.clone());
+        apply_batch(&mut state.visible, batch.clone());
         state.unsynced.push(batch);
         Ok(())
     }
@@ -143,7 +143,7 @@ impl Table for MemoryTable {
     }
 }
 
-fn carry_out(entries: &mut BTreeMap<Vec<u8>, Vec<u8>>, batch: Batch) {
+fn apply_batch(entries: &mut BTreeMap<Vec<u8>, Vec<u8>>, batch: Batch) {
     for (key, value) in batch.into_changes() {
         match value {
             Some(value) => entries.insert(key.to_vec(), value),

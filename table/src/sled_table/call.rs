@@ -29,11 +29,8 @@ mod tests {
 
     #[test]
     fn a_panic_inside_sled_becomes_an_error() {
-        let fault = catch::<()>(|| panic!("a page that is not there, on purpose")).unwrap_err();
-        assert_eq!(
-            fault.to_string(),
-            "sled panicked: a page that is not there, on purpose"
-        );
+        let fault = catch::<()>(|| panic!("simulated missing page")).unwrap_err();
+        assert_eq!(fault.to_string(), "sled panicked: simulated missing page");
         let number = 3;
         let fault = catch::<()>(|| panic!("page {number}")).unwrap_err();
         assert_eq!(fault.to_string(), "sled panicked: page 3");

@@ -46,7 +46,7 @@ struct Tree {
 #[derive(Debug)]
 pub(crate) enum Contents {
     /// The directory does not exist or is empty.
-    Nothing,
+    Empty,
     /// A table whose creation was completed.
     Table(Marker),
     /// Files of a table without a readable marker: a crash interrupted the creation, or the marker is lost.
@@ -101,7 +101,7 @@ impl Directory {
     pub(crate) fn contents(&self, name: &str) -> Result<Contents, TableError> {
         let names = match names(&self.path) {
             Ok(names) => names,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Contents::Nothing),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Contents::Empty),
             Err(error) => return Err(TableError::open("list", &self.path, error)),
         };
         let marker = match fs::read(self.path.join(MARKER_FILE)) {
@@ -113,7 +113,7 @@ impl Directory {
             ParsedMarker::Marker(marker) if marker.name == name => return Ok(Contents::Table(marker)),
             ParsedMarker::Marker(marker) => Marker::describe(&marker.name),
             ParsedMarker::OtherFormat(format) => format!("table of another version ({format})"),
-            ParsedMarker::Unreadable if names.is_empty() => return Ok(Contents::Nothing),
+            ParsedMarker::Unreadable if names.is_empty() => return Ok(Contents::Empty),
             ParsedMarker::Unreadable => {
                 // A mistyped path must not set a home directory aside.
                 if let Some(entry) = names.into_iter().find(|name| !belongs_to_a_table(name)) {

@@ -22,7 +22,6 @@ impl SledHandle {
         })
     }
 
-    /// The name of the table.
     pub(crate) fn table(&self) -> &'static str {
         self.table
     }

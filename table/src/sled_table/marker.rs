@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_marker_is_read_as_it_was_written() {
+    fn a_marker_round_trips() {
         for replaces in [None, Some("accounts.damaged-3".to_owned())] {
             let marker = Marker {
                 name: "accounts".to_owned(),
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_of_a_marker_is_not_a_marker() {
+    fn a_truncated_marker_is_rejected() {
         let text = Marker {
             name: "accounts".to_owned(),
             replaces: Some("x".to_owned()),

@@ -84,7 +84,7 @@ impl SledTable {
         watchdog::start().map_err(|error| TableError::open("start a thread for", directory.path(), error))?;
         let replaces = match directory.contents(options.name)? {
             // A crash may have interrupted the opening after it set the former table aside.
-            Contents::Nothing => directory.last_set_aside()?,
+            Contents::Empty => directory.last_set_aside()?,
             Contents::Unfinished => {
                 directory.await_release()?;
                 Some(directory.set_aside("its creation was not completed")?)
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_ends_in_a_sync_of_our_own_and_its_failure_is_final() {
+    fn a_checkpoint_fsyncs_and_a_failed_fsync_is_final() {
         let parent = tempfile::tempdir().unwrap();
         let directory = parent.path().join("table");
         let mut table = open(&directory).table;
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_under_a_running_table_stops_it_and_the_next_opening_finds_it() {
+    fn corruption_stops_an_open_table_and_is_detected_on_reopen() {
         let parent = tempfile::tempdir().unwrap();
         let directory = parent.path().join("table");
         let table = open(&directory).table;

@@ -150,8 +150,8 @@ impl fmt::Display for OverdueCall {
         let error = error.as_deref().unwrap_or("no error is known");
         write!(
             formatter,
-            "the {table} table hangs: sled has not returned from \"{operation}\" for {seconds} s ({error}); ending the \
-             process, see to its disk and start it again"
+            "the {table} table hangs: sled has not returned from \"{operation}\" for {seconds} s ({error}); exiting: \
+             check the disk, then restart"
         )
     }
 }
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn the_process_ends_and_says_why() {
+    fn the_process_exits_with_the_reason() {
         if env::var_os(CHILD).is_some() {
             end_process(&OverdueCall {
                 table: "test",
@@ -243,7 +243,7 @@ mod tests {
         let output = Command::new(env::current_exe().unwrap())
             .args([
                 "--exact",
-                "sled_table::watchdog::tests::the_process_ends_and_says_why",
+                "sled_table::watchdog::tests::the_process_exits_with_the_reason",
                 "--nocapture",
             ])
             .env(CHILD, "1")
@@ -251,13 +251,7 @@ mod tests {
             .unwrap();
         assert_eq!(output.status.code(), Some(1));
         let said = String::from_utf8(output.stderr).unwrap();
-        let parts = [
-            "the test table",
-            "flush",
-            "300 s",
-            "the disk is gone",
-            "start it again",
-        ];
+        let parts = ["the test table", "flush", "300 s", "the disk is gone", "restart"];
         assert!(parts.iter().all(|part| said.contains(part)), "{said}");
     }
 }

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_answers_for_every_key_behind_the_last_one() {
+    fn a_cached_gap_covers_all_keys_after_the_last_one() {
         let mut cache = ReadCache::default();
         drop(cache.insert(b"d5", entry("h")));
         drop(cache.insert(b"k5", None));

@@ -165,7 +165,7 @@ impl WriteBack {
             return self.keep_failure(Err(TableError::Failed {
                 table: "written-back",
                 operation: "write back",
-                reason: "it panicked".into(),
+                reason: "the write-back panicked".into(),
             }));
         }
         self.failure.get().cloned().map_or(Ok(()), Err)

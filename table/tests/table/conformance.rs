@@ -62,7 +62,7 @@ fn conformance(fresh: &dyn Fn() -> Arc<dyn Table>) {
     applied_changes_are_visible(&*fresh());
     the_last_change_of_a_key_wins(&*fresh());
     scans_are_ordered_and_bounded(&*fresh());
-    pages_join_up(&*fresh());
+    pagination_returns_every_entry(&*fresh());
     oversized_batches_are_refused_without_a_change(&*fresh());
     keys_and_values_at_their_limits_are_stored(&*fresh());
     the_empty_key_is_refused(&*fresh());
@@ -151,7 +151,7 @@ fn scans_are_ordered_and_bounded(table: &dyn Table) {
     assert_eq!(table.scan(b"d", None, 10).unwrap(), []);
 }
 
-fn pages_join_up(table: &dyn Table) {
+fn pagination_returns_every_entry(table: &dyn Table) {
     for number in 0..500_u16 {
         // Multiplying by an odd number visits every key, out of order.
         let key = number.wrapping_mul(25_173).to_be_bytes();

@@ -36,7 +36,7 @@ fn a_cache_that_is_too_small_for_sled_is_not_damage() {
 }
 
 #[test]
-fn an_empty_directory_is_used_where_it_is() {
+fn an_empty_directory_is_used_in_place() {
     let parent = tempfile::tempdir().unwrap();
     let directory = parent.path().join("table");
     fs::create_dir(&directory).unwrap();
@@ -78,7 +78,7 @@ fn a_table_that_is_in_use_is_refused_and_left_alone() {
 }
 
 #[test]
-fn of_many_concurrent_creations_one_succeeds() {
+fn exactly_one_concurrent_creation_succeeds() {
     const CALLERS: usize = 8;
     let parent = tempfile::tempdir().unwrap();
     for round in 0..5 {
@@ -147,7 +147,7 @@ fn another_table_is_refused_by_name() {
 }
 
 #[test]
-fn a_directory_of_something_else_is_left_alone() {
+fn a_directory_with_foreign_files_is_refused() {
     let parent = tempfile::tempdir().unwrap();
     let directory = parent.path().join("table");
     fs::create_dir(&directory).unwrap();
@@ -192,7 +192,7 @@ fn an_unfinished_creation_starts_over() {
 }
 
 #[test]
-fn a_half_written_snapshot_is_not_a_reason_to_start_over() {
+fn a_half_written_snapshot_is_removed_without_data_loss() {
     let parent = tempfile::tempdir().unwrap();
     let directory = small_table(parent.path());
     fs::write(directory.join("snap.7FFFFFFFFFFFFFFF.generating"), "half").unwrap();
@@ -206,7 +206,7 @@ fn a_half_written_snapshot_is_not_a_reason_to_start_over() {
 }
 
 #[test]
-fn a_table_that_cannot_be_read_is_not_set_aside_for_that() {
+fn an_io_error_on_open_does_not_set_the_table_aside() {
     // The database file cannot be opened, but its contents are not damaged.
     let parent = tempfile::tempdir().unwrap();
     let directory = small_table(parent.path());

@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::fixture::{CHILD, options};
 use unanimo_table::{Batch, SledTable, Table, TableError};
 
-/// After this time without an error the table counts as hanging. An error takes some seconds.
+/// Timeout after which the table counts as hanging. The injected error surfaces within seconds.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// sled does not report some of these errors to any caller, so `flush` would hang without the watchdog.

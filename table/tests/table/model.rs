@@ -154,7 +154,7 @@ proptest! {
                     let kept = states.len() - 1 - lost;
                     model = states[kept].clone();
                     prop_assert_eq!(&contents(&table), &model);
-                    prop_assert_eq!(table.crash(seed.wrapping_add(1)), 0, "what a crash has kept is durable");
+                    prop_assert_eq!(table.crash(seed.wrapping_add(1)), 0, "batches that survive a crash are durable");
                     states = vec![model.clone()];
                 }
                 step => {
@@ -176,7 +176,7 @@ proptest! {
 
     /// The background writer may run between any two steps.
     #[test]
-    fn a_write_back_table_is_a_map_and_a_crash_leaves_it_between_two_batches(
+    fn a_write_back_table_is_a_map_with_crash_atomic_batches(
         steps in prop::collection::vec((step(), any::<bool>()), 1..80),
     ) {
         let base = MemoryTable::new();
@@ -242,7 +242,7 @@ fn a_crashed_memory_table_keeps_none_some_or_all_later_batches() {
 }
 
 #[test]
-fn the_same_seed_loses_the_same() {
+fn a_crash_is_deterministic_per_seed() {
     let run = |seed| {
         let table = MemoryTable::new();
         for number in 1..=200_u8 {
@@ -285,7 +285,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 500, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_packed_table_is_a_map_and_a_crash_leaves_it_between_two_batches(
+    fn a_packed_table_is_a_map_with_crash_atomic_batches(
         steps in prop::collection::vec(step(), 1..80),
     ) {
         let base = MemoryTable::new();

@@ -65,7 +65,7 @@ const LOADS: [Load; 4] = [
         in_order: false,
     },
     Load {
-        name: "one change after the other",
+        name: "one change per batch",
         keys: 3000,
         value_bytes: 2000,
         in_batch: 1,

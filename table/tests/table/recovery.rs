@@ -146,7 +146,7 @@ fn a_damaged_table_is_reported_until_it_is_rebuilt() {
     assert_eq!(
         opened.set_aside,
         aside(1),
-        "a crash in the middle of the rebuild must not hide it"
+        "a crash during the rebuild must not hide the damage"
     );
     assert_eq!(contents(&opened.table).len(), 1);
     opened.table.rebuilt().unwrap();
@@ -155,7 +155,7 @@ fn a_damaged_table_is_reported_until_it_is_rebuilt() {
     assert_eq!((&opened.set_aside, contents(&opened.table).len()), (&None, 1));
     drop(opened);
     damage();
-    assert_eq!(open(&directory).set_aside, aside(2), "the first is still there");
+    assert_eq!(open(&directory).set_aside, aside(2), "damaged-1 still exists");
 }
 
 /// Opens the sled database of a closed table. Threads of the last owner may hold its lock for a moment, and so may
@@ -179,13 +179,13 @@ fn open_database(directory: &Path) -> sled::Db {
 fn a_change_that_bypasses_the_digest_is_damage() {
     // Simulates a lost page write: sled finds an older version of the page, and all of its checksums are valid.
     type InjectedDamage = fn(&sled::Db);
-    let wounds: [InjectedDamage; 4] = [
+    let corruptions: [InjectedDamage; 4] = [
         |database| drop(database.remove("b").unwrap()),
         |database| drop(database.insert("b", "1").unwrap()),
         |database| drop(database.insert("c", "2").unwrap()),
         |database| drop(database.remove("").unwrap()),
     ];
-    for wound in wounds {
+    for corrupt in corruptions {
         let parent = tempfile::tempdir().unwrap();
         let directory = small_table(parent.path());
         let table = open(&directory).table;
@@ -193,7 +193,7 @@ fn a_change_that_bypasses_the_digest_is_damage() {
         drop(table);
         assert_eq!(open(&directory).set_aside, None);
         let database = open_database(&directory);
-        wound(&database);
+        corrupt(&database);
         drop(database);
         assert!(open(&directory).set_aside.is_some());
     }
@@ -261,7 +261,7 @@ fn worn_table(directory: &Path) -> Model {
 
 /// Damages copies of a closed table, and checks that each is either set aside or has exactly its former contents. Returns the numbers of
 /// both outcomes.
-fn damage(file: &str, cases: usize, wound: impl Fn(&File, u64, usize)) -> (usize, usize) {
+fn damage(file: &str, cases: usize, corrupt: impl Fn(&File, u64, usize)) -> (usize, usize) {
     let parent = tempfile::tempdir().unwrap();
     // sled writes a snapshot at each opening. It reads the data before the snapshot only on demand. The data after it is the end of the
     // log, where sled silently drops what it cannot read. So the test damages a table with a snapshot, and one without.
@@ -292,7 +292,7 @@ fn damage(file: &str, cases: usize, wound: impl Fn(&File, u64, usize)) -> (usize
             .open(directory.join(&name))
             .unwrap();
         let length = victim.metadata().unwrap().len();
-        wound(&victim, length, case);
+        corrupt(&victim, length, case);
         let opened = open(&directory);
         if let Some(path) = &opened.set_aside {
             aside += 1;
@@ -319,7 +319,7 @@ fn place(length: u64, case: usize, cases: usize) -> u64 {
 }
 
 #[test]
-fn overwritten_bytes_in_the_database_are_noticed() {
+fn overwritten_bytes_in_the_database_are_detected() {
     let (aside, intact) = damage("db", 24, |file, length, case| {
         file.write_all_at(&[0xA5; 8], place(length, case, 24)).unwrap();
     });
@@ -327,7 +327,7 @@ fn overwritten_bytes_in_the_database_are_noticed() {
 }
 
 #[test]
-fn lost_blocks_in_the_database_are_noticed() {
+fn lost_blocks_in_the_database_are_detected() {
     let (aside, intact) = damage("db", 16, |file, length, case| {
         let offset = place(length, case, 16) / 4096 * 4096;
         file.write_all_at(
@@ -340,7 +340,7 @@ fn lost_blocks_in_the_database_are_noticed() {
 }
 
 #[test]
-fn a_truncated_database_is_noticed() {
+fn a_truncated_database_is_detected() {
     let (aside, intact) = damage("db", 16, |file, length, case| {
         file.set_len(place(length, case, 16) + case as u64 % 3).unwrap();
     });
@@ -348,7 +348,7 @@ fn a_truncated_database_is_noticed() {
 }
 
 #[test]
-fn damage_in_the_small_files_is_noticed() {
+fn damage_in_metadata_files_is_detected() {
     for name in ["conf", "snap.", "table.floor"] {
         let (aside, intact) = damage(name, 6, |file, length, case| {
             if case % 2 == 0 {

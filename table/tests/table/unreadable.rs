@@ -13,7 +13,7 @@ const ENTRIES: usize = 1000;
 
 /// sled treats a read error as the end of its log, and overwrites what follows.
 #[test]
-fn a_read_error_at_an_opening_refuses_and_changes_nothing() {
+fn open_reports_a_read_error_and_changes_nothing() {
     if let Some(directory) = env::var_os(CHILD) {
         match open_with(directory.as_ref(), &options()) {
             Ok(opened) => println!("\nopened, {:?} set aside", opened.set_aside),
@@ -49,7 +49,7 @@ fn open_with_read_error(directory: &Path, number: u32) -> String {
         .arg(env::current_exe().unwrap())
         .args([
             "--exact",
-            "unreadable::a_read_error_at_an_opening_refuses_and_changes_nothing",
+            "unreadable::open_reports_a_read_error_and_changes_nothing",
         ])
         .arg("--nocapture")
         .env(CHILD, directory)

@@ -253,7 +253,7 @@ fn memory_is_bounded_and_further_batches_wait() {
 #[test]
 fn a_failure_of_the_base_table_is_final() {
     type TriggerError = fn(&WriteBackTable, &MemoryTable, &mut dyn FnMut() -> WriteBackStep);
-    let ways: [TriggerError; 4] = [
+    let triggers: [TriggerError; 4] = [
         // Fails in the background writer, where no caller gets the error.
         |_, base, step| {
             base.fail_next_apply();
@@ -273,11 +273,11 @@ fn a_failure_of_the_base_table_is_final() {
             assert!(table.get(b"not in memory").is_err());
         },
     ];
-    for meet in ways {
+    for trigger in triggers {
         let base = MemoryTable::new();
         let (table, mut writer) = WriteBackTable::new(Arc::new(base.clone()));
         table.apply(put("a", "1")).unwrap();
-        meet(&table, &base, &mut || writer.step());
+        trigger(&table, &base, &mut || writer.step());
         let first = table.get(b"a").unwrap_err();
         assert!(matches!(first, TableError::Failed { .. }), "{first}");
         let later = [
