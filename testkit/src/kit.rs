@@ -38,7 +38,7 @@ pub fn test<S: Service>(fresh: impl Fn() -> S) -> Matrix {
 }
 
 fn expected<S: Service>(fresh: &impl Fn() -> S) -> Result<ExpectedEffects, String> {
-    let mut run = Run::new(fresh(), Schedule::Calm, 0);
+    let mut run = Run::new(fresh(), Schedule::Baseline, 0);
     let before = run.effects()?;
     let operation = run.operations.operation.clone();
     run.yes(1, &operation, "with fresh data")?;
@@ -60,7 +60,7 @@ struct BaselineRun {
 impl BaselineRun {
     fn new<S: Service>(fresh: &impl Fn() -> S, rule: Rule, expected: &ExpectedEffects) -> Self {
         let trial = || {
-            let mut run = Run::new(fresh(), Schedule::Calm, 0);
+            let mut run = Run::new(fresh(), Schedule::Baseline, 0);
             let cell = test_rule(&mut run, rule, expected);
             let writes = run.writes();
             Self { cell, writes }
@@ -93,7 +93,7 @@ fn evaluate_cell<S: Service>(
         Cell::Failed(_) | Cell::NotReached => Cell::NotReached,
     };
     match schedule {
-        Schedule::Calm => undisturbed.cell.clone(),
+        Schedule::Baseline => undisturbed.cell.clone(),
         Schedule::JournalWrites => {
             let cuts: [PowerCut<S>; 1] = [Run::power_off_at_journal_write];
             cut_at_each(undisturbed.writes.0, &cuts)
@@ -105,7 +105,7 @@ fn evaluate_cell<S: Service>(
             ];
             cut_at_each(undisturbed.writes.1, &cuts)
         }
-        Schedule::Twice | Schedule::Late | Schedule::AfterAnswers | Schedule::At(_) => {
+        Schedule::Duplicates | Schedule::LateDuplicates | Schedule::AfterAnswers | Schedule::At(_) => {
             test_rule(&mut Run::new(fresh(), schedule, 0), rule, expected)
         }
     }

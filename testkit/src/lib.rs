@@ -1,7 +1,7 @@
 //! A test kit for services in Unanimo transactions: checks an implementation of [`ResourceManager`].
 //!
 //! The author of a service implements [`Service`]: how to reopen the data after a crash, how to describe its effects, and a few
-//! operations. [`test()`] runs the real participant library around it, repeats, delays and reorders messages, and cuts the
+//! operations. [`test()`] runs the real participant library around it, duplicates, delays and reorders messages, and cuts the
 //! power before and after the calls `prepare`, `vote`, `commit`, `abort`, `restore` and `prepared`, and at every write. It also
 //! commits while many operations run, which finds pools that deadlock. The result is a [`Matrix`] of rules and schedules. The
 //! readme has the rules, and the results of a faulty implementation.

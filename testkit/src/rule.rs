@@ -13,16 +13,16 @@ pub(crate) struct ExpectedEffects {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
-    HoldsComeBack,
+    HoldsRestored,
     YesCanBeCommitted,
     AbortLeavesNothing,
     AbortWhilePreparing,
     AbortWhileVoting,
     LatePrepareRefused,
     CommitOnce,
-    CommitStays,
+    CommitDurable,
     Isolation,
-    SideBySide,
+    CommitUnderContention,
     AbortOfUnknown,
     NoLeavesNothing,
     ReadLeavesNothing,
@@ -30,16 +30,16 @@ pub(crate) enum Rule {
 
 impl Rule {
     pub(crate) const ALL: [Self; 13] = [
-        Self::HoldsComeBack,
+        Self::HoldsRestored,
         Self::YesCanBeCommitted,
         Self::AbortLeavesNothing,
         Self::AbortWhilePreparing,
         Self::AbortWhileVoting,
         Self::LatePrepareRefused,
         Self::CommitOnce,
-        Self::CommitStays,
+        Self::CommitDurable,
         Self::Isolation,
-        Self::SideBySide,
+        Self::CommitUnderContention,
         Self::AbortOfUnknown,
         Self::NoLeavesNothing,
         Self::ReadLeavesNothing,
@@ -47,16 +47,16 @@ impl Rule {
 
     pub(crate) const fn name(self) -> &'static str {
         match self {
-            Self::HoldsComeBack => "R3 holds of a Yes stay",
+            Self::HoldsRestored => "R3 holds of a Yes stay",
             Self::YesCanBeCommitted => "R3 a Yes can be committed",
             Self::AbortLeavesNothing => "R3 an abort leaves nothing",
             Self::AbortWhilePreparing => "R3 an abort during prepare leaves nothing",
             Self::AbortWhileVoting => "R3 an abort during vote leaves nothing",
             Self::LatePrepareRefused => "R4 a late Prepare is refused",
             Self::CommitOnce => "R9 a commit happens once",
-            Self::CommitStays => "R9 a commit that was acknowledged stays",
+            Self::CommitDurable => "R9 a commit that was acknowledged stays",
             Self::Isolation => "isolation of what is prepared",
-            Self::SideBySide => "commits do not wait for operations",
+            Self::CommitUnderContention => "commits do not wait for operations",
             Self::AbortOfUnknown => "an abort of the unknown changes nothing",
             Self::NoLeavesNothing => "a No leaves nothing",
             Self::ReadLeavesNothing => "a ReadOnly leaves nothing",
@@ -67,7 +67,7 @@ impl Rule {
     pub(crate) const fn is_about(self, schedule: Schedule) -> bool {
         match self {
             Self::Isolation | Self::AbortOfUnknown => schedule.has_no_crash(),
-            Self::SideBySide => matches!(schedule, Schedule::Calm),
+            Self::CommitUnderContention => matches!(schedule, Schedule::Baseline),
             _ => true,
         }
     }
@@ -76,7 +76,7 @@ impl Rule {
     /// times.
     pub(crate) const fn trials(self) -> u32 {
         match self {
-            Self::SideBySide => 5,
+            Self::CommitUnderContention => 5,
             _ => 1,
         }
     }
@@ -93,16 +93,16 @@ impl Rule {
     /// Tests the rule once. The error describes the violation.
     pub(crate) fn test<S: Service>(self, run: &mut Run<S>, expected: &ExpectedEffects) -> Result<(), String> {
         match self {
-            Self::HoldsComeBack => holds_come_back(run),
+            Self::HoldsRestored => holds_restored(run),
             Self::YesCanBeCommitted => yes_can_be_committed(run, expected),
             Self::AbortLeavesNothing => abort_leaves_nothing(run, expected),
-            Self::AbortWhilePreparing => abort_while_at_work(run, expected, Call::Prepare),
-            Self::AbortWhileVoting => abort_while_at_work(run, expected, Call::Vote),
+            Self::AbortWhilePreparing => abort_during_call(run, expected, Call::Prepare),
+            Self::AbortWhileVoting => abort_during_call(run, expected, Call::Vote),
             Self::LatePrepareRefused => late_prepare_refused(run, expected),
             Self::CommitOnce => commit_once(run, expected),
-            Self::CommitStays => commit_stays(run, expected),
+            Self::CommitDurable => commit_durable(run, expected),
             Self::Isolation => isolation(run, expected),
-            Self::SideBySide => side_by_side(run, expected),
+            Self::CommitUnderContention => commit_under_contention(run, expected),
             Self::AbortOfUnknown => abort_of_unknown(run, expected),
             Self::NoLeavesNothing => no_leaves_nothing(run, expected),
             Self::ReadLeavesNothing => read_leaves_nothing(run, expected),
@@ -111,7 +111,7 @@ impl Rule {
     }
 }
 
-fn holds_come_back<S: Service>(run: &mut Run<S>) -> Result<(), String> {
+fn holds_restored<S: Service>(run: &mut Run<S>) -> Result<(), String> {
     let (operation, rival) = (run.operations.operation.clone(), run.operations.rival.clone());
     run.yes(1, &operation, "with fresh data")?;
     run.no(2, &rival, "its rival is promised, while the operation is held")?;
@@ -123,7 +123,7 @@ fn holds_come_back<S: Service>(run: &mut Run<S>) -> Result<(), String> {
 fn yes_can_be_committed<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects) -> Result<(), String> {
     let operation = run.operations.operation.clone();
     run.yes(1, &operation, "with fresh data")?;
-    run.cut_no_more_answers();
+    run.stop_crashes_after_answers();
     run.commit(1)?;
     // Checks only whether the commit has an effect. Other rules cover duplicates and durability.
     if run.effects()? == expected.before && run.has_committed() {
@@ -141,14 +141,14 @@ fn abort_leaves_nothing<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects
     run.abort(2)
 }
 
-fn abort_while_at_work<S: Service>(
+fn abort_during_call<S: Service>(
     run: &mut Run<S>,
     expected: &ExpectedEffects,
     call: Call,
 ) -> Result<(), String> {
     let (operation, rival) = (run.operations.operation.clone(), run.operations.rival.clone());
-    run.abort_while_at_work(1, &operation, Point::Before(call))?;
-    run.abort_while_at_work(2, &operation, Point::After(call))?;
+    run.abort_during_call(1, &operation, Point::Before(call))?;
+    run.abort_during_call(2, &operation, Point::After(call))?;
     effects_are(run, &expected.before, "an abort during the call")?;
     run.yes(3, &rival, "after the abort the rival is free")?;
     run.abort(3)
@@ -165,7 +165,7 @@ fn late_prepare_refused<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects
     } else {
         run.abort(1)?;
     }
-    effects_are(run, &expected.before, "an abort that came first")?;
+    effects_are(run, &expected.before, "an abort that overtook its Prepare")?;
     run.yes(2, &rival, "nothing is held")?;
     run.abort(2)
 }
@@ -184,10 +184,10 @@ fn commit_once<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects) -> Resu
     Ok(())
 }
 
-fn commit_stays<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects) -> Result<(), String> {
+fn commit_durable<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects) -> Result<(), String> {
     let operation = run.operations.operation.clone();
     run.yes(1, &operation, "with fresh data")?;
-    run.cut_no_more_answers();
+    run.stop_crashes_after_answers();
     run.commit(1)?;
     let acknowledged = run.effects()?;
     // The participant has recorded the commit and does not repeat it, but the service has lost it in a crash.
@@ -207,7 +207,7 @@ fn isolation<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects) -> Result
     run.abort(1)
 }
 
-fn side_by_side<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects) -> Result<(), String> {
+fn commit_under_contention<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects) -> Result<(), String> {
     let (operation, rival) = (run.operations.operation.clone(), run.operations.rival.clone());
     run.yes(1, &operation, "with fresh data")?;
     run.commit_beside(1, &rival)?;

@@ -108,7 +108,7 @@ impl<S: Service> Run<S> {
 
     /// Whether the tested situation occurred, and the schedule has intervened, at least once.
     pub(crate) fn was_reached(&self) -> bool {
-        !self.missed && (self.schedule == Schedule::Calm || self.interventions > 0)
+        !self.missed && (self.schedule == Schedule::Baseline || self.interventions > 0)
     }
 
     /// Whether the schedule has cut the power. Clears the cut, so that it counts once.
@@ -126,7 +126,7 @@ impl<S: Service> Run<S> {
     }
 
     /// Stops cutting the power after replies: the rule cuts it explicitly.
-    pub(crate) fn cut_no_more_answers(&mut self) {
+    pub(crate) fn stop_crashes_after_answers(&mut self) {
         self.cuts_answers = false;
     }
 
@@ -199,11 +199,11 @@ impl<S: Service> Run<S> {
                 }
             }
         }
-        Err(format!("{message:?} is never answered: {refusal}"))
+        Err(format!("{message:?} failed after all retries: {refusal}"))
     }
 
     fn handle_answer(&mut self, message: Message, answer: Answer) -> Result<Answer, String> {
-        if self.schedule == Schedule::Twice {
+        if self.schedule == Schedule::Duplicates {
             self.interventions += 1;
             match self.ensure_running()?.send(&message) {
                 CallResult::Answered(again) if is_same_answer(&again, &answer) => {}
@@ -213,9 +213,13 @@ impl<S: Service> Run<S> {
                     ));
                 }
                 CallResult::Refused(why) => {
-                    return Err(format!("{message:?} is answered, and then refused: {why}"));
+                    return Err(format!(
+                        "{message:?} is answered, but its duplicate is refused: {why}"
+                    ));
                 }
-                CallResult::Crashed => return Err("the participant stops at a repeated message".to_owned()),
+                CallResult::Crashed => {
+                    return Err("the participant stopped on a duplicate message".to_owned());
+                }
             }
         }
         let is_yes = |(sent, answer): &(Message, Answer), number: u8| {
@@ -244,7 +248,7 @@ impl<S: Service> Run<S> {
 
     /// Prepares, and aborts while the resource manager is held at this point of the call. The abort is retried until it is
     /// acknowledged, whatever the result of the Prepare.
-    pub(crate) fn abort_while_at_work(
+    pub(crate) fn abort_during_call(
         &mut self,
         number: u8,
         operation: &Bytes,
@@ -260,11 +264,11 @@ impl<S: Service> Run<S> {
         let ended = self.ensure_running()?.send_overtaking(&prepare, &abort, &gate);
         self.world.trap.hold(None);
         match ended {
-            CallResult::Answered(OvertakenPrepare { vote, was_at_work }) => {
-                self.missed |= !was_at_work;
+            CallResult::Answered(OvertakenPrepare { vote, was_in_flight }) => {
+                self.missed |= !was_in_flight;
                 let aborted = matches!(vote, Vote::No { .. });
                 self.sent.push((prepare, Answer::Voted(vote.clone())));
-                if was_at_work && !aborted {
+                if was_in_flight && !aborted {
                     return Err(format!("a branch that was aborted during a call votes {vote}"));
                 }
                 self.handle_answer(abort, Answer::Acknowledged).map(drop)
@@ -280,7 +284,7 @@ impl<S: Service> Run<S> {
     pub(crate) fn prepare(&mut self, number: u8, operation: &Bytes) -> Result<Vote, String> {
         match self.send(Message::Prepare(number, operation.clone()))? {
             Answer::Voted(vote) => Ok(vote),
-            Answer::Acknowledged => Err("a Prepare is acknowledged".to_owned()),
+            Answer::Acknowledged => Err("a Prepare got an acknowledgement instead of a vote".to_owned()),
         }
     }
 
@@ -322,10 +326,10 @@ impl<S: Service> Run<S> {
                  their own"
             )),
             CallResult::Refused(why) => Err(format!(
-                "a commit beside {CONCURRENT_OPERATIONS} operations does not end: {why}"
+                "a commit with {CONCURRENT_OPERATIONS} concurrent operations did not complete: {why}"
             )),
             CallResult::Crashed => Err(format!(
-                "the participant stops at a commit beside {CONCURRENT_OPERATIONS} operations"
+                "the participant stopped during a commit with {CONCURRENT_OPERATIONS} concurrent operations"
             )),
         }
     }
@@ -361,7 +365,7 @@ impl<S: Service> Run<S> {
 
     /// Applies the schedule's final messages, which must not change anything.
     pub(crate) fn finish(&mut self) -> Result<(), String> {
-        if self.schedule == Schedule::Late {
+        if self.schedule == Schedule::LateDuplicates {
             let before = self.effects()?;
             self.interventions += self.sent.len() as u32;
             for (message, _) in self.sent.clone().into_iter().rev() {
@@ -375,7 +379,7 @@ impl<S: Service> Run<S> {
         }
         match self.ensure_running()?.violations() {
             0 => Ok(()),
-            count => Err(format!("{count} messages were refused as contradictions")),
+            count => Err(format!("{count} messages were refused as protocol violations")),
         }
     }
 }

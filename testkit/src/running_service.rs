@@ -71,7 +71,7 @@ pub(crate) enum Answer {
 pub(crate) struct OvertakenPrepare {
     pub(crate) vote: Vote,
     /// Whether the resource manager was executing the Prepare when the Abort arrived.
-    pub(crate) was_at_work: bool,
+    pub(crate) was_in_flight: bool,
 }
 
 /// A running service. Dropping it cancels all its tasks.
@@ -109,7 +109,7 @@ impl<M: ResourceManager> RunningService<M> {
             };
             tokio::select! {
                 () = registered => {}
-                reason = participant.stopped() => return Err(format!("the participant stops: {reason:?}")),
+                reason = participant.stopped() => return Err(format!("the participant stopped: {reason:?}")),
             }
             Ok::<_, String>((participant, manager))
         };
@@ -162,19 +162,19 @@ impl<M: ResourceManager> RunningService<M> {
             voted
         };
         let aborting = async {
-            let was_at_work = tokio::select! {
+            let was_in_flight = tokio::select! {
                 biased;
                 () = gate.reached() => true,
                 () = answered.notified() => false,
             };
-            aborting.await.map(|_| was_at_work)
+            aborting.await.map(|_| was_in_flight)
         };
         let both = async {
             let (voted, aborted) = tokio::join!(preparing, aborting);
-            let was_at_work = aborted?;
+            let was_in_flight = aborted?;
             match voted? {
-                Answer::Voted(vote) => Ok(OvertakenPrepare { vote, was_at_work }),
-                Answer::Acknowledged => Err(malformed("a Prepare is acknowledged")),
+                Answer::Voted(vote) => Ok(OvertakenPrepare { vote, was_in_flight }),
+                Answer::Acknowledged => Err(malformed("a Prepare got an acknowledgement instead of a vote")),
             }
         };
         let (crashed, participant) = (&mut self.crashed, &self.participant);
@@ -253,7 +253,7 @@ async fn until_crashed<T>(
         answered = timeout(TIMEOUT, call) => match answered {
             Ok(Ok(answer)) => CallResult::Answered(answer),
             Ok(Err(status)) => CallResult::Refused(status.to_string()),
-            Err(_) => CallResult::Refused("there was no answer".to_owned()),
+            Err(_) => CallResult::Refused("the call timed out".to_owned()),
         },
     }
 }

@@ -5,11 +5,11 @@ use crate::watched::{Call, Point};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Schedule {
     /// No intervention.
-    Calm,
+    Baseline,
     /// Every message is sent twice.
-    Twice,
+    Duplicates,
     /// At the end, all messages are repeated in reverse order.
-    Late,
+    LateDuplicates,
     /// The power is cut after every reply.
     AfterAnswers,
     /// The power is cut once, at this point.
@@ -22,9 +22,9 @@ pub(crate) enum Schedule {
 
 impl Schedule {
     pub(crate) const ALL: [Self; 18] = [
-        Self::Calm,
-        Self::Twice,
-        Self::Late,
+        Self::Baseline,
+        Self::Duplicates,
+        Self::LateDuplicates,
         Self::AfterAnswers,
         Self::At(Point::Before(Call::Prepare)),
         Self::At(Point::After(Call::Prepare)),
@@ -44,9 +44,9 @@ impl Schedule {
 
     pub(crate) const fn name(self) -> &'static str {
         match self {
-            Self::Calm => "nothing besides",
-            Self::Twice => "every message twice",
-            Self::Late => "every message again at the end, in reverse",
+            Self::Baseline => "nothing besides",
+            Self::Duplicates => "every message twice",
+            Self::LateDuplicates => "every message again at the end, in reverse",
             Self::AfterAnswers => "crash after every answer",
             Self::At(Point::Before(Call::Prepare)) => "crash before prepare",
             Self::At(Point::After(Call::Prepare)) => "crash after prepare",
@@ -67,7 +67,7 @@ impl Schedule {
 
     /// Whether the schedule has no crash.
     pub(crate) const fn has_no_crash(self) -> bool {
-        matches!(self, Self::Calm | Self::Twice | Self::Late)
+        matches!(self, Self::Baseline | Self::Duplicates | Self::LateDuplicates)
     }
 
     /// Whether the power is cut after every reply. This includes the schedules that target calls during recovery, because only a crash

@@ -13,12 +13,12 @@ use unanimo_testkit::{Cell, Matrix, OpenError, Operations, Row, Service, Storage
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum StockFault {
-    Nothing,
+    NoFault,
     /// No fault, with grouped syncs of commits.
-    NothingAndSyncs,
+    NoFaultGroupCommit,
     /// No fault, and refuses in `vote` what no stock could satisfy.
-    NothingAndVotes,
-    /// As `NothingAndVotes`, but `abort` releases only what `vote` has promised.
+    NoFaultRefusesInVote,
+    /// As `NoFaultRefusesInVote`, but `abort` releases only what `vote` has promised.
     ReleasesPromisesOnly,
     /// Does not check whether a commit was applied already.
     CommitsTwice,
@@ -76,7 +76,7 @@ impl Shop {
     fn refuses_in_vote(&self) -> bool {
         matches!(
             self.wrong,
-            StockFault::NothingAndVotes | StockFault::ReleasesPromisesOnly
+            StockFault::NoFaultRefusesInVote | StockFault::ReleasesPromisesOnly
         )
     }
 
@@ -173,7 +173,7 @@ impl ResourceManager for Shop {
         self.apply(transaction, wanted).map_err(ResourceError::failed)?;
         match self.wrong {
             StockFault::SavesWhenRead => return Ok(Durable::Already),
-            StockFault::NothingAndSyncs => return Ok(Durable::AfterSync),
+            StockFault::NoFaultGroupCommit => return Ok(Durable::AfterSync),
             _ => self.sync().await?,
         }
         Ok(Durable::Already)
@@ -259,8 +259,8 @@ fn shows(wrong: StockFault, name: &str, broken: &[&str]) -> Matrix {
 }
 
 #[test]
-fn a_right_one_passes_everywhere() {
-    let matrix = shows(StockFault::Nothing, "right", &[]);
+fn a_correct_service_passes() {
+    let matrix = shows(StockFault::NoFault, "right", &[]);
     matrix.assert_all_passed();
     let json = matrix.to_json();
     assert_eq!(
@@ -271,18 +271,18 @@ fn a_right_one_passes_everywhere() {
 }
 
 #[test]
-fn grouped_syncs_of_commits_pass_everywhere() {
-    test(stock(StockFault::NothingAndSyncs)).assert_all_passed();
+fn a_service_with_group_commit_passes() {
+    test(stock(StockFault::NoFaultGroupCommit)).assert_all_passed();
 }
 
 /// The participant would stop at a second `vote`, and at a call whose redo differs from that of the last Yes.
 #[test]
-fn refusals_by_the_vote_pass_everywhere() {
-    test(stock(StockFault::NothingAndVotes)).assert_all_passed();
+fn a_service_that_refuses_in_vote_passes() {
+    test(stock(StockFault::NoFaultRefusesInVote)).assert_all_passed();
 }
 
 #[test]
-fn holds_that_stay_after_a_refusal_by_the_vote_break_that_a_no_leaves_nothing() {
+fn holds_leaked_by_a_no_vote_are_detected() {
     shows(
         StockFault::ReleasesPromisesOnly,
         "releases-promises-only",
@@ -291,7 +291,7 @@ fn holds_that_stay_after_a_refusal_by_the_vote_break_that_a_no_leaves_nothing() 
 }
 
 #[test]
-fn a_commit_that_is_not_idempotent_breaks_that_a_commit_happens_once() {
+fn a_non_idempotent_commit_is_detected() {
     shows(
         StockFault::CommitsTwice,
         "commits-twice",
@@ -300,7 +300,7 @@ fn a_commit_that_is_not_idempotent_breaks_that_a_commit_happens_once() {
 }
 
 #[test]
-fn holds_that_are_forgotten_at_recovery_break_that_holds_stay() {
+fn holds_lost_in_recovery_are_detected() {
     shows(
         StockFault::ForgetsHolds,
         "forgets-holds",
@@ -309,7 +309,7 @@ fn holds_that_are_forgotten_at_recovery_break_that_holds_stay() {
 }
 
 #[test]
-fn a_vote_before_it_is_durable_breaks_that_a_yes_can_be_committed() {
+fn a_yes_without_a_durable_redo_is_detected() {
     shows(
         StockFault::VotesTooEarly,
         "votes-too-early",
@@ -318,7 +318,7 @@ fn a_vote_before_it_is_durable_breaks_that_a_yes_can_be_committed() {
 }
 
 #[test]
-fn a_commit_that_is_saved_later_breaks_that_a_commit_stays() {
+fn a_commit_kept_only_in_memory_is_detected() {
     shows(
         StockFault::SavesLater,
         "saves-later",
@@ -328,7 +328,7 @@ fn a_commit_that_is_saved_later_breaks_that_a_commit_stays() {
 
 /// No read occurs between the acknowledgement and the crash, and later reads change nothing.
 #[test]
-fn a_commit_without_a_sync_breaks_that_a_commit_stays() {
+fn a_commit_without_a_sync_is_detected() {
     shows(
         StockFault::SavesWhenRead,
         "saves-when-read",
@@ -337,7 +337,7 @@ fn a_commit_without_a_sync_breaks_that_a_commit_stays() {
 }
 
 #[test]
-fn a_mark_before_its_effect_breaks_that_a_yes_can_be_committed() {
+fn a_commit_mark_written_before_its_effect_is_detected() {
     shows(
         StockFault::MarksFirst,
         "marks-first",
@@ -346,7 +346,7 @@ fn a_mark_before_its_effect_breaks_that_a_yes_can_be_committed() {
 }
 
 #[test]
-fn operations_that_take_all_connections_break_that_commits_do_not_wait() {
+fn commits_blocked_by_pool_exhaustion_are_detected() {
     shows(
         StockFault::OneConnection,
         "one-connection",
@@ -356,7 +356,7 @@ fn operations_that_take_all_connections_break_that_commits_do_not_wait() {
 
 #[test]
 #[should_panic(expected = "rules were not judged")]
-fn a_rule_that_was_never_reached_ends_the_test() {
+fn an_unreached_rule_fails_the_test() {
     let matrix = Matrix {
         schedules: vec!["nothing besides", "every message twice"],
         rows: vec![Row {
@@ -370,7 +370,7 @@ fn a_rule_that_was_never_reached_ends_the_test() {
 
 #[test]
 #[should_panic(expected = "rules were broken")]
-fn a_broken_rule_ends_the_test() {
+fn a_broken_rule_fails_the_test() {
     let matrix = Matrix {
         schedules: vec!["no crash"],
         rows: vec![Row {
