@@ -194,7 +194,7 @@ mod tests {
     const PARENT_ID: &str = "1234567890123456";
 
     #[test]
-    fn a_parent_is_read_as_the_specification_says() {
+    fn traceparent_is_parsed_per_specification() {
         let valid = format!("00-{TRACE}-{PARENT_ID}-01");
         let unsampled = format!("00-{TRACE}-{PARENT_ID}-00");
         let all_flags = format!("00-{TRACE}-{PARENT_ID}-ff");
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_is_read_as_the_specification_says() {
+    fn tracestate_is_parsed_per_specification() {
         let key = "abcdefghijklmnopqrstuvwxyz0123456789_-*/@a";
         let printable = (b' '..=b'~').filter(|byte| !b",=".contains(byte));
         let value: String = printable.map(char::from).collect();
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_are_written_as_they_were_read() {
+    fn trace_headers_round_trip() {
         let valid = format!("00-{TRACE}-{PARENT_ID}-01");
         let mut headers = HeaderMap::new();
         assert_eq!(TraceContext::from_headers(&headers), None);

@@ -67,7 +67,7 @@ mod tests {
 
     /// This also holds with the feature `otlp`, because these tests install no tracer provider.
     #[test]
-    fn without_a_provider_spans_pass_on_the_context_of_their_caller() {
+    fn without_a_provider_spans_propagate_the_caller_context() {
         let caller = TraceContext::parse("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01", "foo=1");
         assert!(caller.is_some());
         let passed_on = |span: &Span| span.enter(|| Span::current().context());

@@ -37,7 +37,7 @@ impl Span {
         self.clone()
     }
 
-    /// Whether it belongs to a trace.
+    /// Whether the span belongs to a trace.
     pub fn is_traced(&self) -> bool {
         self.0.is_some()
     }

@@ -56,7 +56,7 @@ impl Span {
         Self(parent.with_span(span))
     }
 
-    /// Whether it belongs to a trace.
+    /// Whether the span belongs to a trace.
     pub fn is_traced(&self) -> bool {
         self.0.span().span_context().is_valid()
     }

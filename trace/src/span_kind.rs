@@ -3,10 +3,10 @@
 /// The role of the process in the work that a span covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpanKind {
-    /// It waits for the answer of another process.
+    /// The process calls another process and waits for the reply.
     Client,
-    /// It answers another process.
+    /// The process serves a call.
     Server,
-    /// It handles a message.
+    /// The process handles a message.
     Consumer,
 }
