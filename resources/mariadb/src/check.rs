@@ -192,7 +192,7 @@ async fn warn_of_other_engines(connection: &mut Conn) -> Result<(), ServerError>
     if !tables.is_empty() {
         tracing::warn!(
             ?tables,
-            "tables without transactions: what an operation changes there is not rolled back. Run `alter table … engine = InnoDB`"
+            "non-transactional tables: changes to them are not rolled back. Run `alter table … engine = InnoDB`"
         );
     }
     Ok(())
@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_read() {
+    fn versions_are_parsed() {
         for (version, expected) in [
             ("10.11.19-MariaDB-0+deb12u1", (10, 11)),
             ("5.5.5-10.6.4-MariaDB", (10, 6)),

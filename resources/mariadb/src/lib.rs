@@ -39,7 +39,7 @@
 //!
 //! # Guarantees
 //!
-//! - **A Yes is kept** by the server itself, through crashes of the service and of the server.
+//! - **A Yes is durable**: the server keeps the promise through crashes of the service and of the server.
 //! - **A commit happens once.** A mark is committed with the effects. If a promise is missing, the mark shows that it was committed.
 //!   Without a mark it was removed by hand, and the participant reports it as lost.
 //! - **No orphaned locks.** Before a participant with a data folder accepts requests, it ends the connections of its earlier runs, and

@@ -48,7 +48,7 @@ pub enum ConnectError {
 ///
 /// | | [`reservation`](Self::reservation) | [`xa`](Self::xa) |
 /// |---|---|---|
-/// | the service gives | three methods: reserve, confirm, cancel | its SQL |
+/// | the service provides | three methods: reserve, confirm, cancel | its SQL |
 /// | rows are locked | for the duration of a method | until the decision |
 /// | interactive transactions | no | yes |
 /// | without a data folder | yes | no |

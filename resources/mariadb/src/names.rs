@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn an_xa_id_is_read_back_and_short_enough() {
+    fn an_xa_id_round_trips_and_fits_the_limit() {
         let transaction: TransactionId = "01890a5d-ac96-774b-bcce-b302099a8057".parse().unwrap();
         for participant in ["orders".to_owned(), "n".repeat(64)] {
             let names = names(&participant);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_redo_is_read_back() {
+    fn a_redo_round_trips() {
         for redo in [Redo::Reserved, Redo::Prepared(Incarnation(7))] {
             assert_eq!(Redo::parse(&redo.to_bytes()), Some(redo));
         }

@@ -95,7 +95,7 @@ impl<R> Clone for Reservations<R> {
     }
 }
 
-/// The request in an operation.
+/// A parsed operation.
 enum Request<O> {
     /// A new reservation.
     Operation(O),
@@ -369,7 +369,7 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
         self.database.end_interrupted().await?;
         if !self.database.recover().await?.is_empty() {
             return Err(ResourceError::unavailable(
-                "an earlier start has left XA branches, which would keep their locks: start the service with MariaDb::xa, until all \
+                "an earlier run has left XA branches, which would keep their locks: start the service with MariaDb::xa, until all \
                  its transactions have ended",
             ));
         }

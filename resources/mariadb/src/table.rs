@@ -1,6 +1,6 @@
 //! The table of branches, in the service's own database.
 //!
-//! A reservation has a row from its promise on. After the commit of a reservation or an XA branch the row is a *mark*: it shows that a
+//! A promise inserts the row of a reservation. After the commit of a reservation or an XA branch the row is a *mark*: it shows that a
 //! missing promise was committed, and not removed by hand.
 
 use mysql_async::Params;
@@ -59,7 +59,7 @@ pub(crate) fn insert_mark(names: &Names, transaction: TransactionId) -> String {
 pub(crate) const LOCK: &str =
     "select operation, commits from unanimo_branches where participant = ? and transaction = ? for update";
 
-/// Counts a commit, with the values of [`key`]. A repeated commit also changes the row, so that it returns only when the first commit is
+/// Counts a commit, with the values of [`key`]. A retried commit also changes the row, so that it returns only when the first commit is
 /// durable. The reply to the first commit may have been lost.
 pub(crate) const COUNT_COMMIT: &str =
     "update unanimo_branches set commits = commits + 1 where participant = ? and transaction = ?";

@@ -192,7 +192,7 @@ impl ResourceManager for Xa {
         self.database.end_interrupted().await?;
         if !self.database.reservations().await?.is_empty() {
             return Err(ResourceError::unavailable(
-                "an earlier start has left reservations, which only its service can confirm or cancel: start that with \
+                "an earlier run has left reservations, which XA cannot confirm or cancel: start the service with \
                  MariaDb::reservation, until all its transactions have ended",
             ));
         }

@@ -46,7 +46,7 @@ impl Database {
         };
         let voted = timeout_at(deadline, operation(session.sql(transaction)?)).await;
         let refused = match voted.map_err(|_| self.too_slow())? {
-            Ok(_) if session.is_shared() => Failure::Kept,
+            Ok(_) if session.is_shared() => Failure::Leaked,
             Ok(Vote::Yes) => {
                 call.finish(Some(Branch::Open(session)));
                 let redo = Redo::Prepared(self.names.incarnation).to_bytes();

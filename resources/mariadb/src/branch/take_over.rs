@@ -52,7 +52,7 @@ impl Database {
             "select distinct is_used_lock({names}) from seq_0_to_{} where is_used_lock({names}) is not null",
             LOCKS - 1
         );
-        // A connection that is committing ends only after the write to the disk.
+        // A connection that is committing ends only after its fsync.
         let deadline = Instant::now() + TIMEOUT;
         let mut killed = Vec::new();
         loop {

@@ -41,7 +41,9 @@ pub enum ConnectionError {
     #[error("the server did not answer within {TIMEOUT:?}")]
     TimedOut,
     /// Nearly all lock names are in use.
-    #[error("nearly {LOCKS} connections with this participant's name are open: another process uses it, too")]
+    #[error(
+        "nearly {LOCKS} connections with this participant's name are open: another process uses the same name"
+    )]
     TooMany,
 }
 

@@ -25,7 +25,7 @@ const NO_SAVEPOINT: u16 = 1305;
 const ENDED: &str = "the operation ended its SQL transaction itself (COMMIT, ROLLBACK, or a statement that commits, such as CREATE \
                      TABLE), or continued after a deadlock";
 
-const KEPT: &str = "the operation has kept its SQL transaction after it returned";
+const LEAKED: &str = "the operation has kept its SQL transaction after it returned";
 
 /// Why an operation or a statement failed.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub(crate) enum Failure {
     /// The operation ended its SQL transaction.
     Ended,
     /// The operation has returned, but has kept its `Sql`.
-    Kept,
+    Leaked,
     /// The row or XA branch that stores a promise was removed by hand.
     Lost(String),
     /// The server has no such XA branch, or the connection that prepared it is still open.
@@ -52,10 +52,10 @@ impl Failure {
         let mut cause: Option<&(dyn Error + 'static)> = Some(&*error);
         while let Some(one) = cause {
             if let Some(of_driver) = one.downcast_ref::<mysql_async::Error>() {
-                return match conclude(of_driver) {
-                    Conclusion::Unavailable => Self::Unavailable(error),
-                    Conclusion::Busy => Self::Busy(text(of_driver)),
-                    Conclusion::Refused => Self::Refused(text(of_driver)),
+                return match classify(of_driver) {
+                    ErrorClass::Unavailable => Self::Unavailable(error),
+                    ErrorClass::Busy => Self::Busy(text(of_driver)),
+                    ErrorClass::Refused => Self::Refused(text(of_driver)),
                 };
             }
             cause = one.source();
@@ -89,7 +89,7 @@ impl Failure {
             Self::Refused(reason) | Self::Lost(reason) => Ok(reason),
             Self::Busy(reason) => Ok(format!("{BUSY} {reason}")),
             Self::Ended | Self::UnknownBranch => Ok(format!("{ENDED}; what it committed stays")),
-            Self::Kept => Ok(KEPT.to_owned()),
+            Self::Leaked => Ok(LEAKED.to_owned()),
             Self::Unavailable(error) => Err(ResourceError::unavailable(error)),
         }
     }
@@ -99,7 +99,7 @@ impl From<Failure> for ResourceError {
     fn from(failure: Failure) -> Self {
         match failure {
             Failure::Refused(reason) | Failure::Busy(reason) => Self::unavailable(reason),
-            Failure::Kept => Self::unavailable(KEPT),
+            Failure::Leaked => Self::unavailable(LEAKED),
             Failure::Lost(reason) => Self::promise_lost(reason),
             // A retry would commit the first part of the operation again.
             Failure::Ended | Failure::UnknownBranch => Self::promise_lost(ENDED),
@@ -108,32 +108,32 @@ impl From<Failure> for ResourceError {
     }
 }
 
-enum Conclusion {
+enum ErrorClass {
     Refused,
     Busy,
     Unavailable,
 }
 
-fn conclude(error: &mysql_async::Error) -> Conclusion {
+fn classify(error: &mysql_async::Error) -> ErrorClass {
     match error {
         mysql_async::Error::Server(error) => match error.code {
             // Lock timeout, deadlock, a row that has changed since it was read, a statement that took too long or was killed.
-            1205 | 1213 | 1020 | 1969 | 1317 => Conclusion::Busy,
+            1205 | 1213 | 1020 | 1969 | 1317 => ErrorClass::Busy,
             // A resource is exhausted: connections (in total or per user), prepared statements, locks, transactions, memory or disk space.
-            1040 | 1203 | 1226 | 1461 | 1206 | 1637 | 1037 | 1038 | 1041 | 1021 | 1114 => Conclusion::Busy,
+            1040 | 1203 | 1226 | 1461 | 1206 | 1637 | 1037 | 1038 | 1041 | 1021 | 1114 => ErrorClass::Busy,
             // The server is shutting down, has killed the connection, is read-only, or is cut off from its Galera cluster, or the result of
             // a commit is unknown.
-            1053 | 1927 | 1290 | 1836 | 1047 | 1180 => Conclusion::Unavailable,
-            _ => Conclusion::Refused,
+            1053 | 1927 | 1290 | 1836 | 1047 | 1180 => ErrorClass::Unavailable,
+            _ => ErrorClass::Refused,
         },
         mysql_async::Error::Io(_)
         | mysql_async::Error::Driver(
             DriverError::ConnectionClosed
             | DriverError::PacketOutOfOrder
             | DriverError::UnexpectedPacket { .. },
-        ) => Conclusion::Unavailable,
+        ) => ErrorClass::Unavailable,
         // Other errors come from the service's code, such as a value that cannot be converted.
-        _ => Conclusion::Refused,
+        _ => ErrorClass::Refused,
     }
 }
 
@@ -158,7 +158,7 @@ mod tests {
 
     /// The library commits a reservation with a prepared statement.
     #[test]
-    fn a_reservation_may_succeed_later_if_the_server_has_too_many_prepared_statements() {
+    fn too_many_prepared_statements_is_a_retryable_failure() {
         let error = mysql_async::Error::Server(ServerError {
             code: 1461,
             message: "Can't create more than max_prepared_stmt_count statements".to_owned(),

@@ -28,7 +28,7 @@ pub(crate) struct Pool {
 
 struct Idle {
     connection: Conn,
-    /// When the next SQL transaction was begun in advance. None if it was not.
+    /// The start time of the next SQL transaction, if it was begun in advance.
     begun: Option<Instant>,
 }
 

@@ -170,7 +170,7 @@ impl Session {
 
     fn connection(&self) -> Result<OwnedMutexGuard<Conn>, Failure> {
         let connection = Arc::clone(&self.lease.connection).try_lock_owned();
-        connection.map_err(|_| Failure::Kept)
+        connection.map_err(|_| Failure::Leaked)
     }
 }
 

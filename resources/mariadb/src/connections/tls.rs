@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_elsewhere_has_to_prove_who_it_is() {
+    fn tls_is_the_default_for_remote_servers() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let checks = |url: &str| {
             let opts = Opts::from_url(url).unwrap();

@@ -132,7 +132,7 @@ impl Journal {
     ) -> Result<Witness, ResourceError> {
         if position <= before {
             return Err(ResourceError::failed(format!(
-                "the journal in the database is at {position}, and was at {before} before: an older copy of its tables was restored"
+                "journal position {position} does not follow {before}: an older copy of the journal tables was restored"
             )));
         }
         Ok(self.record_promise(liveness, position))

@@ -55,7 +55,7 @@ impl<R: Reservation> Holds<R> {
     /// Reserves the resources of an operation for at least `time`, up to a year. After that a request that needs the
     /// resources, or a periodic sweep, releases the hold, unless a transaction has promised it. A No creates no hold.
     ///
-    /// The operation has the same format as in a transaction. A repeated call reserves nothing more, but renews the hold.
+    /// The operation has the same format as in a transaction. Idempotent: a retry only renews the hold.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! The rules of the protocol, under repeats, crashes and restarts.
+//! The rules of the protocol, under duplicates, crashes and restarts.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

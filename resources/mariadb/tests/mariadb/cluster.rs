@@ -124,7 +124,7 @@ impl Shop {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_services_sell_what_is_in_stock_and_no_more() {
+async fn two_services_sell_out_without_overselling() {
     let world = World::new("shop").await;
     world
         .run("create table orders (id bigint primary key, item text) engine = InnoDB")

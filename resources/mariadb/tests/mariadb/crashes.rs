@@ -43,7 +43,7 @@ async fn a_killed_server_keeps_its_promises() {
 
 /// After a restart the server assigns connection ids from 1 again.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_commit_succeeds_although_another_client_has_the_id_of_its_old_connection() {
+async fn a_commit_succeeds_after_its_connection_id_is_reused() {
     let mut server = start_server(&[]);
     let world = World::at(&server.url(""), "numbers").await;
     let xa = world.xa().await;

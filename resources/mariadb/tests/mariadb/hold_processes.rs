@@ -62,7 +62,7 @@ async fn a_hold_and_its_promise_outlive_their_processes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_promised_hold_waits_for_a_coordinator_that_is_away() {
+async fn a_promised_hold_survives_a_coordinator_outage() {
     let world = World::with_one_lamp("held_long").await;
     let coordinator = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)

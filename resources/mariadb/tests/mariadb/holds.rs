@@ -42,7 +42,7 @@ fn take(item: &str) -> Bytes {
 }
 
 /// Takes a hold on an item, and retries while the service is busy. False if the item is sold out.
-async fn gets(holds: &Holds<Scripts>, hold: &HoldId, item: &str, time: Duration) -> bool {
+async fn try_hold(holds: &Holds<Scripts>, hold: &HoldId, item: &str, time: Duration) -> bool {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         match holds.hold(hold, take(item), time).await {
@@ -107,7 +107,7 @@ async fn expired_holds_are_released_by_the_sweep() {
 
 /// The holds that cannot be released are the oldest, so each sweep for expired holds begins with them.
 #[tokio::test]
-async fn a_hold_that_cannot_be_given_back_keeps_no_others() {
+async fn a_hanging_release_does_not_block_other_holds() {
     let world = World::with_one_lamp("hanging_holds").await;
     let mut options = world.options();
     // This is also the timeout of a sweep for expired holds.
@@ -131,7 +131,7 @@ async fn a_hold_that_cannot_be_given_back_keeps_no_others() {
 }
 
 #[tokio::test]
-async fn no_refusal_is_final_while_an_expired_hold_cannot_be_released() {
+async fn refusals_are_retryable_while_an_expired_hold_is_stuck() {
     let world = World::with_one_lamp("stuck_hold").await;
     let manager = world.reserving().await;
     let holds = manager.holds().await.unwrap();
@@ -153,7 +153,7 @@ async fn no_refusal_is_final_while_an_expired_hold_cannot_be_released() {
 }
 
 #[tokio::test]
-async fn a_promised_hold_outlives_its_time_until_the_decision() {
+async fn a_promised_hold_does_not_expire_before_the_decision() {
     let world = World::with_one_lamp("promised_holds").await;
     let manager = world.reserving().await;
     let holds = manager.holds().await.unwrap();
@@ -179,7 +179,7 @@ async fn a_promised_hold_outlives_its_time_until_the_decision() {
     assert!(holds.release(&other).await.unwrap());
 
     let redo = promise(2).await;
-    // The decision arrives after a crash of the service, and is repeated.
+    // The decision arrives after a crash of the service, and is redelivered.
     let next = world.reserving().await;
     for _ in 0..2 {
         commit(&next, 2, redo.clone()).await;
@@ -189,7 +189,7 @@ async fn a_promised_hold_outlives_its_time_until_the_decision() {
 }
 
 #[tokio::test]
-async fn a_hold_is_made_once_and_ends_once() {
+async fn hold_and_release_are_idempotent() {
     let world = World::new("repeated_holds").await;
     let manager = world.reserving().await;
     let holds = manager.holds().await.unwrap();
@@ -215,13 +215,13 @@ async fn a_hold_is_made_once_and_ends_once() {
     }
 
     // One order takes over all holds of a customer.
-    assert!(gets(&holds, &lamp, "lamp", HOUR).await && gets(&holds, &sofa, "sofa", HOUR).await);
+    assert!(try_hold(&holds, &lamp, "lamp", HOUR).await && try_hold(&holds, &sofa, "sofa", HOUR).await);
     let both = || Operation::of_holds([&lamp, &sofa]).to_shared();
     let redo = yes(&manager, 1, both()).await;
     commit(&manager, 1, redo).await;
     assert_eq!(world.rows::<i64>("select count(*) from sold").await, [2]);
 
-    assert!(gets(&holds, &lamp, "lamp", HOUR).await);
+    assert!(try_hold(&holds, &lamp, "lamp", HOUR).await);
     let reason = no(&manager, 2, both()).await;
     assert!(reason.contains("the hold cart.sofa has expired"), "{reason}");
     let redo = yes(&manager, 3, order(&lamp)).await;
@@ -241,7 +241,7 @@ async fn concurrent_customers_get_exactly_one_hold_for_each_item_in_stock() {
     let holds = manager.holds().await.unwrap();
     let get = async |customer: String, number: usize, time| {
         let item = (number % ITEMS + 1).to_string();
-        gets(&holds, &id(&customer), &item, time).await
+        try_hold(&holds, &id(&customer), &item, time).await
     };
     let earlier =
         (0..ITEMS * IN_STOCK).map(|number| get(format!("earlier-{number}"), number, Duration::ZERO));

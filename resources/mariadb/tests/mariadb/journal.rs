@@ -16,8 +16,8 @@ async fn take_lamps(shop: &Shop, name: &str, count: usize) {
     }
 }
 
-/// The reason why a process stops.
-async fn why_stopped(process: &Process) -> StopReason {
+/// Waits until the process stops.
+async fn stop_reason(process: &Process) -> StopReason {
     tokio::time::timeout(TIMEOUT, process.participant.stopped())
         .await
         .unwrap()
@@ -47,11 +47,11 @@ async fn an_older_copy_of_the_database_is_refused() {
     std::fs::remove_dir_all(&data).unwrap();
     std::fs::rename(&copy, &data).unwrap();
     server.start_again().unwrap();
-    let reason = why_stopped(&process).await;
+    let reason = stop_reason(&process).await;
     assert!(matches!(reason, StopReason::Outdated { .. }), "{reason}");
     process.kill();
     let next = Process::start_unregistered(&world.url, shop.without_folder("copied", 2)).await;
-    let reason = why_stopped(&next).await;
+    let reason = stop_reason(&next).await;
     assert!(matches!(reason, StopReason::Outdated { .. }), "{reason}");
     next.kill();
 }

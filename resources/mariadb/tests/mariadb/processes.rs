@@ -21,7 +21,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts a process. Returns when it takes transactions.
+    /// Starts a process. Returns when it is registered.
     pub(crate) async fn start(url: &str, options: ParticipantOptions) -> Self {
         let process = Self::start_unregistered(url, options).await;
         let deadline = tokio::time::Instant::now() + TIMEOUT;
@@ -87,7 +87,7 @@ async fn listen(address: &str) -> TcpListener {
     }
 }
 
-/// Submits a transaction.
+/// Submits a transaction in a background task.
 pub(crate) fn submit(shop: &Shop, branches: &[(&str, Bytes)]) -> JoinHandle<Result<Decision, SubmitError>> {
     let client = shop.client();
     let branches = branches.iter();
@@ -129,7 +129,7 @@ pub(crate) async fn wait_for_promises(world: &World, name: &str, count: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_process_that_dies_leaves_its_promise_to_the_next() {
+async fn a_restarted_process_recovers_the_promise() {
     let (world, shop) = (World::new("alone").await, Shop::start().await);
     let first = Process::start(&world.url, shop.without_folder("alone", 1)).await;
     let other = Process::start(&world.url, shop.without_folder("other", 2)).await;
@@ -183,7 +183,10 @@ impl Pair {
             if let Some(worker) = self.processes.iter().position(works) {
                 return self.processes.remove(worker).kill();
             }
-            assert!(tokio::time::Instant::now() < deadline, "no process works");
+            assert!(
+                tokio::time::Instant::now() < deadline,
+                "no process has a branch in flight"
+            );
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
@@ -245,7 +248,7 @@ async fn a_process_dies_between_its_reservation_and_the_decision() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_promise_that_no_leader_and_no_process_knows_is_inquired_about() {
+async fn an_orphaned_promise_is_resolved_by_an_inquiry() {
     let pair = Pair::start("orphaned").await;
     let world = &pair.world;
     let sofas = lock_sofas(world).await;

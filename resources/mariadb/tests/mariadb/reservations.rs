@@ -48,7 +48,7 @@ async fn rows_are_free_between_promise_and_decision() {
 }
 
 #[tokio::test]
-async fn a_refusal_leaves_nothing_and_says_whether_a_retry_may_succeed() {
+async fn a_refusal_rolls_back_and_reports_whether_it_is_retryable() {
     let world = World::new("refusals").await;
     let mut options = world.options();
     options.lock_timeout = Duration::ZERO;
@@ -114,7 +114,7 @@ async fn a_service_that_ends_its_transaction_itself_gets_a_no() {
 }
 
 #[tokio::test]
-async fn a_confirmation_that_fails_is_repeated_until_it_succeeds() {
+async fn a_failed_confirmation_is_retried_until_it_succeeds() {
     let world = World::new("confirms_again").await;
     let manager = world.reserving().await;
     let mut script = Script::new(&["update stock set free = free - 1 where item = 'lamp'"]);
@@ -145,7 +145,7 @@ async fn a_reservation_that_was_deleted_by_hand_is_reported_as_lost() {
 }
 
 #[tokio::test]
-async fn an_operation_is_stored_as_it_came_whatever_the_character_set_of_the_session() {
+async fn an_operation_is_stored_verbatim_despite_the_session_charset() {
     let world = World::new("session_charset").await;
     let manager = world.reserving().await;
     let operation = Script::new(&["set collation_connection = latin1_swedish_ci", "do 1 /* 木 */"]).bytes();
@@ -155,7 +155,7 @@ async fn an_operation_is_stored_as_it_came_whatever_the_character_set_of_the_ses
 }
 
 #[tokio::test]
-async fn an_interrupted_call_ends_at_the_server_too() {
+async fn an_interrupted_call_is_killed_on_the_server() {
     let world = World::new("interrupted_call").await;
     let manager = world.reserving().await;
     let waits = "select count(*) from information_schema.processlist where db = 'interrupted_call' and info like 'select sleep%'";
@@ -179,7 +179,7 @@ async fn an_interrupted_call_ends_at_the_server_too() {
 }
 
 #[tokio::test]
-async fn an_interrupted_promise_is_no_refusal_and_its_abort_leaves_nothing() {
+async fn an_interrupted_promise_is_indefinite_and_abort_rolls_it_back() {
     let world = World::new("interrupted").await;
     let manager = world.reserving().await;
     world.run(SLOW_INSERTS).await;
@@ -219,9 +219,9 @@ async fn interrupt(world: &World, kill: &str) {
 }
 
 /// Panics while it has a row locked.
-struct Panics;
+struct PanickingReservation;
 
-impl Reservation for Panics {
+impl Reservation for PanickingReservation {
     type Operation = Script;
 
     async fn reserve(&self, sql: &mut Sql, script: &Script) -> Result<Vote, BoxError> {
@@ -239,10 +239,10 @@ impl Reservation for Panics {
 }
 
 #[tokio::test]
-async fn a_panic_leaves_nothing() {
+async fn a_panic_is_rolled_back() {
     let world = World::new("panics").await;
     let server = connected(|| MariaDb::connect_with(world.options())).await;
-    let manager = server.reservation(Panics);
+    let manager = server.reservation(PanickingReservation);
     let panicking = manager.clone();
     let called = tokio::spawn(async move { panicking.prepare(transaction(1), take_lamp()).await });
     assert!(called.await.unwrap_err().is_panic());
@@ -253,7 +253,7 @@ async fn a_panic_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn several_operations_need_xa_and_the_refusal_says_so() {
+async fn a_second_operation_is_refused_with_a_hint_to_use_xa() {
     let world = World::new("one_operation").await;
     let manager = world.reserving().await;
     let redo = yes(&manager, 1, take_lamp()).await;

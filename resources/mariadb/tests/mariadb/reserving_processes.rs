@@ -81,7 +81,7 @@ impl ReservingProcess {
 }
 
 #[tokio::test]
-async fn any_process_decides_and_none_repeats() {
+async fn any_process_applies_a_decision_exactly_once() {
     let world = World::new("any_process").await;
     let first = ReservingProcess::start(&world, "127.0.0.1:1").await;
     let second = ReservingProcess::start(&world, "127.0.0.1:2").await;
@@ -155,7 +155,7 @@ async fn any_process_decides_and_none_repeats() {
 }
 
 #[tokio::test]
-async fn every_process_knows_what_an_operator_has_committed_by_hand() {
+async fn a_manual_commit_is_visible_to_every_process() {
     let world = World::new("settled").await;
     let first = ReservingProcess::start(&world, "127.0.0.1:1").await;
     let second = ReservingProcess::start(&world, "127.0.0.1:2").await;
@@ -170,7 +170,7 @@ async fn every_process_knows_what_an_operator_has_committed_by_hand() {
 
 /// With snapshot isolation, the default since MariaDB 11.6.2.
 #[tokio::test]
-async fn a_promise_succeeds_if_its_operation_has_read_before_other_ids_were_closed() {
+async fn a_promise_succeeds_if_the_watermark_advances_after_its_snapshot() {
     let world = World::new("isolated").await;
     let process = ReservingProcess::start(&world, "127.0.0.1:1").await;
     let isolate = "set innodb_snapshot_isolation = on";
@@ -185,7 +185,7 @@ async fn a_promise_succeeds_if_its_operation_has_read_before_other_ids_were_clos
 }
 
 #[tokio::test]
-async fn a_process_that_has_only_read_is_found_for_its_vote() {
+async fn a_lookup_finds_the_process_of_a_read_only_branch() {
     let world = World::new("looking").await;
     let first = ReservingProcess::start(&world, "127.0.0.1:1").await;
     let second = ReservingProcess::start(&world, "127.0.0.1:2").await;
@@ -203,7 +203,7 @@ async fn a_process_that_has_only_read_is_found_for_its_vote() {
 
 /// A suspended process keeps its server connections while another process ends its transactions.
 #[tokio::test]
-async fn a_process_that_wakes_up_late_promises_nothing() {
+async fn a_suspended_process_is_fenced_off() {
     let world = World::new("suspended").await;
     let suspended = ReservingProcess::start(&world, "127.0.0.1:1").await;
     let other = ReservingProcess::start(&world, "127.0.0.1:2").await;
@@ -211,12 +211,15 @@ async fn a_process_that_wakes_up_late_promises_nothing() {
     // Living processes send a heartbeat every second.
     let deadline = Instant::now() + TIMEOUT;
     while other.journal.attend("127.0.0.1:2").await.unwrap().addresses != ["127.0.0.1:2"] {
-        assert!(Instant::now() < deadline, "it is still listed");
+        assert!(Instant::now() < deadline, "the suspended process is still listed");
         sleep(Duration::from_millis(50)).await;
     }
     assert_eq!(other.find(1).await, Lookup::Held { by: None });
     while other.find(1).await != Lookup::Nothing {
-        assert!(Instant::now() < deadline, "its connection has not ended");
+        assert!(
+            Instant::now() < deadline,
+            "the suspended process is still connected"
+        );
     }
     assert!(matches!(other.promise(1).await, Promise::Yes(_)));
     other.manager.commit(transaction(1), Bytes::new()).await.unwrap();
@@ -294,7 +297,7 @@ async fn a_promise_costs_one_forced_write() {
 }
 
 #[tokio::test]
-async fn a_dump_that_is_loaded_into_the_running_server_is_noticed() {
+async fn a_dump_restored_into_the_running_server_is_detected() {
     let world = World::new("dumped").await;
     let process = ReservingProcess::start(&world, "127.0.0.1:1").await;
     let dump = "create table dump like unanimo_promises; insert into dump select * from unanimo_promises";
@@ -310,7 +313,7 @@ async fn a_dump_that_is_loaded_into_the_running_server_is_noticed() {
 }
 
 #[tokio::test]
-async fn xa_needs_a_data_folder_and_the_refusal_says_so() {
+async fn xa_without_a_data_folder_is_refused_with_a_remedy() {
     let world = World::new("xa_without_folder").await;
     let mut options = world.options();
     options.shares_journal = true;

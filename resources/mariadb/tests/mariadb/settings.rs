@@ -12,11 +12,14 @@ use crate::reserving_processes::ReservingProcess;
 use crate::support::{World, commit, connected, start_server, take_lamp, transaction, yes};
 
 async fn refused(options: MariaDbOptions) -> ConnectError {
-    MariaDb::connect_with(options).await.err().expect("it is refused")
+    MariaDb::connect_with(options)
+        .await
+        .err()
+        .expect("expected a connect error")
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wrong_settings_are_named_together_with_their_remedies() {
+async fn wrong_settings_are_reported_with_their_remedies() {
     let mut server = start_server(&[
         ("log-bin", "log"),
         ("binlog-format", "statement"),
@@ -61,7 +64,7 @@ async fn wrong_settings_are_named_together_with_their_remedies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_galera_cluster_gets_reservations_and_no_xa() {
+async fn galera_supports_reservations_but_not_xa() {
     let folder = crate::support::fresh_folder();
     let ports = local_processes::PortBlock::claim().unwrap();
     let cluster = format!("gmcast.listen_addr=tcp://{}", ports.address(0));
@@ -107,7 +110,7 @@ async fn a_galera_cluster_gets_reservations_and_no_xa() {
 }
 
 #[tokio::test]
-async fn missing_rights_come_with_the_sql_that_grants_them() {
+async fn missing_privileges_are_reported_with_the_grant() {
     let world = World::new("no_rights").await;
     world
         .run("create user no_rights@'%'; grant select, insert, update on no_rights.stock to no_rights@'%'")

@@ -32,7 +32,7 @@ async fn the_age_of_promises_and_their_loss_are_exported() {
 }
 
 #[tokio::test]
-async fn xa_branches_are_counted_and_interrupted_ones_end() {
+async fn the_sweep_counts_xa_branches_and_aborts_interrupted_ones() {
     let recorder = DebuggingRecorder::new();
     let metrics = recorder.snapshotter();
     let _installed = metrics::set_default_local_recorder(&recorder);
@@ -58,7 +58,7 @@ async fn xa_branches_are_counted_and_interrupted_ones_end() {
 }
 
 #[tokio::test]
-async fn marks_are_deleted_unless_a_commit_may_be_repeated() {
+async fn marks_are_deleted_unless_a_commit_may_be_retried() {
     let world = World::new("old_marks").await;
     let earlier = world.reserving().await;
     let finished = yes(&earlier, 1, take_lamp()).await;

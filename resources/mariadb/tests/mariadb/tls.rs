@@ -6,7 +6,7 @@ use unanimo_mariadb::{Connector, MariaDb};
 use crate::support::{World, connected, start_server};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_is_trusted_for_its_certificate() {
+async fn the_server_certificate_is_verified() {
     let folder = tempfile::tempdir().unwrap();
     make_certificates(folder.path()).unwrap();
     let file = |name: &str| folder.path().join(name);

@@ -98,7 +98,7 @@ async fn a_decision_takes_effect_after_a_stall_while_the_server_detaches_the_bra
 }
 
 #[tokio::test]
-async fn an_unknown_branch_may_exist() {
+async fn xaer_nota_does_not_prove_that_a_branch_is_gone() {
     let world = World::new("nota").await;
     let mut preparing = world.connect().await;
     let prepare = format!("xa start 'nota'; {TAKE}; xa end 'nota'; xa prepare 'nota'");
@@ -144,7 +144,7 @@ async fn deadlock<M: ResourceManager + Clone>(manager: &M, ignores_errors: bool)
 }
 
 /// Changes one row, waits until the other operation has done the same, and changes the other row.
-async fn cross(sql: &mut Sql, operation: &[u8], both: &Barrier) -> Result<Vote, BoxError> {
+async fn update_both_rows(sql: &mut Sql, operation: &[u8], both: &Barrier) -> Result<Vote, BoxError> {
     let ([first, second], ignores_errors): ([String; 2], bool) = serde_json::from_slice(operation)?;
     sql.query_drop(first).await?;
     both.wait().await;
@@ -158,13 +158,13 @@ async fn cross(sql: &mut Sql, operation: &[u8], both: &Barrier) -> Result<Vote, 
     Ok(Vote::Yes)
 }
 
-struct Cross(Barrier);
+struct DeadlockingReservation(Barrier);
 
-impl unanimo_mariadb::Reservation for Cross {
+impl unanimo_mariadb::Reservation for DeadlockingReservation {
     type Operation = serde_json::Value;
 
     async fn reserve(&self, sql: &mut Sql, operation: &serde_json::Value) -> Result<Vote, BoxError> {
-        cross(sql, &serde_json::to_vec(operation)?, &self.0).await
+        update_both_rows(sql, &serde_json::to_vec(operation)?, &self.0).await
     }
 
     async fn confirm(&self, _: &mut Sql, _: &serde_json::Value) -> Result<(), BoxError> {
@@ -177,11 +177,11 @@ impl unanimo_mariadb::Reservation for Cross {
 }
 
 #[tokio::test]
-async fn of_a_deadlock_one_gets_a_no_even_if_it_goes_on() {
+async fn a_deadlock_victim_votes_no_even_if_it_ignores_the_error() {
     for ignores_errors in [false, true] {
         let world = World::new(&format!("deadlock_{ignores_errors}")).await;
         let server = connected(|| MariaDb::connect_with(world.options())).await;
-        let reserving = server.reservation(Cross(Barrier::new(2)));
+        let reserving = server.reservation(DeadlockingReservation(Barrier::new(2)));
         let reserved = deadlock(&reserving, ignores_errors).await;
         check(&reserved, ignores_errors);
         // Only the successful reservation has changed the tables.
@@ -194,7 +194,7 @@ async fn of_a_deadlock_one_gets_a_no_even_if_it_goes_on() {
         let xa = connect_xa(world.options()).await;
         let xa = xa.operation_bytes(move |mut sql: Sql, operation: Bytes| {
             let both = Arc::clone(&both);
-            async move { cross(&mut sql, &operation, &both).await }
+            async move { update_both_rows(&mut sql, &operation, &both).await }
         });
         check(&deadlock(&xa, ignores_errors).await, ignores_errors);
         assert_eq!(world.rows::<i64>(changed).await, [20, 20, 0]);
@@ -236,7 +236,7 @@ async fn change_after_another(world: &World, manager: &impl ResourceManager) -> 
 }
 
 #[tokio::test]
-async fn with_snapshot_isolation_a_row_that_has_changed_is_a_no_that_says_to_retry() {
+async fn a_snapshot_isolation_conflict_is_a_retryable_no() {
     let world = World::new("changed").await;
     let reserved = change_after_another(&world, &world.reserving().await).await;
     let world = World::new("xa_changed").await;

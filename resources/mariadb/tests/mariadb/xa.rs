@@ -16,7 +16,7 @@ use crate::support::{
 const SELL: &str = "insert into sold values ('lamp')";
 
 #[tokio::test]
-async fn a_repeated_commit_changes_nothing_also_after_a_restart() {
+async fn commit_is_idempotent_across_restarts() {
     let world = World::new("xa_commits").await;
     let manager = world.xa().await;
     let redo = yes(&manager, 1, take_lamp()).await;
@@ -30,7 +30,7 @@ async fn a_repeated_commit_changes_nothing_also_after_a_restart() {
 }
 
 #[tokio::test]
-async fn an_abort_releases_what_is_held_and_may_be_repeated() {
+async fn abort_releases_locks_and_is_idempotent() {
     let world = World::new("xa_aborts").await;
     let mut options = world.options();
     options.lock_timeout = Duration::ZERO;
@@ -126,7 +126,7 @@ async fn an_operation_cannot_end_its_transaction_itself() {
 }
 
 #[tokio::test]
-async fn an_operation_cannot_keep_its_transaction() {
+async fn an_operation_cannot_leak_its_transaction() {
     let world = World::new("xa_keeps_it").await;
     let (sender, kept) = mpsc::channel();
     let manager = connect_xa(world.options()).await;
