@@ -193,7 +193,7 @@ mod tests {
     use crate::connections::sql::TokioPostgres;
 
     #[test]
-    fn branches_with_a_record_are_not_waited_for_and_may_be_interrupted() {
+    fn recorded_branches_are_not_awaited_and_may_be_interrupted() {
         let branches = Branches::<TokioPostgres>::default();
         let ids = [1, 2, 3].map(|number| TransactionId::new(Timestamp::from_unix_ms(1), number));
         let calls = ids.map(|id| branches.call(id, id.to_string()));

@@ -257,7 +257,7 @@ impl<D: Driver> Database<D> {
         Ok(prepared.into_iter().map(|one| one.transaction).collect())
     }
 
-    /// Deletes the marks of these transactions, because no repeated commit can need them. The first call also deletes the marks of
+    /// Deletes the marks of these transactions, because no retried commit can need them. The first call also deletes the marks of
     /// earlier runs.
     pub(crate) async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
         if self.shares_journal {

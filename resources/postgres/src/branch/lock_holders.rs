@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_session_is_described_as_far_as_it_is_known() {
+    fn a_session_description_omits_unknown_fields() {
         for (name, state, details) in [
             ("psql", "idle in transaction", " (psql, idle in transaction)"),
             ("psql", "", " (psql)"),

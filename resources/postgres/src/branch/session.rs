@@ -13,7 +13,7 @@ use crate::marks::{self, SETTING};
 use crate::names::{Incarnation, Names, identifier, literal};
 
 const ENDED: &str = "the operation ended its SQL transaction itself (COMMIT or ROLLBACK; what it committed stays), or changed application_name";
-const SWALLOWED: &str = "a statement of the operation failed, and it voted Yes nevertheless; to continue after an error use a savepoint";
+const SWALLOWED: &str = "a statement of the operation failed, but the operation voted Yes; to continue after an error use a savepoint";
 
 /// An open SQL transaction. Dropping it closes the connection, and the server rolls back.
 pub(crate) struct Session<D: Driver> {
@@ -35,7 +35,7 @@ pub(crate) enum PromiseResult {
 pub(crate) enum PrepareResult {
     Yes,
     /// The mark or the global identifier exists already.
-    Before,
+    Duplicate,
 }
 
 impl<D: Driver> Session<D> {
@@ -134,7 +134,9 @@ impl<D: Driver> Session<D> {
         }
         match self.prepare(names, names.incarnation, None).await? {
             PrepareResult::Yes => Ok(PromiseResult::Yes),
-            PrepareResult::Before => Err(Failure::Refused("the transaction was prepared before".to_owned())),
+            PrepareResult::Duplicate => {
+                Err(Failure::Refused("the transaction was prepared before".to_owned()))
+            }
         }
     }
 
@@ -187,7 +189,7 @@ impl<D: Driver> Session<D> {
         let all = format!("{own_role}; {mark}; prepare transaction {}", literal(&prepared));
         match D::run(&mut self.lease.connection, &all).await {
             Ok(_) => Ok(PrepareResult::Yes),
-            Err(error) if was_prepared_before::<D>(&error) => Ok(PrepareResult::Before),
+            Err(error) if was_prepared_before::<D>(&error) => Ok(PrepareResult::Duplicate),
             Err(error) => Err(explained::<D>(error)),
         }
     }

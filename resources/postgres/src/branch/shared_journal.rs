@@ -215,7 +215,7 @@ impl<D: Driver> Database<D> {
                 session.end();
                 return Ok(Promise::Yes(witness));
             }
-            Ok(PrepareResult::Before) => {
+            Ok(PrepareResult::Duplicate) => {
                 no(Failure::Refused(String::new()), session, call).await?;
                 Promise::Elsewhere
             }

@@ -87,7 +87,7 @@ pub(crate) async fn check(
     }
     if value(2) == "off" {
         let remedy = format!(
-            "a standby may lack what was committed. Run `alter role {user} set synchronous_commit = on`"
+            "a standby may lack committed transactions. Run `alter role {user} set synchronous_commit = on`"
         );
         add("synchronous_commit", value(2), remedy);
     }
@@ -130,7 +130,7 @@ pub(crate) async fn check_pooler(connection: &Connection, role: Option<&str>) ->
         let value = value.to_owned();
         wrong.push(WrongSetting { name, value, remedy });
     };
-    let elsewhere = "or name the server itself in the connection string, which leads to a pooler";
+    let elsewhere = "or bypass the pooler in the connection string";
     match connection.rows("begin").await {
         Ok(_) => {}
         Err(error) if has_code(&error, &SqlState::PROTOCOL_VIOLATION) => {
@@ -146,7 +146,7 @@ pub(crate) async fn check_pooler(connection: &Connection, role: Option<&str>) ->
     let (user, timeout) = (identifier(column(rows.first(), 0)), column(rows.first(), 1));
     if let Some(role) = role {
         let remedy = format!(
-            "other clients would get it, too. Leave out PostgresOptions::role, and run `alter role {user} set role = {}`, \
+            "the role would leak to other clients. Unset PostgresOptions::role, and run `alter role {user} set role = {}`, \
              {elsewhere}",
             identifier(role)
         );
@@ -155,7 +155,7 @@ pub(crate) async fn check_pooler(connection: &Connection, role: Option<&str>) ->
     if timeout != "0" {
         let remedy = format!(
             "it may interrupt a commit that waits for a synchronous standby. Run `alter role {user} set statement_timeout = 0` \
-             and have the pooler connect again, {elsewhere}"
+             and make the pooler reconnect, {elsewhere}"
         );
         add("statement_timeout", timeout, remedy);
     }

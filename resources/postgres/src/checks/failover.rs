@@ -32,7 +32,7 @@ impl<D: Driver> Database<D> {
             ));
         };
         if is_standby == "t" {
-            // Does not check the data, because a standby may still receive what is missing.
+            // Does not check the data, because a standby may still catch up.
             return Err(ResourceError::unavailable(
                 "the server is a standby, which only reads",
             ));
@@ -88,8 +88,8 @@ impl<D: Driver> Database<D> {
             return Ok(());
         }
         Err(ResourceError::failed(format!(
-            "the database server lacks {promises} promises and {commits} commits of this participant: a standby without them has \
-             become the primary. Bring the former primary back, or restart the service to continue without them; \
+            "the database server lacks {promises} promises and {commits} commits of this participant: a lagging standby has \
+             become the primary. Bring the former primary back, or restart the service to accept the loss; \
              docs/operations/runbook.md, \"Branches changed by hand\""
         )))
     }

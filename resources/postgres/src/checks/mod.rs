@@ -1,4 +1,4 @@
-//! Checks of the server: at the connect, at the participant's start, after a failover, and periodically.
+//! Checks of the server: on connecting, at the participant's start, after a failover, and periodically.
 
 pub(crate) mod check;
 pub(crate) mod failover;

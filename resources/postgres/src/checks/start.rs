@@ -18,7 +18,7 @@ impl<D: Driver> Database<D> {
             let exists = self.server.rows(table::IS_READABLE).await?;
             if column(exists.first(), 0) == "t" && !self.reservations().await?.is_empty() {
                 return Err(ResourceError::unavailable(
-                    "an earlier start has left reservations, which only its service can confirm or cancel: start the service \
+                    "an earlier run has left reservations, which only a Reservation can confirm or cancel: start the service \
                      with Postgres::reservation, until all its transactions have ended",
                 ));
             }
@@ -38,7 +38,7 @@ impl<D: Driver> Database<D> {
             self.create_table(table::TABLE, table::CREATE).await?;
             if !self.server.prepared().await?.is_empty() {
                 return Err(ResourceError::unavailable(
-                    "an earlier start has left prepared transactions, which keep their locks: start the service with \
+                    "an earlier run has left prepared transactions, which keep their locks: start the service with \
                      Postgres::operation, until all its transactions have ended",
                 ));
             }
