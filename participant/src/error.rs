@@ -315,7 +315,7 @@ pub(crate) enum Refusal {
     /// The id is so far in the future that its record could not be forgotten (R7).
     Premature { max: Duration },
     /// The vote or acknowledgement is pending.
-    NotYet,
+    StillPending,
     /// The decision waits for an operator.
     SetAside,
 }
@@ -380,7 +380,7 @@ impl From<Refusal> for Status {
                 ErrorReason::BadState,
                 "the decision is recorded, but the service's resource manager cannot apply it; the branch waits for an operator",
             ),
-            Refusal::NotYet => Self::unavailable("still pending; the branch continues, retry"),
+            Refusal::StillPending => Self::unavailable("still pending; the branch continues, retry"),
         }
     }
 }

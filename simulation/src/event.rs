@@ -66,7 +66,7 @@ pub(crate) enum Event<'a> {
         to: Node,
         message: &'a Message,
     },
-    Fated {
+    FateApplied {
         key: String,
         fate: Fate,
     },
@@ -251,7 +251,7 @@ pub(crate) enum Event<'a> {
         expected: i64,
     },
     /// At the end: a table that differs from the first one.
-    Differs {
+    TableDiverged {
         node: Node,
     },
     /// Something is unfinished long after the faults have stopped.

@@ -153,7 +153,7 @@ impl ClusterNodes {
                     false => return Err(MembershipError::CatchingUp { node }.into()),
                 },
             },
-            MemberState::Elsewhere { listed } => self.check_moved(&peer, listed).await?,
+            MemberState::AtOtherAddress { listed } => self.check_moved(&peer, listed).await?,
         };
         tracing::info!(%node, address, last_log = status.last_log_index, "adding the node to the cluster");
         let level = Level(status.highest_level);
@@ -166,7 +166,7 @@ impl ClusterNodes {
             Err(MembershipError::NoMember { node }) => Err(AddError::NeedsOperator { node }),
             Err(error @ (MembershipError::CatchingUp { .. } | MembershipError::NoMajority(_))) => {
                 match self.remove_dead_learner(&peer).await? {
-                    true => Err(MembershipError::TakenBack { node }.into()),
+                    true => Err(MembershipError::LearnerRemoved { node }.into()),
                     false => Err(error.into()),
                 }
             }

@@ -134,7 +134,7 @@ impl Coverage {
                 }
                 Event::Recovering { at, .. } => recovering = Some(at),
                 Event::Serving { .. } => recovering = None,
-                Event::JoinAsked { at, transaction, .. } => {
+                Event::JoinRequested { at, transaction, .. } => {
                     let phase = branches.get(&(at.clone(), *transaction));
                     if let Some(BranchPhase::Finished(Finish::Aborted { .. })) = phase {
                         self.met("join: refused by a tombstone");

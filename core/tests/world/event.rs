@@ -19,7 +19,7 @@ pub(crate) enum Event {
     /// The network lost the message.
     Lost(Envelope),
     /// The message was not accepted, for this reason.
-    Unheard(Envelope, &'static str),
+    Undeliverable(Envelope, &'static str),
     /// A coordinator's transaction started or changed its phase.
     TransactionMoved {
         at: NodeRun,
@@ -88,7 +88,7 @@ pub(crate) enum Event {
         to: BranchPhase,
     },
     /// The application sent an operation.
-    JoinAsked {
+    JoinRequested {
         at: ParticipantId,
         transaction: TransactionId,
         operation: String,
@@ -140,7 +140,7 @@ pub(crate) enum Event {
         lost: Vec<Record>,
     },
     /// The disk was replaced by an old copy.
-    FellBack {
+    OldCopyRestored {
         at: ParticipantId,
         records: Vec<Record>,
     },
@@ -168,7 +168,7 @@ impl Event {
                 format!("{} ← {} {}", envelope.to, envelope.from, envelope.content(names))
             }
             Self::Lost(envelope) => format!("network loses {}", envelope.line(names)),
-            Self::Unheard(envelope, why) => {
+            Self::Undeliverable(envelope, why) => {
                 format!("{} does not hear {}: {why}", envelope.to, envelope.content(names))
             }
             Self::TransactionMoved {
@@ -229,7 +229,7 @@ impl Event {
                 from,
                 to,
             } => format!("{at} {}: {from} ⇒ {to}", tx(transaction)),
-            Self::JoinAsked {
+            Self::JoinRequested {
                 at,
                 transaction,
                 operation,
@@ -274,7 +274,7 @@ impl Event {
                 }
                 line
             }
-            Self::FellBack { at, records } => {
+            Self::OldCopyRestored { at, records } => {
                 format!("{at} disk is an old copy: {}", record_lines(records))
             }
             Self::Recovering { at, generation } => format!("{at} recovers as {generation}"),

@@ -163,7 +163,7 @@ impl World {
 
     /// The application sends an operation.
     pub(crate) fn join(&mut self, at: &ParticipantId, id: TransactionId, operation: &str) {
-        self.happened(Event::JoinAsked {
+        self.happened(Event::JoinRequested {
             at: at.clone(),
             transaction: id,
             operation: operation.to_owned(),
@@ -245,7 +245,7 @@ impl World {
     pub(crate) fn restore_old_copy(&mut self, at: &ParticipantId, records: usize) {
         self.participant_mut(at).journal.restore_old_copy(records);
         let records = self.participant(at).journal.durable().to_vec();
-        self.happened(Event::FellBack {
+        self.happened(Event::OldCopyRestored {
             at: at.clone(),
             records,
         });

@@ -163,7 +163,7 @@ impl World {
             },
         };
         if let Some(why) = unheard {
-            return self.happened(Event::Unheard(envelope, why));
+            return self.happened(Event::Undeliverable(envelope, why));
         }
         self.happened(Event::Delivered(envelope.clone()));
         match envelope.to.clone() {

@@ -49,7 +49,7 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
         Mutant::M21 => vec![bank("kill-leader")],
         Mutant::M22 => vec![
             Detector::run("keys", "kill-leader"),
-            coordinator("duplicates_at_the_same_moment"),
+            coordinator("concurrent_duplicates"),
         ],
         // A participant votes No after a Yes only if it has lost the prepare, which it never does.
         Mutant::M23 => vec![Detector::test("unanimo-core", "tally", "")],
@@ -67,7 +67,7 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
         // Needs a client whose clock is behind by most of the retention window.
         Mutant::M31 => vec![
             Detector::test("unanimo-core", "table", "the_retention_window_of_a_decision"),
-            coordinator("however_slow_the_clock"),
+            coordinator("despite_a_slow_client_clock"),
         ],
         Mutant::M32 => vec![raft("raft::tests::panic")],
         Mutant::M33 => vec![coordinator("whose_log_")],

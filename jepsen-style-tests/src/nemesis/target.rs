@@ -86,7 +86,7 @@ impl Target {
 pub(super) fn process_of(cluster: &Cluster, member: Member) -> Result<u32, NemesisError> {
     cluster
         .process(member)
-        .ok_or_else(|| NemesisError::Other(format!("{member} does not run")))
+        .ok_or_else(|| NemesisError::Other(format!("{member} is not running")))
 }
 
 /// Names of processes for descriptions.

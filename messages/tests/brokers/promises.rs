@@ -45,7 +45,7 @@ pub(crate) async fn a_message_arrives_as_it_was_sent(sent: &Message, subscriber:
     timeout(TIMEOUT, arriving).await.unwrap();
 }
 
-pub(crate) async fn unacknowledged_messages_come_again_before_later_ones<S: Subscriber>(
+pub(crate) async fn unacknowledged_messages_are_redelivered_before_later_ones<S: Subscriber>(
     topic: &str,
     publisher: &impl Publisher,
     subscribe: impl Fn() -> S,
@@ -157,7 +157,7 @@ async fn acknowledge_all_but<S: Subscriber>(
     }
 }
 
-pub(crate) async fn a_dropped_receipt_brings_the_message_again(
+pub(crate) async fn a_dropped_receipt_causes_redelivery(
     topic: &str,
     publisher: &impl Publisher,
     mut subscriber: impl Subscriber,

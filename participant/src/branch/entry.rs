@@ -205,7 +205,7 @@ fn expire_waiters<A>(waiters: &mut Waiters<A>, now: Instant) {
     for waiter in std::mem::take(waiters) {
         match waiter.until > now {
             true => waiters.push(waiter),
-            false => waiter.reply(Err(Refusal::NotYet)),
+            false => waiter.reply(Err(Refusal::StillPending)),
         }
     }
 }

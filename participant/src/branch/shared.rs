@@ -113,7 +113,7 @@ impl SharedBranches {
                 biased;
                 reason = this.lifecycle.stopped() => Err(Refusal::Stopped(reason)),
                 asked = timeout_at(until, this.ask_others(transaction, &input)) => {
-                    asked.map_err(|_| Refusal::NotYet)
+                    asked.map_err(|_| Refusal::StillPending)
                 }
             };
             match asked {

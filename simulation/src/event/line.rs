@@ -54,7 +54,7 @@ impl fmt::Display for Line<'_> {
             Event::Sent { from, to, message } => {
                 write!(f, "{from} → {to} {}", MessageLine { message, names })
             }
-            Event::Fated { key, fate } => write!(f, "{key}: {fate:?}"),
+            Event::FateApplied { key, fate } => write!(f, "{key}: {fate:?}"),
             Event::Delivered { from, to, message } => {
                 write!(f, "{to} ← {from} {}", MessageLine { message, names })
             }
@@ -217,7 +217,7 @@ impl fmt::Display for Line<'_> {
                 balance,
                 expected,
             } => write!(f, "{} has {balance}, expected {expected}", p(at)),
-            Event::Differs { node } => write!(f, "{node}: its table differs"),
+            Event::TableDiverged { node } => write!(f, "{node}: its table differs"),
             Event::Stuck { what } => write!(f, "no progress after the faults stopped: {what}"),
             Event::Concluded {
                 initiator,

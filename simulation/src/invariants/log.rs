@@ -40,7 +40,7 @@ impl Invariant for Log {
                 ..
             } => self.check_applied_entry(*index, entry, *first, *safe),
             Event::Truncated { committed: true, .. } => Err("a committed entry is dropped".to_owned()),
-            Event::Differs { .. } => Err("replicas diverge after applying the same entries".to_owned()),
+            Event::TableDiverged { .. } => Err("replicas diverge after applying the same entries".to_owned()),
             _ => Ok(()),
         }
     }

@@ -277,7 +277,7 @@ fn the_log() {
     };
     assert_eq!(Feed::default().see(&truncated), Some("R1, R2: the log"));
     assert_eq!(
-        Feed::default().see(&Event::Differs { node: C1 }),
+        Feed::default().see(&Event::TableDiverged { node: C1 }),
         Some("R1, R2: the log")
     );
 }

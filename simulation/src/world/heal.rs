@@ -240,7 +240,7 @@ impl World {
         let differs = |node: &Coordinator| node.replica.table != *table;
         if let Some(place) = self.coordinators.iter().position(differs) {
             let node = Node::Coordinator(place as u8);
-            self.watch.record_event(&Event::Differs { node });
+            self.watch.record_event(&Event::TableDiverged { node });
         }
     }
 }

@@ -79,7 +79,7 @@ impl World {
                 nth,
             } = key;
             let key = format!("{from} → {to} {} t{transaction} #{nth}", kind_name(kind));
-            self.watch.record_event(&Event::Fated { key, fate });
+            self.watch.record_event(&Event::FateApplied { key, fate });
         }
     }
 

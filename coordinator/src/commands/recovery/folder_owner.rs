@@ -79,10 +79,7 @@ mod tests {
         let (folder, link) = (place.path().join("disk"), place.path().join("data"));
         fs::create_dir(&folder).unwrap();
         symlink(&folder, &link).unwrap();
-        // Only root can change the owner of a file.
-        if chown(&folder, Some(USER), None).is_err() {
-            return;
-        }
+        chown(&folder, Some(USER), None).expect("this test needs root, to change the owner of a folder");
         let owner = FolderOwner::of(&link);
         let file = folder.join("formed");
         fs::write(&file, "").unwrap();

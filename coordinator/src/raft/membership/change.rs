@@ -162,7 +162,7 @@ impl Replica {
                 self.change_membership(ChangeMembers::AddNodes(nodes), true)
                     .await?;
             }
-            MemberState::Elsewhere { .. } => {
+            MemberState::AtOtherAddress { .. } => {
                 self.change_membership(ChangeMembers::SetNodes(nodes), true)
                     .await?;
                 if self.is_voter(node)? {

@@ -31,7 +31,7 @@ pub(crate) enum MembershipError {
         "node {node} stopped answering before it had caught up, and is not a member. Start it with its own data folder, then \
          add it again"
     )]
-    TakenBack { node: NodeId },
+    LearnerRemoved { node: NodeId },
     #[error("node {node} is the last voter of the cluster and cannot be removed")]
     LastVoter { node: NodeId },
     /// Fewer than a majority of the voters after the change answer. Nothing was changed.

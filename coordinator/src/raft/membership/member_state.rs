@@ -19,7 +19,7 @@ pub(crate) enum MemberState {
     Learner,
     Voter,
     /// The membership lists the node at another address.
-    Elsewhere {
+    AtOtherAddress {
         listed: String,
     },
 }
@@ -37,7 +37,7 @@ impl Replica {
         if let Some(known) = metrics.membership_config.get_node(&node.0) {
             let listed = known.addr.clone();
             return match listed == address {
-                false => Ok(MemberState::Elsewhere { listed }),
+                false => Ok(MemberState::AtOtherAddress { listed }),
                 true if self.is_voter(node)? => Ok(MemberState::Voter),
                 true => Ok(MemberState::Learner),
             };

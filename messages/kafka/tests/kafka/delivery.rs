@@ -74,12 +74,12 @@ async fn redelivery_starts_at_the_first_unacknowledged_message() {
 }
 
 #[tokio::test]
-async fn a_dropped_receipt_brings_the_message_again() {
+async fn a_dropped_receipt_causes_redelivery() {
     let (name, network) = ("dropped", network().await);
     topic(name, 1).await;
     let publisher = KafkaPublisher::new(options(&network));
     let subscriber = subscribe(options(&network), name);
-    promises::a_dropped_receipt_brings_the_message_again(name, &publisher, subscriber).await;
+    promises::a_dropped_receipt_causes_redelivery(name, &publisher, subscriber).await;
 }
 
 #[tokio::test]

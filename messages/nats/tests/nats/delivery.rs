@@ -38,12 +38,12 @@ async fn a_message_arrives_as_it_was_sent() {
 }
 
 #[tokio::test]
-async fn unacknowledged_messages_come_again_before_later_ones() {
+async fn unacknowledged_messages_are_redelivered_before_later_ones() {
     let (topic, options) = ("again", redelivering(&SERVER.url()));
     stream(&SERVER.url(), topic, Config::default()).await;
     let publisher = NatsPublisher::new(options.clone());
     let subscribe = || NatsSubscriber::new(options.clone(), topic, "billing");
-    promises::unacknowledged_messages_come_again_before_later_ones(topic, &publisher, subscribe).await;
+    promises::unacknowledged_messages_are_redelivered_before_later_ones(topic, &publisher, subscribe).await;
 }
 
 #[tokio::test]
@@ -76,10 +76,10 @@ async fn the_deadline_of_a_slow_handler_is_extended() {
 }
 
 #[tokio::test]
-async fn a_dropped_receipt_brings_the_message_again() {
+async fn a_dropped_receipt_causes_redelivery() {
     let (topic, options) = ("dropped", redelivering(&SERVER.url()));
     stream(&SERVER.url(), topic, Config::default()).await;
     let subscriber = NatsSubscriber::new(options.clone(), topic, "billing");
     let publisher = NatsPublisher::new(options);
-    promises::a_dropped_receipt_brings_the_message_again(topic, &publisher, subscriber).await;
+    promises::a_dropped_receipt_causes_redelivery(topic, &publisher, subscriber).await;
 }

@@ -43,7 +43,7 @@ async fn unacknowledged_messages_are_redelivered_before_later_ones() {
     let (topic, options) = ("again", redelivering(&SERVER.url()));
     let publisher = RedisPublisher::new(options.clone());
     let subscribe = || RedisSubscriber::new(options.clone(), topic, "billing");
-    promises::unacknowledged_messages_come_again_before_later_ones(topic, &publisher, subscribe).await;
+    promises::unacknowledged_messages_are_redelivered_before_later_ones(topic, &publisher, subscribe).await;
     let pending = run(&SERVER.url(), "XPENDING again billing").await.unwrap();
     assert!(matches!(pending, Value::Array(parts) if parts[0] == Value::Int(0)));
 }
@@ -106,7 +106,7 @@ async fn a_dropped_receipt_causes_redelivery() {
     let (topic, options) = ("dropped", redelivering(&SERVER.url()));
     let subscriber = RedisSubscriber::new(options.clone(), topic, "billing");
     let publisher = RedisPublisher::new(options);
-    promises::a_dropped_receipt_brings_the_message_again(topic, &publisher, subscriber).await;
+    promises::a_dropped_receipt_causes_redelivery(topic, &publisher, subscriber).await;
 }
 
 #[tokio::test]

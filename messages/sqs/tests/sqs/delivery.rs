@@ -46,7 +46,7 @@ async fn unacknowledged_messages_are_redelivered_before_later_ones() {
     queue(topic, &[]).await;
     let publisher = SqsPublisher::new(options.clone());
     let subscribe = || SqsSubscriber::new(options.clone(), topic);
-    promises::unacknowledged_messages_come_again_before_later_ones(topic, &publisher, subscribe).await;
+    promises::unacknowledged_messages_are_redelivered_before_later_ones(topic, &publisher, subscribe).await;
 }
 
 #[tokio::test]
@@ -109,7 +109,7 @@ async fn a_dropped_receipt_causes_redelivery() {
     queue(topic, &[]).await;
     let subscriber = SqsSubscriber::new(options.clone(), topic);
     let publisher = SqsPublisher::new(options);
-    promises::a_dropped_receipt_brings_the_message_again(topic, &publisher, subscriber).await;
+    promises::a_dropped_receipt_causes_redelivery(topic, &publisher, subscriber).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -24,7 +24,7 @@ async fn stop_reason(process: &Process) -> StopReason {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_older_copy_of_the_database_is_refused() {
+async fn a_stale_database_backup_is_refused() {
     let mut server = start_server(&[]);
     let world = World::at(&server.url(""), "copied").await;
     let shop = Shop::start().await;

@@ -29,7 +29,7 @@ async fn a_reservation_is_confirmed_or_cancelled_once() {
 }
 
 #[tokio::test]
-async fn rows_are_free_between_promise_and_decision() {
+async fn reservations_hold_no_row_locks_in_doubt() {
     let world = World::new("hot_rows").await;
     let mut options = world.options();
     (options.connections, options.finishing_connections) = (4, 2);

@@ -8,7 +8,7 @@ use unanimo_participant::ResourceManager as _;
 use crate::support::{Script, World, commit, take_lamp, transaction, wait_for, yes};
 
 #[tokio::test]
-async fn the_age_of_promises_and_their_loss_are_exported() {
+async fn promise_age_and_lost_promises_are_exported() {
     let recorder = DebuggingRecorder::new();
     let metrics = recorder.snapshotter();
     let _installed = metrics::set_default_local_recorder(&recorder);

@@ -29,10 +29,10 @@ impl Failure {
                 Some(Cause::Server { code, message, .. }) => {
                     // Without the details, which may contain data of other customers.
                     let text = format!("{message} ({code})");
-                    return match conclude(&code) {
-                        Conclusion::Unavailable => Self::Unavailable(error),
-                        Conclusion::Busy => Self::Refused(format!("{BUSY} {text}")),
-                        Conclusion::Refused => Self::Refused(text),
+                    return match classify(&code) {
+                        ErrorClass::Unavailable => Self::Unavailable(error),
+                        ErrorClass::Busy => Self::Refused(format!("{BUSY} {text}")),
+                        ErrorClass::Refused => Self::Refused(text),
                     };
                 }
                 None => cause = one.source(),
@@ -53,7 +53,7 @@ impl From<Failure> for ResourceError {
     }
 }
 
-enum Conclusion {
+enum ErrorClass {
     /// A final refusal.
     Refused,
     /// A retry may succeed: another transaction has a lock, or the server lacks a resource.
@@ -62,16 +62,16 @@ enum Conclusion {
     Unavailable,
 }
 
-fn conclude(code: &str) -> Conclusion {
+fn classify(code: &str) -> ErrorClass {
     match code {
         // Lock timeout, deadlock, serialisation failure, statement timeout, an object in use.
-        "55P03" | "40P01" | "40001" | "57014" | "55006" => Conclusion::Busy,
+        "55P03" | "40P01" | "40001" | "57014" | "55006" => ErrorClass::Busy,
         // A resource is exhausted: connections, slots for prepared transactions, memory or disk space.
-        code if code.starts_with("53") => Conclusion::Busy,
+        code if code.starts_with("53") => ErrorClass::Busy,
         // The server is starting or shutting down, the connection is lost, or the server has become a standby.
-        "25006" => Conclusion::Unavailable,
-        code if code.starts_with("57P") || code.starts_with("08") => Conclusion::Unavailable,
-        _ => Conclusion::Refused,
+        "25006" => ErrorClass::Unavailable,
+        code if code.starts_with("57P") || code.starts_with("08") => ErrorClass::Unavailable,
+        _ => ErrorClass::Refused,
     }
 }
 

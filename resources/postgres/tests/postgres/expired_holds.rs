@@ -70,7 +70,7 @@ async fn a_stuck_hold_does_not_block_other_releases() {
 }
 
 #[tokio::test]
-async fn no_refusal_is_final_while_an_expired_hold_cannot_be_released() {
+async fn refusals_are_retryable_while_an_expired_hold_is_stuck() {
     let world = World::with_one_lamp("stuck_hold").await;
     let manager = world.reserving().await;
     let holds = manager.holds().await.unwrap();

@@ -18,7 +18,7 @@ async fn refused(options: PostgresOptions) -> ConnectError {
 }
 
 #[tokio::test]
-async fn wrong_settings_are_named_together_with_their_remedies() {
+async fn wrong_settings_are_reported_with_their_remedies() {
     let world = World::new("wrong_settings").await;
     let mut options = world.options();
     let wrong = "-csynchronous_commit%3Doff%20-cdefault_transaction_read_only%3Don%20-c";
