@@ -94,7 +94,7 @@ tests:
             exp_annotations:
               summary: 'Keys that wait behind a message that the consumer billing cannot handle: 2.'
               action: '`unanimo messages list` names them: see "Operating" in messages/README.md.'
-  # The relays of one outbox all stand by, those of another are gone, and one of a third works.
+  # Three outboxes: the first has only standby relays, the second has lost its relays, and the third has an active one.
   - interval: 15s
     input_series:
       - {series: 'unanimo_relay_active{job="idle", instance="a"}', values: 0+0x500}
