@@ -33,7 +33,8 @@ pub struct PostgresOptions {
     /// them. Default 8.
     pub finishing_connections: usize,
     /// Lock timeout of an operation's statements. After it the vote is No, and a retry may succeed. Default 500 ms. It should be short,
-    /// because no database detects a deadlock between two services.
+    /// because no database detects a deadlock between two services. The server applies it to each wait, and a statement on a hot row
+    /// may wait for many holders in turn.
     pub lock_timeout: Duration,
     /// Maximum duration of an operation, including the wait for a connection. Default 10 s.
     pub operation_timeout: Duration,

@@ -47,11 +47,15 @@ impl PostgresBank {
                 connected => break connected?,
             }
         };
-        Ok(Self {
+        Ok(Self::new(postgres))
+    }
+
+    fn new(postgres: Postgres) -> Self {
+        Self {
             postgres: postgres.operation_bytes(run),
             audits: Mutex::default(),
             audit_ended: Notify::new(),
-        })
+        }
     }
 
     /// Waits until no audit blocks the transfer. False after a timeout.
@@ -183,7 +187,10 @@ async fn move_money(sql: &Sql, operation: Operation) -> Result<Vote, BoxError> {
     changes.sort_unstable();
     for (account, change) in changes {
         let Some(account) = account else { continue };
+        // Advisory locks are granted in order. Row locks are not: transfers on a busy account would starve for seconds, and keep
+        // the other bank in doubt.
         let update = "update accounts set balance_cents = balance_cents + $2 \
+                      from pg_advisory_xact_lock(hashtextextended($1, 0)) \
                       where account = $1 and balance_cents + $2 >= 0";
         if sql.execute(update, &[&account.to_string(), &change]).await? == 0 {
             return refused(sql, account, operation.amount()).await;
@@ -244,6 +251,7 @@ mod tests {
     use crate::BankName;
     use crate::database::{Database, Product};
     use unanimo_core::Timestamp;
+    use unanimo_postgres::PostgresOptions;
     use unanimo_proto::transport::{Clock as _, SystemClock};
 
     fn transaction(number: u64) -> TransactionId {
@@ -254,6 +262,11 @@ mod tests {
     async fn answer(bank: &PostgresBank, number: u64, request: BankRequest) -> String {
         let transaction = transaction(number);
         let prepared = bank.prepare(transaction, request.encode()).await.unwrap();
+        commit(bank, transaction, prepared).await
+    }
+
+    /// Like [`answer`], for an operation that has run.
+    async fn commit(bank: &PostgresBank, transaction: TransactionId, prepared: Preparation) -> String {
         let Preparation::Yes { redo } = prepared else {
             return format!("{prepared:?}");
         };
@@ -269,12 +282,9 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn the_operations_of_a_bank_run_as_sql() {
-        let folder = tempfile::tempdir().unwrap();
-        let database = Database::start(BankName::North, Product::Postgres, folder.path())
-            .await
-            .unwrap();
+    /// Starts a server, and returns the options of a participant for it.
+    async fn start_database(folder: &std::path::Path) -> (Database, ParticipantOptions) {
+        let database = Database::start(BankName::North, Product::Postgres, folder).await;
         let mut options = ParticipantOptions::new(
             "test".parse().unwrap(),
             BankName::North.participant(),
@@ -283,6 +293,50 @@ mod tests {
             "/nowhere",
         );
         options.in_flight = IN_FLIGHT;
+        (database.unwrap(), options)
+    }
+
+    #[tokio::test]
+    async fn transfers_get_a_busy_account_in_arrival_order() {
+        const WAITERS: u64 = 12;
+        const TIMEOUT: Duration = Duration::from_secs(60);
+        let folder = tempfile::tempdir().unwrap();
+        let (database, participant) = start_database(folder.path()).await;
+        let mut options = PostgresOptions::new(database.url(), &participant);
+        (options.lock_timeout, options.operation_timeout) = (TIMEOUT, TIMEOUT);
+        let bank = Arc::new(PostgresBank::new(Postgres::connect_with(options).await.unwrap()));
+        let (account, amount) = (AccountId::new(BankName::North, 1), Cents::new(1).unwrap());
+        let debit = move || BankRequest::Move(Operation::Debit { account, amount }).encode();
+        let holder = bank.prepare(transaction(100), debit()).await.unwrap();
+        assert!(matches!(holder, Preparation::Yes { .. }));
+
+        let (granted, order) = std::sync::mpsc::channel();
+        let mut waiters = tokio::task::JoinSet::new();
+        let deadline = Instant::now() + TIMEOUT;
+        for number in 1..=WAITERS {
+            let (waiter, granted, id) = (Arc::clone(&bank), granted.clone(), transaction(number));
+            waiters.spawn(async move {
+                let prepared = waiter.prepare(id, debit()).await.unwrap();
+                granted.send(number).unwrap();
+                commit(&waiter, id, prepared).await
+            });
+            while bank.lock_holders(id).await.unwrap().is_empty() {
+                assert!(
+                    Instant::now() < deadline,
+                    "transfer {number} does not wait for the lock"
+                );
+                tokio::task::yield_now().await;
+            }
+        }
+        assert_eq!(commit(&bank, transaction(100), holder).await, "committed");
+        assert_eq!(waiters.join_all().await, ["committed"; WAITERS as usize]);
+        assert_eq!(Vec::from_iter(order.try_iter()), Vec::from_iter(1..=WAITERS));
+    }
+
+    #[tokio::test]
+    async fn the_operations_of_a_bank_run_as_sql() {
+        let folder = tempfile::tempdir().unwrap();
+        let (database, options) = start_database(folder.path()).await;
         let bank = PostgresBank::connect(database.url(), &options).await.unwrap();
 
         let account = |number| AccountId::new(BankName::North, number);
