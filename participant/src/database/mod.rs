@@ -1,9 +1,13 @@
 //! Code that the database adapters share, beside the [shared journal](crate::shared_journal).
 
+mod earlier_runs;
 mod expired_holds;
 mod handlers;
+mod hold_expiry;
 mod wrong_setting;
 
+pub use earlier_runs::EarlierRuns;
 pub use expired_holds::{ExpiredHolds, HoldSearch};
 pub use handlers::{Handlers, Ticket, is_ticket};
+pub use hold_expiry::HoldExpiry;
 pub use wrong_setting::{WrongSetting, join_settings};

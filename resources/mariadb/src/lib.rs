@@ -63,6 +63,7 @@ mod metrics;
 mod names;
 mod options;
 mod reservation;
+mod sweep;
 mod table;
 mod xa;
 mod xa_branch;

@@ -9,14 +9,15 @@ use unanimo_core::error_chain;
 use unanimo_participant::ParticipantOptions;
 
 use crate::branch::database::{Database, Promises};
-use crate::branch::sweep::keep_sweeping;
 use crate::check::{ServerError, check, check_xa};
 use crate::connections::connection::{ConnectionError, Target};
 use crate::connections::tls::{TlsError, tls};
 use crate::names::{Incarnation, Names};
 use crate::options::MariaDbOptions;
 use crate::reservation::{Reservation, Reservations};
+use crate::sweep::spawn_sweeps;
 use crate::xa::Xa;
+use crate::xa_branch::XaBranches;
 
 /// The database cannot be used.
 #[derive(Debug, Error)]
@@ -125,7 +126,14 @@ impl MariaDb {
             participant = %self.names.participant,
             "MariaDB participant with reservations; free SQL and interactive transactions need MariaDb::xa"
         );
-        Reservations::new(self.open(Promises::Reserved), service)
+        let database = Arc::new(Database::new(
+            &self.options,
+            self.names,
+            self.target,
+            Promises::Reserved,
+        ));
+        spawn_sweeps(&database, self.options.sweep_pause);
+        Reservations::new(database, service)
     }
 
     /// The resource manager of a service whose SQL runs in XA transactions. Without [`Xa::operation`] it only joins interactive
@@ -139,13 +147,9 @@ impl MariaDb {
             return Err(ConnectError::XaWithoutFolder);
         }
         check_xa(&mut self.target.connect().await?).await?;
-        Ok(Xa::new(self.open(Promises::Prepared)))
-    }
-
-    fn open(self, promises: Promises) -> Arc<Database> {
-        let database = Arc::new(Database::new(&self.options, self.names, self.target, promises));
-        let pause = self.options.sweep_pause;
-        tokio::spawn(keep_sweeping(Arc::downgrade(&database), promises, pause));
-        database
+        let database = Database::new(&self.options, self.names, self.target, Promises::Prepared);
+        let branches = Arc::new(XaBranches::new(database));
+        spawn_sweeps(&branches, self.options.sweep_pause);
+        Ok(Xa::new(branches))
     }
 }

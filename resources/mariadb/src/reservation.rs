@@ -2,19 +2,21 @@
 
 mod hold_table;
 mod holds;
+mod journal;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout_at;
 use unanimo_core::participant::must_apply;
 use unanimo_core::{HoldId, Vote, holds_of};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{Bytes, Durable, Preparation, ResourceError, ResourceManager, TransactionId};
 
 use crate::branch::branches::Branch;
-use crate::branch::database::{Database, answer, with_timeout};
+use crate::branch::database::Database;
+use crate::connections::deadline::{answer, with_timeout};
 use crate::connections::failure::{BoxError, Failure};
 use crate::connections::session::{RELEASE_GUARD, Session, Start};
 use crate::connections::sql::Sql;
@@ -22,6 +24,7 @@ use crate::journal::tables;
 use crate::names::Redo;
 use crate::table;
 pub use holds::Holds;
+use journal::ReservationJournal;
 
 /// Operations up to this size stay in memory until the decision, so that a commit need not read them from the table.
 const MAX_CACHED_BYTES: usize = 4096;
@@ -118,6 +121,10 @@ impl<R: Reservation> Reservations<R> {
         }
     }
 
+    fn journal(&self) -> ReservationJournal {
+        ReservationJournal::new(&self.database)
+    }
+
     async fn reserve(&self, transaction: TransactionId, bytes: Bytes) -> Result<Preparation, ResourceError> {
         let database = &self.database;
         let request = match Self::read(&bytes) {
@@ -127,11 +134,11 @@ impl<R: Reservation> Reservations<R> {
                 return Ok(Preparation::No { reason });
             }
         };
-        let deadline = Instant::now() + database.operation_timeout;
-        let shares_journal = database.names.shares_journal;
+        let deadline = database.deadline();
+        let shares_journal = database.names().shares_journal;
         let begun = match shares_journal {
             false => database.begin(transaction, Start::Early, deadline).await?,
-            true => database.begin_locked(transaction, deadline).await?,
+            true => self.journal().begin_locked(transaction, deadline).await?,
         };
         let Some((mut session, call)) = begun else {
             return Ok(database.exhausted());
@@ -155,7 +162,7 @@ impl<R: Reservation> Reservations<R> {
                 return Ok(Preparation::Yes { redo });
             }
             Ok(Vote::Yes) => {
-                let reservation = table::reservation(&database.names, transaction, &bytes);
+                let reservation = table::reservation(database.names(), transaction, &bytes);
                 match with_timeout(session.commit(table::RESERVE, reservation)).await? {
                     Ok(()) => {
                         call.finish(Some(match bytes.len() {
@@ -186,7 +193,11 @@ impl<R: Reservation> Reservations<R> {
         };
         match shares_journal {
             false => database.refuse(refused, session, call, &rollback).await,
-            true => database.refuse_locked(refused, session, call, transaction).await,
+            true => {
+                self.journal()
+                    .refuse_locked(refused, session, call, transaction)
+                    .await
+            }
         }
     }
 
@@ -198,7 +209,7 @@ impl<R: Reservation> Reservations<R> {
         let applied = self.apply(&session, transaction, End::Confirm, Some(operation));
         let mut confirmed = with_timeout(applied).await?;
         if confirmed.is_ok() {
-            let mark = table::mark(&database.names, transaction);
+            let mark = table::mark(database.names(), transaction);
             confirmed = with_timeout(session.commit(table::CONFIRM, mark)).await?;
         }
         let Err(failure) = confirmed else {
@@ -216,7 +227,7 @@ impl<R: Reservation> Reservations<R> {
 
     /// Applies a decision. Idempotent. Returns false if there is no reservation.
     async fn end(&self, transaction: TransactionId, end: End) -> Result<bool, ResourceError> {
-        let names = &self.database.names;
+        let names = self.database.names();
         let [lock, confirm, cancel] = match names.shares_journal {
             false => [table::LOCK, table::COUNT_COMMIT, table::DELETE],
             true => [tables::LOCK, tables::COMMIT, tables::CANCEL],
@@ -306,13 +317,12 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
 
     async fn extend(&self, _: TransactionId, _: Bytes, _: Bytes) -> Result<Preparation, ResourceError> {
         let reason = "this service reserves, and takes one operation for each transaction; several of them, and interactive queries, \
-                      need MariaDb::xa"
-            .to_owned();
+                      need MariaDb::xa".to_owned();
         Ok(Preparation::No { reason })
     }
 
     async fn commit(&self, transaction: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {
-        let own = match self.database.names.shares_journal {
+        let own = match self.database.names().shares_journal {
             false => Redo::Reserved.to_bytes(),
             true => Bytes::new(),
         };
@@ -320,7 +330,7 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
             let error = "unknown redo format: written by another resource manager or a later version";
             return Err(ResourceError::promise_lost(error));
         }
-        let branches = &self.database.branches;
+        let branches = self.database.branches();
         let is_confirmed = match branches.take_reserved(transaction) {
             Some(operation) => self.confirm(transaction, &operation).await?,
             None => false,
@@ -334,13 +344,13 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
     }
 
     async fn abort(&self, transaction: TransactionId, redo: Option<Bytes>) -> Result<(), ResourceError> {
-        if self.database.names.shares_journal {
+        if self.database.names().shares_journal {
             return match redo.is_some_and(|redo| redo.is_empty()) {
                 true => self.end(transaction, End::Cancel).await.map(drop),
-                false => self.database.release(transaction).await,
+                false => self.journal().release(transaction).await,
             };
         }
-        let branches = &self.database.branches;
+        let branches = self.database.branches();
         // A branch without an entry in memory has neither locks nor changes at the server, so most aborts need no round trip.
         if !branches.is_known(transaction) {
             return Ok(());
@@ -355,14 +365,11 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
     }
 
     async fn restore(&self, transaction: TransactionId, _: Bytes) -> Result<(), ResourceError> {
-        self.database.take_over().await?;
-        // Restores only the entry in memory: the reservation itself is in its table.
-        self.database.restore(transaction);
-        Ok(())
+        self.database.restore(transaction).await
     }
 
     async fn prepared(&self) -> Result<Vec<TransactionId>, ResourceError> {
-        if self.database.names.shares_journal {
+        if self.database.names().shares_journal {
             return self.database.reservations().await;
         }
         self.database.take_over().await?;
@@ -375,13 +382,13 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
         }
         let reservations = self.database.reservations().await?;
         for transaction in &reservations {
-            self.database.branches.insert_earlier(*transaction);
+            self.database.branches().insert_earlier(*transaction);
         }
         Ok(reservations)
     }
 
     async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
-        match self.database.names.shares_journal {
+        match self.database.names().shares_journal {
             false => self.database.forget(transactions).await,
             // The shared journal keeps its rows until their ids are closed.
             true => Ok(()),
@@ -389,7 +396,7 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
     }
 
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {
-        let shares_journal = self.database.names.shares_journal;
-        shares_journal.then(|| Arc::clone(&self.database) as _)
+        let shares_journal = self.database.names().shares_journal;
+        shares_journal.then(|| Arc::new(self.journal()) as _)
     }
 }

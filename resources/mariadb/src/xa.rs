@@ -12,10 +12,10 @@ use unanimo_participant::{
     Bytes, Durable, Enlistment, JoinError, Preparation, ResourceError, ResourceManager, TransactionId,
 };
 
-use crate::branch::database::Database;
 use crate::connections::failure::BoxError;
 use crate::connections::sql::Sql;
 use crate::names::Redo;
+use crate::xa_branch::XaBranches;
 
 /// The service's function for operations, with any type of operation.
 type Run = Arc<dyn Fn(Sql, Bytes) -> BoxFuture<'static, Result<Vote, BoxError>> + Send + Sync>;
@@ -26,15 +26,15 @@ type Queries = Box<dyn FnOnce(Sql) -> BoxFuture<'static, Result<Vote, BoxError>>
 /// The resource manager of a service whose SQL runs in XA transactions. Clones share its connections.
 #[derive(Clone)]
 pub struct Xa {
-    database: Arc<Database>,
+    branches: Arc<XaBranches>,
     operation: Option<Run>,
     handlers: Arc<Handlers<Queries>>,
 }
 
 impl Xa {
-    pub(crate) fn new(database: Arc<Database>) -> Self {
+    pub(crate) fn new(branches: Arc<XaBranches>) -> Self {
         Self {
-            database,
+            branches,
             operation: None,
             handlers: Arc::default(),
         }
@@ -131,12 +131,12 @@ impl Xa {
         };
         if is_ticket(&operation) {
             return match self.handlers.take(&operation) {
-                Some(queries) => self.database.run(transaction, queries).await,
+                Some(queries) => self.branches.run(transaction, queries).await,
                 None => no("the application call ended before its queries ran"),
             };
         }
         match &self.operation {
-            Some(run) => self.database.run(transaction, |sql| run(sql, operation)).await,
+            Some(run) => self.branches.run(transaction, |sql| run(sql, operation)).await,
             None => no("this service takes no operations of its own: it only joins interactive transactions"),
         }
     }
@@ -161,7 +161,7 @@ impl ResourceManager for Xa {
     }
 
     async fn vote(&self, transaction: TransactionId, _: Bytes) -> Result<Preparation, ResourceError> {
-        self.database.promise(transaction).await
+        self.branches.promise(transaction).await
     }
 
     async fn commit(&self, transaction: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {
@@ -169,41 +169,39 @@ impl ResourceManager for Xa {
             let error = "unknown redo format: written by another resource manager or a later version";
             return Err(ResourceError::promise_lost(error));
         };
-        self.database.commit(transaction, incarnation).await
+        self.branches.commit(transaction, incarnation).await
     }
 
     async fn abort(&self, transaction: TransactionId, redo: Option<Bytes>) -> Result<(), ResourceError> {
         let prepared_by = match redo.as_deref().and_then(Redo::parse) {
             Some(Redo::Prepared(incarnation)) => incarnation,
-            Some(Redo::Reserved) | None => self.database.names.incarnation,
+            Some(Redo::Reserved) | None => self.branches.database().names().incarnation,
         };
-        self.database.abort(transaction, prepared_by).await
+        self.branches.abort(transaction, prepared_by).await
     }
 
     async fn restore(&self, transaction: TransactionId, _: Bytes) -> Result<(), ResourceError> {
-        self.database.take_over().await?;
-        // Restores only the entry in memory: the server has restored the branch with its locks.
-        self.database.restore(transaction);
-        Ok(())
+        self.branches.database().restore(transaction).await
     }
 
     async fn prepared(&self) -> Result<Vec<TransactionId>, ResourceError> {
-        self.database.take_over().await?;
-        self.database.end_interrupted().await?;
-        if !self.database.reservations().await?.is_empty() {
+        let database = self.branches.database();
+        database.take_over().await?;
+        database.end_interrupted().await?;
+        if !database.reservations().await?.is_empty() {
             return Err(ResourceError::unavailable(
                 "an earlier run has left reservations, which XA cannot confirm or cancel: start the service with \
                  MariaDb::reservation, until all its transactions have ended",
             ));
         }
-        let prepared = self.database.recover().await?;
+        let prepared = database.recover().await?;
         for (transaction, _) in &prepared {
-            self.database.branches.insert_earlier(*transaction);
+            database.branches().insert_earlier(*transaction);
         }
         Ok(prepared.into_iter().map(|(transaction, _)| transaction).collect())
     }
 
     async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
-        self.database.forget(transactions).await
+        self.branches.database().forget(transactions).await
     }
 }

@@ -12,44 +12,62 @@ use unanimo_core::{BUSY, Vote};
 use unanimo_participant::{Durable, Preparation, ResourceError, TransactionId};
 
 use crate::branch::branches::Branch;
-use crate::branch::closing::{CLOSE_TIMEOUT, SECOND_STEP, list_open};
-use crate::branch::database::{Database, answer, unavailable, with_timeout};
+use crate::branch::closing::{CLOSE_TIMEOUT, ClosingConnections, SECOND_STEP, list_open};
+use crate::branch::database::Database;
+use crate::connections::deadline::{unavailable, with_timeout};
 use crate::connections::failure::{BoxError, Failure};
 use crate::connections::session::{RELEASE_GUARD, SET_GUARD, Session};
 use crate::connections::sql::Sql;
 use crate::names::{Incarnation, Redo};
 use crate::table;
 
-impl Database {
+pub(crate) struct XaBranches {
+    database: Database,
+    closing: ClosingConnections,
+}
+
+impl XaBranches {
+    pub(crate) fn new(database: Database) -> Self {
+        let closing = ClosingConnections::default();
+        Self { database, closing }
+    }
+
+    pub(crate) fn database(&self) -> &Database {
+        &self.database
+    }
+
     /// Runs an operation in the SQL transaction of the branch, which stays open after a success.
     pub(crate) async fn run(
         &self,
         transaction: TransactionId,
         operation: impl FnOnce(Sql) -> BoxFuture<'static, Result<Vote, BoxError>>,
     ) -> Result<Preparation, ResourceError> {
-        let deadline = Instant::now() + self.operation_timeout;
-        let open = self.branches.take_open(transaction);
+        let deadline = self.database.deadline();
+        let open = self.database.branches().take_open(transaction);
         let is_first = open.is_none();
         let (session, call) = match open {
             Some(session) => {
-                let call = self.branches.call(transaction, session.connection_id());
+                let call = self
+                    .database
+                    .branches()
+                    .call(transaction, session.connection_id());
                 (session, call)
             }
             None => {
                 self.free_a_connection().await;
                 let start = format!("xa start {}; {SET_GUARD}", self.own(transaction));
-                match self.begin(transaction, &start, deadline).await? {
+                match self.database.begin(transaction, &start, deadline).await? {
                     Some(begun) => begun,
-                    None => return Ok(self.exhausted()),
+                    None => return Ok(self.database.exhausted()),
                 }
             }
         };
         let voted = timeout_at(deadline, operation(session.sql(transaction)?)).await;
-        let refused = match voted.map_err(|_| self.too_slow())? {
+        let refused = match voted.map_err(|_| self.database.too_slow())? {
             Ok(_) if session.is_shared() => Failure::Leaked,
             Ok(Vote::Yes) => {
                 call.finish(Some(Branch::Open(session)));
-                let redo = Redo::Prepared(self.names.incarnation).to_bytes();
+                let redo = Redo::Prepared(self.database.names().incarnation).to_bytes();
                 return Ok(Preparation::Yes { redo });
             }
             // Does not roll back, because earlier operations of the branch may have made changes.
@@ -73,13 +91,16 @@ impl Database {
 
     /// Prepares the branch. After this the server keeps it through any crash.
     pub(crate) async fn promise(&self, transaction: TransactionId) -> Result<Preparation, ResourceError> {
-        let Some(session) = self.branches.take_open(transaction) else {
+        let Some(session) = self.database.branches().take_open(transaction) else {
             let reason = format!("{BUSY} its SQL transaction has ended");
             return Ok(Preparation::No { reason });
         };
-        let call = self.branches.call(transaction, session.connection_id());
+        let call = self
+            .database
+            .branches()
+            .call(transaction, session.connection_id());
         let own = self.own(transaction);
-        let mark = table::insert_mark(&self.names, transaction);
+        let mark = table::insert_mark(self.database.names(), transaction);
         let prepare = format!("{RELEASE_GUARD}; {mark}; xa end {own}; xa prepare {own}");
         if let Err(failure) = with_timeout(session.run(&prepare)).await? {
             let reason = failure.into_reason()?;
@@ -91,7 +112,7 @@ impl Database {
         // Called after `finish`, which makes this connection closable. An operation may already be waiting for a connection because it
         // found no prepared branch's connection to close.
         self.free_a_connection().await;
-        let redo = Redo::Prepared(self.names.incarnation).to_bytes();
+        let redo = Redo::Prepared(self.database.names().incarnation).to_bytes();
         Ok(Preparation::Yes { redo })
     }
 
@@ -101,18 +122,18 @@ impl Database {
         transaction: TransactionId,
         incarnation: Incarnation,
     ) -> Result<Durable, ResourceError> {
-        let branch = self.names.branch(transaction, incarnation);
+        let branch = self.database.names().branch(transaction, incarnation);
         if !self.end_where_prepared(transaction, "commit", &branch).await {
             self.end_elsewhere(transaction, "commit", &branch).await?;
             // If the branch is missing, an earlier call has committed it, or it was rolled back by hand. An OK does not prove the commit
             // either, because a proxy may have reset the connection that prepared the branch. So the mark decides.
-            if !self.keep_mark(transaction).await? {
+            if !self.database.keep_mark(transaction).await? {
                 return Err(ResourceError::promise_lost(format!(
                     "MariaDB has neither the prepared branch {branch} nor its mark"
                 )));
             }
         }
-        self.branches.remove(transaction);
+        self.database.branches().remove(transaction);
         Ok(Durable::Already)
     }
 
@@ -122,47 +143,41 @@ impl Database {
         transaction: TransactionId,
         prepared_by: Incarnation,
     ) -> Result<(), ResourceError> {
-        if let Some(session) = self.branches.take_open(transaction) {
-            let call = self.branches.call(transaction, session.connection_id());
+        if let Some(session) = self.database.branches().take_open(transaction) {
+            let call = self
+                .database
+                .branches()
+                .call(transaction, session.connection_id());
             self.roll_back_open(transaction, session).await?;
             call.finish(None);
             return Ok(());
         }
         // A branch without an entry in memory has neither locks nor changes at the server, so most aborts need no round trip.
-        if !self.branches.is_known(transaction) {
+        if !self.database.branches().is_known(transaction) {
             return Ok(());
         }
-        if let Some(connection) = self.branches.interrupted(transaction) {
-            self.end_connection(connection).await?;
+        if let Some(connection) = self.database.branches().interrupted(transaction) {
+            self.database.end_connection(connection).await?;
         }
-        self.branches.expect_rollback(transaction);
+        self.database.branches().expect_rollback(transaction);
         let own = self.own(transaction);
         if !self.end_where_prepared(transaction, "rollback", &own).await {
-            let mut prepared = self.recover().await?.into_iter();
+            let mut prepared = self.database.recover().await?.into_iter();
             let listed = prepared.find(|(listed, _)| *listed == transaction);
             // An earlier attempt may have removed the branch from the list without an effect.
             let prepared_by = listed.map_or(prepared_by, |(_, incarnation)| incarnation);
-            let branch = self.names.branch(transaction, prepared_by);
+            let branch = self.database.names().branch(transaction, prepared_by);
             self.end_elsewhere(transaction, "rollback", &branch).await?;
         }
-        self.branches.remove(transaction);
+        self.database.branches().remove(transaction);
         Ok(())
-    }
-
-    /// All prepared branches of the participant at the server, each with the incarnation that has prepared it.
-    pub(crate) async fn recover(&self) -> Result<Vec<(TransactionId, Incarnation)>, ResourceError> {
-        let session = self.begin_finishing("do 0").await?;
-        let rows: Vec<(i64, usize, usize, Vec<u8>)> = answer(session.rows("xa recover")).await?;
-        session.end();
-        let parsed = rows
-            .iter()
-            .filter_map(|(_, length, _, id)| self.names.parse(id, *length));
-        Ok(parsed.collect())
     }
 
     /// The XA id of a branch of this run.
     fn own(&self, transaction: TransactionId) -> String {
-        self.names.branch(transaction, self.names.incarnation)
+        self.database
+            .names()
+            .branch(transaction, self.database.names().incarnation)
     }
 
     /// Rolls back a branch that is not prepared.
@@ -174,12 +189,14 @@ impl Database {
         let own = self.own(transaction);
         // Fails if a deadlock has ended the branch.
         let _ = with_timeout(session.run(&format!("xa end {own}"))).await;
-        self.roll_back(session, &format!("xa rollback {own}")).await
+        self.database
+            .roll_back(session, &format!("xa rollback {own}"))
+            .await
     }
 
     /// Ends a branch on the connection that has prepared it. Returns false if this is not possible.
     async fn end_where_prepared(&self, transaction: TransactionId, verb: &str, branch: &str) -> bool {
-        let Some(session) = self.branches.take_prepared(transaction) else {
+        let Some(session) = self.database.branches().take_prepared(transaction) else {
             return false;
         };
         let ended = with_timeout(session.run(&format!("xa {verb} {branch}"))).await;
@@ -201,13 +218,13 @@ impl Database {
         let deadline = Instant::now() + CLOSE_TIMEOUT;
         loop {
             self.wait_until_freed().await?;
-            let session = self.begin_finishing("do 0").await?;
+            let session = self.database.begin_finishing("do 0").await?;
             match with_timeout(session.run(&format!("xa {verb} {branch}"))).await? {
                 Ok(()) | Err(Failure::UnknownBranch) => {}
                 Err(failure) => return Err(failure.into()),
             }
             // Neither reply proves that the branch has ended. A live branch keeps its mark locked, so this probes that lock.
-            let mark = table::lock_mark(&self.names, transaction);
+            let mark = table::lock_mark(self.database.names(), transaction);
             let is_locked = match with_timeout(session.rows::<u8>(&mark)).await? {
                 Ok(_) => false,
                 Err(Failure::Busy(_)) => true,
@@ -217,9 +234,9 @@ impl Database {
             if !is_locked {
                 return Ok(());
             }
-            let listed = self.recover().await?.into_iter();
-            let mut names =
-                listed.map(|(transaction, incarnation)| self.names.branch(transaction, incarnation));
+            let listed = self.database.recover().await?.into_iter();
+            let mut names = listed
+                .map(|(transaction, incarnation)| self.database.names().branch(transaction, incarnation));
             let cause = match names.any(|listed| listed == branch) {
                 true => {
                     "the connection that has prepared it is still open. If it belongs to another process with this participant's \
@@ -243,8 +260,8 @@ impl Database {
     /// because it has changed nothing. The second branch tries to insert an existing row: if it did not write at all, the server
     /// would answer the next `XA COMMIT` by rolling back the first branch.
     async fn list_again(&self, branch: &str) -> Result<(), ResourceError> {
-        let insert = table::insert_placeholder(&self.names);
-        let session = self.begin_finishing(&insert).await?;
+        let insert = table::insert_placeholder(self.database.names());
+        let session = self.database.begin_finishing(&insert).await?;
         let prepare = format!("xa start {branch}; {insert}; xa end {branch}; xa prepare {branch}");
         if let Err(failure) = with_timeout(session.run(&prepare)).await? {
             return Err(unavailable(failure.into_reason()?));
@@ -255,8 +272,8 @@ impl Database {
 
     /// Closes the connection of a promised branch if the pool for operations is exhausted.
     async fn free_a_connection(&self) {
-        if self.operations.is_exhausted() {
-            self.close(|| self.branches.take_any_prepared()).await;
+        if self.database.is_exhausted() {
+            self.close(|| self.database.branches().take_any_prepared()).await;
         }
     }
 
@@ -268,7 +285,7 @@ impl Database {
         }
         let list = list_open(&closing);
         let deadline = Instant::now() + CLOSE_TIMEOUT;
-        while !self.read::<u32>(&list).await?.is_empty() {
+        while !self.database.read::<u32>(&list).await?.is_empty() {
             if Instant::now() > deadline {
                 // Stops waiting for these connections, so that other calls do not wait for them, too: after a restart of the server, other
                 // connections may reuse the ids.

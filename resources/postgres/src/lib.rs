@@ -47,6 +47,7 @@ mod branch;
 mod checks;
 mod connections;
 mod connector;
+mod database;
 mod journal;
 mod limits;
 mod manager;
@@ -56,6 +57,7 @@ mod names;
 mod options;
 mod replication;
 mod reservation;
+mod reservation_table;
 mod server;
 
 pub use branch::operation::Queries;

@@ -1,34 +1,29 @@
 //! The resource manager of services on PostgreSQL: one-shot operations, interactive queries, and reservations.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicUsize};
 
 use serde::de::DeserializeOwned;
 use thiserror::Error;
-use tokio::sync::{OnceCell, oneshot};
+use tokio::sync::oneshot;
 use unanimo_core::Vote;
-use unanimo_participant::database::{ExpiredHolds, Handlers, is_ticket};
+use unanimo_participant::database::{Handlers, is_ticket};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
     Bytes, Durable, Enlistment, JoinError, LockHolder, ParticipantOptions, Preparation, ResourceError,
     ResourceManager, TransactionId,
 };
 
-use crate::branch::branches::Branches;
-use crate::branch::database::Database;
 use crate::branch::operation::{self, BoxedQueries, Queries, Run};
-use crate::branch::settings::SessionSettings;
-use crate::checks::check::{CheckedServer, ServerError, check, check_pooler};
-use crate::checks::sweep::keep_sweeping;
+use crate::checks::check::{ServerError, check, check_pooler};
+use crate::checks::start::StartCheck;
 use crate::connections::connection_string::{ConnectionString, UrlError};
 use crate::connections::driver::Driver;
 use crate::connections::pool::Pool;
 use crate::connections::sql::TokioPostgres;
 use crate::connections::target::{ConnectionError, Target};
 use crate::connections::tls::TlsError;
-use crate::journal::Journal;
+use crate::database::{Database, PreparedJournal};
 use crate::limits::ProcessDemand;
-use crate::metrics::Metrics;
 use crate::names::{Incarnation, Names};
 use crate::options::PostgresOptions;
 use crate::reservation::{Reservation, Reservations};
@@ -93,12 +88,12 @@ impl<D: Driver> PostgresManager<D> {
     pub async fn connect_with(options: PostgresOptions) -> Result<Self, ConnectError> {
         let ConnectionString { mut config, trust } = ConnectionString::parse(&options.url)?;
         let names = Names {
-            cluster: options.cluster,
-            participant: options.participant,
+            cluster: options.cluster.clone(),
+            participant: options.participant.clone(),
             incarnation: Incarnation::random(),
         };
         config.application_name(names.application());
-        let mut target = Target::new(config, options.role.clone(), options.password_file);
+        let mut target = Target::new(config, options.role.clone(), options.password_file.clone());
         let own_driver = TokioPostgres::new(trust.as_ref())?;
         let first = target.connect_first(&own_driver).await?;
         if target.is_pooled {
@@ -106,10 +101,7 @@ impl<D: Driver> PostgresManager<D> {
         }
         let connections = options.connections + options.finishing_connections;
         let demand = ProcessDemand::new(options.in_flight, connections);
-        let CheckedServer {
-            too_few_slots,
-            limits,
-        } = check(&first.connection, demand, options.shares_journal).await?;
+        let checked = check(&first.connection, demand, options.shares_journal).await?;
         // Creates the driver here, so that a connection string that it does not support is reported before the first operation.
         let driver = D::new(trust.as_ref())?;
         let checks_client = target.enable_dead_client_detection(&first).await?;
@@ -119,38 +111,15 @@ impl<D: Driver> PostgresManager<D> {
         let pool = Pool::new(own_driver, target, options.finishing_connections);
         // The participant's start uses this connection.
         pool.add(first);
-        let database = Arc::new(Database {
-            metrics: Metrics::new(&names.participant),
-            server: Server::new(names, pool),
-            branches: Branches::default(),
-            decisions: operations.sibling(options.finishing_connections),
-            holds: operations.sibling(options.connections),
-            has_holds: OnceCell::new(),
-            expired_holds: ExpiredHolds::new(options.connections, options.operation_timeout),
-            sweep_pause: options.sweep_pause,
-            operations,
-            too_few_slots,
-            limits,
+        let server = Arc::new(Server::new(names, pool));
+        let start = StartCheck::new(
+            Arc::clone(&server),
+            checked,
             demand,
-            most_processes: AtomicUsize::new(0),
-            promises: OnceCell::new(),
-            settings: SessionSettings {
-                lock_timeout: options.lock_timeout,
-                idle_timeout: options.idle_timeout,
-                checks_client: options.shares_journal && checks_client,
-            },
-            shares_journal: options.shares_journal,
-            journal: Journal::default(),
-            operation_timeout: options.operation_timeout,
-            sessions: AtomicU32::new(0),
-            taken_over: OnceCell::new(),
-            unfinished: Default::default(),
-            expected_data: Default::default(),
-            cleaned_up: OnceCell::new(),
-        });
-        tokio::spawn(keep_sweeping(Arc::downgrade(&database), options.sweep_pause));
+            options.finishing_connections,
+        );
         Ok(Self {
-            database,
+            database: Database::open(&options, server, start, operations, checks_client),
             operation: None,
             handlers: Arc::default(),
         })
@@ -266,17 +235,14 @@ impl<D: Driver> ResourceManager for PostgresManager<D> {
     }
 
     async fn abort(&self, transaction: TransactionId, redo: Option<Bytes>) -> Result<(), ResourceError> {
-        if self.database.shares_journal && redo.is_some_and(|redo| redo.is_empty()) {
-            return self.database.roll_back_promise(transaction).await;
+        if self.database.shares_journal() && redo.is_some_and(|redo| redo.is_empty()) {
+            return self.database.journal().roll_back_promise(transaction).await;
         }
         self.database.abort(transaction).await
     }
 
     async fn restore(&self, transaction: TransactionId, _: Bytes) -> Result<(), ResourceError> {
-        self.database.take_over().await?;
-        // Restores only the entry in memory: the server has restored the prepared transaction with its locks.
-        self.database.restore(transaction);
-        Ok(())
+        self.database.restore(transaction).await
     }
 
     async fn prepared(&self) -> Result<Vec<TransactionId>, ResourceError> {
@@ -293,7 +259,7 @@ impl<D: Driver> ResourceManager for PostgresManager<D> {
     }
 
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {
-        let shares_journal = self.database.shares_journal;
-        shares_journal.then(|| Arc::clone(&self.database) as _)
+        let shares_journal = self.database.shares_journal();
+        shares_journal.then(|| Arc::new(PreparedJournal(Arc::clone(&self.database))) as _)
     }
 }

@@ -1,32 +1,27 @@
-//! The common part of reservations and XA branches: SQL transactions, takeover from earlier runs, and marks.
+//! The common part of reservations and XA branches: the pools and their SQL transactions, takeover from earlier runs, and marks.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mysql_async::Params;
 use mysql_async::Row;
 use mysql_async::prelude::{FromRow, FromValue};
-use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout, timeout_at};
 use unanimo_core::BUSY;
-use unanimo_participant::database::ExpiredHolds;
+use unanimo_participant::database::{EarlierRuns, HoldExpiry};
 use unanimo_participant::{Preparation, ResourceError, TransactionId};
 
 use super::branches::{Branches, Call};
-use super::closing::ClosingConnections;
+use super::kill::end_connections;
 use crate::connections::connection::Target;
-use crate::connections::failure::{BoxError, Failure};
+use crate::connections::deadline::{TIMEOUT, answer, no_answer, unavailable};
+use crate::connections::failure::Failure;
 use crate::connections::pool::{NoConnection, Pool};
 use crate::connections::session::{BEGIN, Session, Start};
-use crate::journal::Journal;
-use crate::metrics::Metrics;
-use crate::names::Names;
+use crate::journal::{Journal, tables};
+use crate::names::{Incarnation, Names};
 use crate::options::MariaDbOptions;
 use crate::table;
-
-/// Timeout of the statements that apply a decision, which wait for the disk. After a timeout the server still completes them, and the next
-/// attempt finds their effect.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum marks that one statement deletes.
 pub(crate) const BATCH: u64 = 10_000;
@@ -42,31 +37,21 @@ pub(crate) enum Promises {
 
 /// The database, as one run of a participant uses it.
 pub(crate) struct Database {
-    pub(crate) names: Names,
-    pub(crate) branches: Branches,
-    pub(crate) metrics: Metrics,
+    names: Names,
+    target: Arc<Target>,
+    branches: Branches,
     /// Connections for operations.
-    pub(crate) operations: Pool,
+    operations: Pool,
     /// Connections for decisions. With a common pool there would be a deadlock: all operations may wait for locks that only a
     /// decision releases.
-    pub(crate) finishing: Pool,
+    finishing: Pool,
     /// Connections for holds. A separate pool, so that customers cannot starve transactions of connections.
-    pub(crate) holds: Pool,
-    /// Set when holds are enabled.
-    pub(crate) has_holds: OnceCell<()>,
-    pub(crate) expired_holds: ExpiredHolds,
-    pub(crate) sweep_pause: Duration,
-    pub(crate) operation_timeout: Duration,
-    pub(crate) closing: ClosingConnections,
+    holds: Pool,
+    operation_timeout: Duration,
     /// Used by a participant without a data folder.
-    pub(crate) journal: Journal,
-    pub(crate) target: Arc<Target>,
-    /// Set when the connections of earlier runs have ended.
-    pub(crate) taken_over: OnceCell<()>,
-    /// Transactions that were unfinished at the start.
-    unfinished: Mutex<Vec<TransactionId>>,
-    /// Set when the marks of earlier runs are deleted.
-    cleaned_up: OnceCell<()>,
+    journal: Journal,
+    earlier_runs: EarlierRuns,
+    hold_expiry: HoldExpiry,
 }
 
 impl Database {
@@ -94,22 +79,56 @@ impl Database {
         let pool =
             |settings, size: usize| Pool::new(Arc::clone(&target), names.clone(), settings, size.max(1));
         Self {
-            metrics: Metrics::new(&names.participant),
             branches: Branches::default(),
             holds: pool(finishing.clone(), options.connections),
-            has_holds: OnceCell::new(),
-            expired_holds: ExpiredHolds::new(options.connections, options.operation_timeout),
-            sweep_pause: options.sweep_pause,
+            hold_expiry: HoldExpiry::new(
+                options.connections,
+                options.operation_timeout,
+                options.sweep_pause,
+            ),
             operations: pool(operations, options.connections),
             finishing: pool(finishing, options.finishing_connections),
             operation_timeout: options.operation_timeout,
-            closing: ClosingConnections::default(),
             journal: Journal::default(),
-            taken_over: OnceCell::new(),
-            unfinished: Mutex::default(),
-            cleaned_up: OnceCell::new(),
+            earlier_runs: EarlierRuns::default(),
             names,
             target,
+        }
+    }
+
+    pub(crate) fn names(&self) -> &Names {
+        &self.names
+    }
+
+    pub(crate) fn target(&self) -> &Arc<Target> {
+        &self.target
+    }
+
+    pub(crate) fn branches(&self) -> &Branches {
+        &self.branches
+    }
+
+    pub(crate) fn journal(&self) -> &Journal {
+        &self.journal
+    }
+
+    pub(crate) fn hold_expiry(&self) -> &HoldExpiry {
+        &self.hold_expiry
+    }
+
+    /// The deadline of an operation that starts now.
+    pub(crate) fn deadline(&self) -> Instant {
+        Instant::now() + self.operation_timeout
+    }
+
+    /// Whether all connections for operations are in use.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.operations.is_exhausted()
+    }
+
+    pub(crate) fn close_idle_connections(&self) {
+        for pool in [&self.operations, &self.finishing, &self.holds] {
+            pool.clear();
         }
     }
 
@@ -180,13 +199,20 @@ impl Database {
         self.begin_on(&self.finishing, start).await
     }
 
-    /// Begins an SQL transaction on a connection of this pool, with idempotent statements. Returns the rows of the only query among them.
-    pub(crate) async fn begin_on<R: FromRow + Send + 'static>(
+    /// Like [`finish_reading`](Self::finish_reading), on a connection for holds.
+    pub(crate) async fn begin_hold<R: FromRow + Send + 'static>(
         &self,
-        pool: &Pool,
         start: impl Into<Start<'_>>,
     ) -> Result<(Session, Vec<R>), ResourceError> {
-        let start = start.into();
+        self.begin_on(&self.holds, start.into()).await
+    }
+
+    /// Begins an SQL transaction on a connection of this pool, with idempotent statements. Returns the rows of the only query among them.
+    async fn begin_on<R: FromRow + Send + 'static>(
+        &self,
+        pool: &Pool,
+        start: Start<'_>,
+    ) -> Result<(Session, Vec<R>), ResourceError> {
         loop {
             let lease = match pool.take(TIMEOUT).await {
                 Ok(lease) => lease,
@@ -232,11 +258,69 @@ impl Database {
         self.end_connection(connection).await
     }
 
-    /// Adds a promise of an earlier run.
-    pub(crate) fn restore(&self, transaction: TransactionId) {
+    /// The statements that end the SQL transaction of an operation without a promise.
+    pub(crate) fn rollback_statements(&self, transaction: TransactionId) -> String {
+        match self.names.shares_journal {
+            false => "rollback".to_owned(),
+            true => format!("rollback; {}", tables::unlock_branch(&self.names, transaction)),
+        }
+    }
+
+    /// Kills the connections of earlier runs: see [`EarlierRuns::take_over`]. Without a data folder, several processes may run, so this
+    /// does nothing.
+    pub(crate) async fn take_over(&self) -> Result<(), ResourceError> {
+        if self.names.shares_journal {
+            return Ok(());
+        }
+        self.earlier_runs
+            .take_over(|| end_connections(&self.target, &self.names, None))
+            .await
+    }
+
+    /// Ends a connection of this run.
+    pub(crate) async fn end_connection(&self, connection: u32) -> Result<(), ResourceError> {
+        end_connections(&self.target, &self.names, Some(connection)).await
+    }
+
+    /// Kills the interrupted connections of a participant that was stopped in this process.
+    pub(crate) async fn end_interrupted(&self) -> Result<(), ResourceError> {
+        for transaction in self.branches.all_interrupted() {
+            if let Some(connection) = self.branches.interrupted(transaction) {
+                self.end_connection(connection).await?;
+                self.branches.remove(transaction);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a promise of an earlier run. Restores only the entry in memory, because the server has kept the promise itself.
+    pub(crate) async fn restore(&self, transaction: TransactionId) -> Result<(), ResourceError> {
+        self.take_over().await?;
         self.branches.insert_earlier(transaction);
-        let mut unfinished = self.unfinished.lock().unwrap_or_else(PoisonError::into_inner);
-        unfinished.push(transaction);
+        self.earlier_runs.add_unfinished(transaction);
+        Ok(())
+    }
+
+    /// All prepared XA branches of the participant at the server, each with the incarnation that has prepared it.
+    pub(crate) async fn recover(&self) -> Result<Vec<(TransactionId, Incarnation)>, ResourceError> {
+        let session = self.begin_finishing("do 0").await?;
+        let rows: Vec<(i64, usize, usize, Vec<u8>)> = answer(session.rows("xa recover")).await?;
+        session.end();
+        let parsed = rows
+            .iter()
+            .filter_map(|(_, length, _, id)| self.names.parse(id, *length));
+        Ok(parsed.collect())
+    }
+
+    /// Promises that have waited for their decision for this many seconds.
+    pub(crate) async fn list_overdue_promises(
+        &self,
+        seconds: u32,
+    ) -> Result<Vec<TransactionId>, ResourceError> {
+        let rows: Vec<String> = self
+            .execute(&tables::select_overdue_promises(&self.names, seconds))
+            .await?;
+        Ok(rows.iter().filter_map(|row| row.parse().ok()).collect())
     }
 
     /// The transactions with a reservation in the table.
@@ -263,24 +347,16 @@ impl Database {
     /// Deletes the marks of these transactions, because no repeated commit can need them. The first call also deletes the marks of
     /// earlier runs.
     pub(crate) async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
-        self.cleaned_up
-            .get_or_try_init(|| self.delete_old_marks())
-            .await?;
+        let delete_old_marks = |unfinished: Vec<TransactionId>| async move {
+            let delete = table::delete_old_marks(&self.names, &unfinished, BATCH);
+            while self.change(&delete, Params::Empty).await? == BATCH {}
+            Ok(())
+        };
+        self.earlier_runs.clean_up(delete_old_marks).await?;
         if !transactions.is_empty() {
             self.change(&table::delete_marks(&self.names, transactions), Params::Empty)
                 .await?;
         }
-        Ok(())
-    }
-
-    async fn delete_old_marks(&self) -> Result<(), ResourceError> {
-        let unfinished = self
-            .unfinished
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
-        let delete = table::delete_old_marks(&self.names, &unfinished, BATCH);
-        while self.change(&delete, Params::Empty).await? == BATCH {}
         Ok(())
     }
 
@@ -317,26 +393,4 @@ impl Database {
             reason: format!("{BUSY} all database connections are in use"),
         }
     }
-}
-
-/// The result of a statement, or an error after [`TIMEOUT`].
-pub(crate) async fn with_timeout<T>(
-    statement: impl Future<Output = Result<T, Failure>>,
-) -> Result<Result<T, Failure>, ResourceError> {
-    timeout(TIMEOUT, statement).await.map_err(|_| no_answer())
-}
-
-/// Like [`with_timeout`], but also returns the statement's failure as an error.
-pub(crate) async fn answer<T>(
-    statement: impl Future<Output = Result<T, Failure>>,
-) -> Result<T, ResourceError> {
-    Ok(with_timeout(statement).await??)
-}
-
-pub(crate) fn no_answer() -> ResourceError {
-    unavailable(format!("the server did not answer within {TIMEOUT:?}"))
-}
-
-pub(crate) fn unavailable(error: impl Into<BoxError>) -> ResourceError {
-    ResourceError::unavailable(error)
 }

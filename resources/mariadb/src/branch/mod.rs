@@ -3,6 +3,4 @@
 pub(crate) mod branches;
 pub(crate) mod closing;
 pub(crate) mod database;
-pub(crate) mod shared_journal;
-pub(crate) mod sweep;
-pub(crate) mod take_over;
+mod kill;

@@ -23,10 +23,10 @@ pub(crate) struct Pool {
     /// The first statement of each session.
     pub(crate) settings: String,
     permits: Arc<Semaphore>,
-    idle: Arc<Mutex<Vec<Idle>>>,
+    idle: Arc<Mutex<Vec<IdleConnection>>>,
 }
 
-struct Idle {
+struct IdleConnection {
     connection: Conn,
     /// The start time of the next SQL transaction, if it was begun in advance.
     begun: Option<Instant>,
@@ -44,7 +44,7 @@ pub(crate) struct Lease {
     pub(crate) is_new: bool,
     /// Whether the next SQL transaction was begun in advance, with its guard.
     pub(crate) has_begun: bool,
-    idle: Arc<Mutex<Vec<Idle>>>,
+    idle: Arc<Mutex<Vec<IdleConnection>>>,
     permit: OwnedSemaphorePermit,
 }
 
@@ -113,7 +113,7 @@ impl Lease {
     pub(crate) fn give_back(self) {
         if let Some(connection) = Arc::into_inner(self.connection) {
             let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-            idle.push(Idle {
+            idle.push(IdleConnection {
                 connection: connection.into_inner(),
                 begun: self.has_begun.then(Instant::now),
             });

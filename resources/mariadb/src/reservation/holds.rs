@@ -9,14 +9,15 @@ use std::time::Duration;
 
 use mysql_async::Params;
 use mysql_async::prelude::Queryable as _;
-use tokio::time::{sleep, timeout};
-use unanimo_core::{BUSY, Hold, HoldId, Vote};
+use tokio::time::sleep;
+use unanimo_core::{Hold, HoldId, Vote};
 use unanimo_participant::database::HoldSearch;
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
 use super::{End, Reservation, Reservations, hold_table, unreadable};
-use crate::branch::database::{BATCH, Database, unavailable, with_timeout};
+use crate::branch::database::{BATCH, Database};
 use crate::check::create_table;
+use crate::connections::deadline::{unavailable, with_timeout};
 use crate::connections::failure::{BoxError, Failure};
 use crate::connections::session::{BEGIN, RELEASE_GUARD};
 use crate::connections::sql::Sql;
@@ -101,10 +102,8 @@ impl<R: Reservation> Holds<R> {
         time: Duration,
     ) -> Result<Vote, ResourceError> {
         let Reservations { database, service } = &self.reservations;
-        let names = &database.names;
-        let (session, _) = database
-            .begin_on::<mysql_async::Row>(&database.holds, BEGIN)
-            .await?;
+        let names = database.names();
+        let (session, _) = database.begin_hold::<mysql_async::Row>(BEGIN).await?;
         let voted = with_timeout(async {
             // Locks the hold's row before the service's rows, in the same order as `release_hold`, so that the two cannot deadlock.
             let insert = hold_table::insert(names, hold, bytes, time);
@@ -148,17 +147,18 @@ impl<R: Reservation> Reservations<R> {
     ///
     /// The table can be neither created nor used: the error has the SQL for an administrator.
     pub async fn holds(&self) -> Result<Holds<R>, ResourceError> {
-        let begun = self.database.has_holds.get_or_try_init(|| async {
-            let mut connection = self.database.target.connect().await.map_err(unavailable)?;
+        let expiry = self.database.hold_expiry();
+        let start = async {
+            let mut connection = self.database.target().connect().await.map_err(unavailable)?;
             let created = create_table(&mut connection, hold_table::TABLE, hold_table::CREATE).await;
             created.map_err(unavailable)?;
             // A failed disconnect does not matter.
             let _ = connection.disconnect().await;
             let (database, service) = (Arc::downgrade(&self.database), Arc::clone(&self.service));
-            tokio::spawn(keep_expiring(database, service, self.database.sweep_pause));
-            Ok::<_, ResourceError>(())
-        });
-        begun.await?;
+            tokio::spawn(keep_expiring(database, service, expiry.interval()));
+            Ok(())
+        };
+        expiry.enable(start).await?;
         Ok(Holds {
             reservations: self.clone(),
         })
@@ -170,7 +170,7 @@ impl<R: Reservation> Reservations<R> {
         sql: &mut Sql,
         holds: &BTreeSet<HoldId>,
     ) -> Result<Vote, BoxError> {
-        let (names, transaction) = (&self.database.names, sql.transaction());
+        let (names, transaction) = (self.database.names(), sql.transaction());
         for hold in holds {
             let found: Option<Row> = sql.query_first(hold_table::lock(names, hold)).await?;
             let found = found.map(read).transpose()?;
@@ -192,7 +192,7 @@ impl<R: Reservation> Reservations<R> {
         end: End,
     ) -> Result<(), Failure> {
         let failed = |error: mysql_async::Error| Failure::of_operation(error.into());
-        let (names, transaction) = (&self.database.names, sql.transaction());
+        let (names, transaction) = (self.database.names(), sql.transaction());
         match end {
             End::Cancel => {
                 let clear = hold_table::clear_promise(names, holds, transaction);
@@ -224,26 +224,20 @@ impl<R: Reservation> Reservations<R> {
         }
     }
 
-    /// Releases expired holds after a refusal. None if expired holds cannot have caused the refusal. Otherwise a retry may succeed, because
-    /// this process or another one has released holds.
+    /// Releases expired holds if they may have caused a refusal with this reason.
     pub(super) async fn make_room(&self, reason: &str) -> Option<HoldSearch> {
-        if !self.database.has_holds.initialized() || reason.starts_with(BUSY) {
-            return None;
-        }
-        match timeout(self.database.operation_timeout, self.end_expired()).await {
-            Ok(Ok(search)) => Some(search),
-            Ok(Err(_)) | Err(_) => Some(HoldSearch::Incomplete),
-        }
+        self.database
+            .hold_expiry()
+            .make_room(reason, self.end_expired())
+            .await
     }
 
     /// Releases all expired holds.
     async fn end_expired(&self) -> Result<HoldSearch, ResourceError> {
         let database = &self.database;
         let find = async {
-            let list = format!("{}; commit", hold_table::overdue(&database.names, BATCH));
-            let (session, overdue) = database
-                .begin_on::<(String, Option<String>)>(&database.holds, &list)
-                .await?;
+            let list = format!("{}; commit", hold_table::overdue(database.names(), BATCH));
+            let (session, overdue) = database.begin_hold::<(String, Option<String>)>(&list).await?;
             session.end();
             Ok::<Vec<HoldId>, ResourceError>(overdue.into_iter().filter_map(expired).collect())
         };
@@ -251,7 +245,10 @@ impl<R: Reservation> Reservations<R> {
             let reservations = self.clone();
             async move { Ok::<bool, ResourceError>(reservations.release_hold(&hold, Hold::has_expired).await??) }
         };
-        let (expired_holds, participant) = (&database.expired_holds, &database.names.participant);
+        let (expired_holds, participant) = (
+            database.hold_expiry().expired_holds(),
+            &database.names().participant,
+        );
         expired_holds.release(participant, find, release).await
     }
 
@@ -262,8 +259,8 @@ impl<R: Reservation> Reservations<R> {
         may_end: fn(Hold) -> bool,
     ) -> Result<Result<bool, Failure>, ResourceError> {
         let database = &self.database;
-        let begin = format!("{BEGIN}; {}", hold_table::lock(&database.names, hold));
-        let (session, found) = database.begin_on::<Row>(&database.holds, &begin).await?;
+        let begin = format!("{BEGIN}; {}", hold_table::lock(database.names(), hold));
+        let (session, found) = database.begin_hold::<Row>(&begin).await?;
         let ended = with_timeout(async {
             let found = found.into_iter().next().map(read).transpose();
             let Some((operation, state)) = found.map_err(Failure::of_operation)? else {
@@ -276,7 +273,7 @@ impl<R: Reservation> Reservations<R> {
             }
             let operation = R::read(&operation).map_err(unreadable)?;
             // Deletes the row before the service's method runs, so that the hold is not released twice if the method itself commits.
-            session.run(&hold_table::delete(&database.names, hold)).await?;
+            session.run(&hold_table::delete(database.names(), hold)).await?;
             let mut sql = session.sql(hold.stand_in())?;
             let cancelled = self.service.cancel(&mut sql, &operation).await;
             cancelled.map_err(Failure::of_operation)?;
@@ -327,13 +324,18 @@ async fn keep_expiring<R: Reservation>(database: Weak<Database>, service: Arc<R>
         let Some(database) = database.upgrade() else {
             return;
         };
-        if database.expired_holds.is_abandoned(&database).await {
+        if database
+            .hold_expiry()
+            .expired_holds()
+            .is_abandoned(&database)
+            .await
+        {
             continue;
         }
         let service = Arc::clone(&service);
         let reservations = Reservations { database, service };
         if let Err(error) = reservations.end_expired().await {
-            let participant = &reservations.database.names.participant;
+            let participant = &reservations.database.names().participant;
             tracing::warn!(%participant, %error, "cannot look for expired holds; retrying");
         }
     }

@@ -3,10 +3,11 @@
 use tokio_postgres::SimpleQueryRow;
 use unanimo_participant::{LockHolder, ResourceError, TransactionId};
 
-use super::database::Database;
+use super::branches::Branches;
 use crate::connections::connection::column;
 use crate::connections::driver::Driver;
-use crate::names::literal;
+use crate::names::{Names, literal};
+use crate::server::Server;
 
 /// The columns of `pg_locks` that identify a lock.
 const LOCK: [&str; 9] = [
@@ -21,31 +22,33 @@ const LOCK: [&str; 9] = [
     "objsubid",
 ];
 
-impl<D: Driver> Database<D> {
-    /// The holders of the locks for which the running call of a branch waits. Empty if the call runs in another process.
-    pub(crate) async fn lock_holders(
-        &self,
-        transaction: TransactionId,
-    ) -> Result<Vec<LockHolder>, ResourceError> {
-        let Some(application) = self.branches.active_connection(transaction) else {
-            return Ok(Vec::new());
-        };
-        let rows = self.server.rows(&holders_for(&application)).await?;
-        Ok(rows.iter().map(|row| self.to_holder(row)).collect())
-    }
+/// The holders of the locks for which the running call of a branch waits. Empty if the call runs in another process.
+pub(crate) async fn lock_holders<D: Driver>(
+    server: &Server,
+    branches: &Branches<D>,
+    transaction: TransactionId,
+) -> Result<Vec<LockHolder>, ResourceError> {
+    let Some(application) = branches.active_connection(transaction) else {
+        return Ok(Vec::new());
+    };
+    let rows = server.rows(&holders_for(&application)).await?;
+    Ok(rows
+        .iter()
+        .map(|row| to_holder(&server.names, branches, row))
+        .collect())
+}
 
-    fn to_holder(&self, row: &SimpleQueryRow) -> LockHolder {
-        let text = |index| column(Some(row), index);
-        let (name, process, state) = (text(0), text(1), text(2));
-        let transaction = match process {
-            "" => self.server.names.transaction_of(name),
-            _ => self.branches.find_by_connection(name),
-        };
-        match (transaction, process) {
-            (Some(transaction), _) => LockHolder::Transaction(transaction),
-            (None, "") => LockHolder::Other(format!("the prepared transaction {name:?} of the database")),
-            (None, _) => LockHolder::Other(describe_session(process, name, state)),
-        }
+fn to_holder<D: Driver>(names: &Names, branches: &Branches<D>, row: &SimpleQueryRow) -> LockHolder {
+    let text = |index| column(Some(row), index);
+    let (name, process, state) = (text(0), text(1), text(2));
+    let transaction = match process {
+        "" => names.transaction_of(name),
+        _ => branches.find_by_connection(name),
+    };
+    match (transaction, process) {
+        (Some(transaction), _) => LockHolder::Transaction(transaction),
+        (None, "") => LockHolder::Other(format!("the prepared transaction {name:?} of the database")),
+        (None, _) => LockHolder::Other(describe_session(process, name, state)),
     }
 }
 

@@ -1,11 +1,8 @@
-//! The branches of a participant in its database: their SQL transactions from the first operation to the decision.
+//! A branch's SQL transaction from the first operation to the vote, and the registry of this run's branches.
 
-pub(crate) mod begin;
 pub(crate) mod branches;
-pub(crate) mod database;
-pub(crate) mod expected_data;
 pub(crate) mod lock_holders;
 pub(crate) mod operation;
+pub(crate) mod refusal;
 pub(crate) mod session;
 pub(crate) mod settings;
-pub(crate) mod shared_journal;

@@ -3,27 +3,71 @@
 //! Only for a participant with a data folder. Without a data folder the cluster compares the journal's position.
 
 use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use unanimo_participant::{ResourceError, TransactionId};
 
-use crate::branch::database::{Database, Promises};
+use super::start::StartCheck;
+use super::sweep::PromiseSweep;
 use crate::connections::connection::column;
 use crate::connections::driver::Driver;
-use crate::marks;
-use crate::reservation::table;
+use crate::server::Server;
+use crate::{marks, reservation_table as table};
+
+/// Maximum number of stored commits. Each is kept until its mark is deleted. The newest commits suffice, because an asynchronous standby
+/// can lack only the tail of the log.
+const MAX_COMMITS: usize = 65_536;
 
 /// Reads the WAL timeline, and whether the server is a standby. The timeline changes when a standby is promoted, but not at a restart. A
 /// standby has the timeline of its primary.
 const TIMELINE: &str = "select case when pg_is_in_recovery() then '' else left(pg_walfile_name(pg_current_wal_lsn()), 8) end, \
                         pg_is_in_recovery()";
 
-impl<D: Driver> Database<D> {
+pub(crate) struct FailoverCheck<D: Driver> {
+    server: Arc<Server>,
+    start: Arc<StartCheck>,
+    sweep: Arc<PromiseSweep<D>>,
+    /// The timeline of the last server that had all expected data. Empty before the first connection.
+    timeline: tokio::sync::Mutex<String>,
+    /// Commits of this run whose marks exist.
+    commits: Mutex<BTreeSet<TransactionId>>,
+}
+
+impl<D: Driver> FailoverCheck<D> {
+    pub(crate) fn new(server: &Arc<Server>, start: &Arc<StartCheck>, sweep: &Arc<PromiseSweep<D>>) -> Self {
+        Self {
+            server: Arc::clone(server),
+            start: Arc::clone(start),
+            sweep: Arc::clone(sweep),
+            timeline: tokio::sync::Mutex::default(),
+            commits: Mutex::default(),
+        }
+    }
+
+    /// Stores a commit. After a failover its mark shows whether the new primary has it.
+    pub(crate) fn expect_commit(&self, transaction: TransactionId) {
+        let mut commits = self.commits();
+        commits.insert(transaction);
+        if commits.len() > MAX_COMMITS {
+            commits.pop_first();
+        }
+    }
+
+    /// Removes these commits. Called before their marks are deleted.
+    pub(crate) fn forget(&self, transactions: &[TransactionId]) {
+        let mut commits = self.commits();
+        for transaction in transactions {
+            commits.remove(transaction);
+        }
+    }
+
+    fn commits(&self) -> MutexGuard<'_, BTreeSet<TransactionId>> {
+        self.commits.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Checks the server's data if the timeline has changed. Called before an operation uses a connection that may lead to a different
     /// server.
     pub(crate) async fn check_timeline(&self, connection: &mut D::Connection) -> Result<(), ResourceError> {
-        if self.shares_journal {
-            return Ok(());
-        }
         let columns = D::run(connection, TIMELINE).await;
         let columns = columns.map_err(ResourceError::unavailable)?;
         let [timeline, is_standby] = columns.as_slice() else {
@@ -37,7 +81,7 @@ impl<D: Driver> Database<D> {
                 "the server is a standby, which only reads",
             ));
         }
-        let mut compared = self.expected_data.timeline.lock().await;
+        let mut compared = self.timeline.lock().await;
         if *compared != *timeline {
             if !compared.is_empty() {
                 self.compare().await?;
@@ -47,41 +91,17 @@ impl<D: Driver> Database<D> {
         Ok(())
     }
 
-    /// Stores a commit. After a failover its mark shows whether the new primary has it.
-    pub(crate) fn remember_commit(&self, transaction: TransactionId) {
-        if !self.shares_journal {
-            self.expected_data.commit(transaction);
-        }
-    }
-
     async fn compare(&self) -> Result<(), ResourceError> {
-        let promised = self.branches.promised();
-        let reserves = self.promises.get() == Some(&Promises::Reserved);
-        let listed: BTreeSet<TransactionId> = match reserves {
-            true => self
-                .reservations()
-                .await?
-                .iter()
-                .map(|one| one.transaction)
-                .collect(),
-            false => self
-                .server
-                .prepared()
-                .await?
-                .iter()
-                .map(|one| one.transaction)
-                .collect(),
-        };
-        let promises = self.count_lost(promised, listed).await?;
-        let committed: Vec<TransactionId> = self.expected_data.commits().iter().copied().collect();
-        let (table, has_ended) = match reserves {
+        let promises = self.sweep.count_lost_promises().await?;
+        let committed: Vec<TransactionId> = self.commits().iter().copied().collect();
+        let (table, has_ended) = match self.start.reserves() {
             true => (table::TABLE, " and operation is null"),
             false => (marks::TABLE, ""),
         };
         let missing = marks::find_missing(&self.server.names, table, has_ended, &committed);
         let missing = self.server.rows(&missing).await?;
         // The participant may have deleted marks after the list was copied and before the query ran.
-        let is_lost = |id: &TransactionId| self.expected_data.commits().contains(id);
+        let is_lost = |id: &TransactionId| self.commits().contains(id);
         let ids = missing.iter().filter_map(|row| column(Some(row), 0).parse().ok());
         let commits = ids.filter(is_lost).count();
         if promises + commits == 0 {

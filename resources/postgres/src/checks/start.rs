@@ -1,22 +1,73 @@
-//! Checks at the start of the participant that the server supports its kind of promises, and has none of the other kind.
+//! Checks at the start of the participant that the server supports its kind of promises, and has none of the other kind. Checks the
+//! server's limits again when more processes serve the participant.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tokio::sync::OnceCell;
 use unanimo_participant::ResourceError;
 
-use super::check::{ServerError, create_unpartitioned};
-use crate::branch::database::{Database, Promises};
+use super::check::{CheckedServer, ServerError, create_unpartitioned};
 use crate::connections::connection::column;
 use crate::connections::driver::Driver;
-use crate::reservation::table;
+use crate::connections::pool::Pool;
+use crate::limits::ProcessDemand;
+use crate::reservation_table as table;
+use crate::server::Server;
 
-impl<D: Driver> Database<D> {
+/// How the server stores a promise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Promises {
+    /// A prepared transaction.
+    Prepared,
+    /// A row in the table of reservations.
+    Reserved,
+}
+
+pub(crate) struct StartCheck {
+    server: Arc<Server>,
+    checked: CheckedServer,
+    demand: ProcessDemand,
+    /// The size of the pool for the decisions of reservations.
+    decision_connections: usize,
+    /// The size of the pool for holds. Zero until holds are enabled.
+    hold_connections: AtomicUsize,
+    /// The highest number of concurrent processes so far.
+    most_processes: AtomicUsize,
+    promises: OnceCell<Promises>,
+}
+
+impl StartCheck {
+    pub(crate) fn new(
+        server: Arc<Server>,
+        checked: CheckedServer,
+        demand: ProcessDemand,
+        decision_connections: usize,
+    ) -> Self {
+        Self {
+            server,
+            checked,
+            demand,
+            decision_connections,
+            hold_connections: AtomicUsize::new(0),
+            most_processes: AtomicUsize::new(0),
+            promises: OnceCell::new(),
+        }
+    }
+
+    /// Whether the participant has started with reservations.
+    pub(crate) fn reserves(&self) -> bool {
+        self.promises.get() == Some(&Promises::Reserved)
+    }
+
     /// Makes the participant store its promises as prepared transactions. Idempotent.
     pub(crate) async fn start_preparing(&self) -> Result<(), ResourceError> {
         let started = self.promises.get_or_try_init(|| async {
-            if let Some(setting) = &self.too_few_slots {
+            if let Some(setting) = &self.checked.too_few_slots {
                 return Err(ResourceError::failed(ServerError::Settings(vec![setting.clone()])));
             }
             let exists = self.server.rows(table::IS_READABLE).await?;
-            if column(exists.first(), 0) == "t" && !self.reservations().await?.is_empty() {
+            if column(exists.first(), 0) == "t" && !table::list_open(&self.server).await?.is_empty() {
                 return Err(ResourceError::unavailable(
                     "an earlier run has left reservations, which only a Reservation can confirm or cancel: start the service \
                      with Postgres::reservation, until all its transactions have ended",
@@ -28,10 +79,10 @@ impl<D: Driver> Database<D> {
     }
 
     /// Makes the participant store its promises as reservations. Idempotent.
-    pub(crate) async fn start_reserving(&self) -> Result<(), ResourceError> {
+    pub(crate) async fn start_reserving<D: Driver>(&self, decisions: &Pool<D>) -> Result<(), ResourceError> {
         let started = self.promises.get_or_try_init(|| async {
-            let demand = self.demand.reserving(self.decisions.size);
-            let too_low = self.limits.too_low(demand, 1);
+            let demand = self.demand.reserving(self.decision_connections);
+            let too_low = self.checked.limits.too_low(demand, 1);
             if !too_low.is_empty() {
                 return Err(ResourceError::failed(ServerError::Settings(too_low)));
             }
@@ -43,11 +94,32 @@ impl<D: Driver> Database<D> {
                 ));
             }
             // Otherwise this process could promise at a server that takes no more connections, and be unable to confirm.
-            let opened = self.decisions.open().await;
+            let opened = decisions.open().await;
             opened.map_err(ResourceError::unavailable)?;
             Ok(Promises::Reserved)
         });
         started.await.map(drop)
+    }
+
+    /// Adds the pool for holds to the demand of this process.
+    pub(crate) fn count_hold_connections(&self, connections: usize) {
+        self.hold_connections.store(connections, Ordering::Relaxed);
+    }
+
+    /// Warns if the server's limits are too low for this number of processes, once for each new maximum.
+    pub(crate) fn check_limits(&self, processes: usize) {
+        if self.most_processes.fetch_max(processes, Ordering::Relaxed) >= processes {
+            return;
+        }
+        let mut demand = match self.reserves() {
+            true => self.demand.reserving(self.decision_connections),
+            false => self.demand,
+        };
+        demand.connections += self.hold_connections.load(Ordering::Relaxed);
+        for setting in self.checked.limits.too_low(demand, processes) {
+            let participant = &self.server.names.participant;
+            tracing::warn!(%participant, processes, "the server's limits are too low for all processes under load: {setting}");
+        }
     }
 
     /// Creates a table if it is missing, and checks that the role may use it.

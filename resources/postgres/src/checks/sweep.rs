@@ -1,39 +1,45 @@
-//! Periodic check of the server: ends interrupted calls, and reports promises that were lost and transactions that reappeared.
+//! Compares this run's promises with the server's, and reports promises that were lost and transactions that reappeared.
 
 use std::collections::{BTreeSet, HashSet};
-use std::sync::Weak;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::sync::Arc;
 
 use unanimo_participant::{ResourceError, TransactionId};
 
-use crate::branch::database::{Database, Promises};
+use super::start::StartCheck;
+use crate::branch::branches::Branches;
 use crate::connections::connection::column;
 use crate::connections::driver::Driver;
 use crate::journal::tables;
+use crate::metrics::Metrics;
+use crate::reservation_table as table;
+use crate::server::Server;
 
-/// Sweeps until the database is dropped.
-pub(crate) async fn keep_sweeping<D: Driver>(database: Weak<Database<D>>, pause: Duration) {
-    loop {
-        tokio::time::sleep(pause).await;
-        let Some(database) = database.upgrade() else {
-            return;
-        };
-        if let Err(error) = database.sweep().await {
-            let participant = &database.server.names.participant;
-            tracing::warn!(%participant, %error, "cannot check the prepared transactions; retrying");
-        }
-    }
+pub(crate) struct PromiseSweep<D: Driver> {
+    server: Arc<Server>,
+    branches: Arc<Branches<D>>,
+    start: Arc<StartCheck>,
+    metrics: Metrics,
+    shares_journal: bool,
 }
 
-impl<D: Driver> Database<D> {
-    async fn sweep(&self) -> Result<(), ResourceError> {
-        if self.promises.get() == Some(&Promises::Reserved) {
-            return self.sweep_reservations().await;
+impl<D: Driver> PromiseSweep<D> {
+    pub(crate) fn new(
+        server: &Arc<Server>,
+        branches: &Arc<Branches<D>>,
+        start: &Arc<StartCheck>,
+        shares_journal: bool,
+    ) -> Self {
+        Self {
+            server: Arc::clone(server),
+            branches: Arc::clone(branches),
+            start: Arc::clone(start),
+            metrics: Metrics::new(&server.names.participant),
+            shares_journal,
         }
-        for transaction in self.branches.all_interrupted() {
-            self.abort(transaction).await?;
-        }
+    }
+
+    /// Checks prepared transactions, and updates the metrics.
+    pub(crate) async fn sweep_prepared(&self) -> Result<(), ResourceError> {
         let (before, known) = (self.branches.promised(), self.branches.known());
         let prepared = self.server.prepared().await?;
         // Reappeared transactions are only reported, not rolled back, because this run may have committed them.
@@ -63,10 +69,10 @@ impl<D: Driver> Database<D> {
         Ok(rows.len())
     }
 
-    /// Checks reservations. Does not end interrupted calls, because the participant cancels their reservations.
-    async fn sweep_reservations(&self) -> Result<(), ResourceError> {
+    /// Checks reservations, and updates the metrics.
+    pub(crate) async fn sweep_reservations(&self) -> Result<(), ResourceError> {
         let (before, known) = (self.branches.promised(), self.branches.known());
-        let open = self.reservations().await?;
+        let open = table::list_open(&self.server).await?;
         // With a shared journal no process keeps its promises in memory, so every reservation would look as if it had ended.
         let own = open
             .iter()
@@ -90,8 +96,28 @@ impl<D: Driver> Database<D> {
         has_ended
     }
 
-    /// Counts the promises that the server has lost. `before` was read before `listed`.
-    pub(crate) async fn count_lost(
+    /// Counts this run's promises that the server has lost.
+    pub(crate) async fn count_lost_promises(&self) -> Result<usize, ResourceError> {
+        let before = self.branches.promised();
+        let listed = match self.start.reserves() {
+            true => table::list_open(&self.server)
+                .await?
+                .iter()
+                .map(|one| one.transaction)
+                .collect(),
+            false => self
+                .server
+                .prepared()
+                .await?
+                .iter()
+                .map(|one| one.transaction)
+                .collect(),
+        };
+        self.count_lost(before, listed).await
+    }
+
+    /// Logs and counts the promises that are missing in the server's list. `before` was read before `listed`.
+    async fn count_lost(
         &self,
         before: Vec<TransactionId>,
         listed: BTreeSet<TransactionId>,
@@ -102,9 +128,9 @@ impl<D: Driver> Database<D> {
         let mut lost = 0;
         for transaction in missing {
             // The promise may have ended between the two reads.
-            let is_committed = match self.promises.get() {
-                Some(Promises::Reserved) => self.has_reserved(transaction).await?,
-                _ => self.server.has_mark(transaction).await?,
+            let is_committed = match self.start.reserves() {
+                true => table::has_reserved(&self.server, transaction).await?,
+                false => self.server.has_mark(transaction).await?,
             };
             if !is_committed && self.branches.promised().contains(&transaction) {
                 lost += 1;
@@ -114,23 +140,5 @@ impl<D: Driver> Database<D> {
             }
         }
         Ok(lost)
-    }
-
-    /// Warns if the server's limits are too low for this number of processes, once for each new maximum.
-    pub(crate) fn check_limits(&self, processes: usize) {
-        if self.most_processes.fetch_max(processes, Ordering::Relaxed) >= processes {
-            return;
-        }
-        let mut demand = match self.promises.get() {
-            Some(Promises::Reserved) => self.demand.reserving(self.decisions.size),
-            Some(Promises::Prepared) | None => self.demand,
-        };
-        if self.has_holds.initialized() {
-            demand.connections += self.holds.size;
-        }
-        for setting in self.limits.too_low(demand, processes) {
-            let participant = &self.server.names.participant;
-            tracing::warn!(%participant, processes, "the server's limits are too low for all processes under load: {setting}");
-        }
     }
 }

@@ -18,7 +18,7 @@ pub(crate) struct Pool<D: Driver> {
     /// Maximum connections.
     pub(crate) size: usize,
     permits: Arc<Semaphore>,
-    idle: Arc<Mutex<Vec<Idle<D::Connection>>>>,
+    idle: Arc<Mutex<Vec<IdleConnection<D::Connection>>>>,
 }
 
 /// A connection in use. Dropping it closes the connection.
@@ -36,12 +36,12 @@ pub(crate) struct Lease<C> {
     pub(crate) application: Option<String>,
     /// Names of the statements that the session has prepared.
     pub(crate) statements: Vec<&'static str>,
-    idle: Arc<Mutex<Vec<Idle<C>>>>,
+    idle: Arc<Mutex<Vec<IdleConnection<C>>>>,
     permit: OwnedSemaphorePermit,
 }
 
 /// An idle connection, with the state of its session.
-struct Idle<C> {
+struct IdleConnection<C> {
     connection: C,
     application: Option<String>,
     statements: Vec<&'static str>,
@@ -70,7 +70,7 @@ impl<D: Driver> Pool<D> {
     /// Adds a connection that was never leased.
     pub(crate) fn add(&self, connection: D::Connection) {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        idle.push(Idle {
+        idle.push(IdleConnection {
             connection,
             application: None,
             statements: Vec::new(),
@@ -108,7 +108,7 @@ impl<D: Driver> Pool<D> {
         };
         let idle = self.idle_connection();
         let was_idle = idle.is_some();
-        let Idle {
+        let IdleConnection {
             connection,
             application,
             statements,
@@ -116,7 +116,7 @@ impl<D: Driver> Pool<D> {
         } = match idle {
             Some(idle) => idle,
             None => match timeout(within, self.target.connect(&*self.driver)).await {
-                Ok(connected) => Idle {
+                Ok(connected) => IdleConnection {
                     connection: connected.map_err(NoConnection::Failed)?,
                     application: None,
                     statements: Vec::new(),
@@ -139,7 +139,7 @@ impl<D: Driver> Pool<D> {
     }
 
     /// Last in, first out, so that the same few connections are reused, and the others stay idle.
-    fn idle_connection(&self) -> Option<Idle<D::Connection>> {
+    fn idle_connection(&self) -> Option<IdleConnection<D::Connection>> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         idle.retain(|idle| !D::is_closed(&idle.connection));
         idle.pop()
@@ -150,7 +150,7 @@ impl<C> Lease<C> {
     /// Returns the connection to the pool. It must not have an open transaction.
     pub(crate) fn give_back(self) {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        idle.push(Idle {
+        idle.push(IdleConnection {
             connection: self.connection,
             application: self.application,
             statements: self.statements,

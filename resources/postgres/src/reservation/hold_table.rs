@@ -6,9 +6,9 @@ use std::time::Duration;
 use unanimo_core::{Hold, HoldId};
 use unanimo_participant::TransactionId;
 
-use super::table::commit;
 use crate::marks::OWN;
 use crate::names::{Names, literal};
+use crate::reservation_table::commit;
 
 pub(super) const TABLE: &str = "unanimo_holds";
 

@@ -15,12 +15,12 @@ use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
 use super::decision::{End, roll_back, run, unreadable};
 use super::{BATCH, Reservation, Reservations, hold_table};
-use crate::branch::database::Database;
 use crate::branch::session::Session;
 use crate::connections::connection::column;
 use crate::connections::driver::{BoxError, Driver};
 use crate::connections::failure::Failure;
 use crate::connections::sql::TokioPostgres;
+use crate::database::Database;
 use crate::server::TIMEOUT;
 
 /// Holds of a service's customers, which reserve resources before an order. Clones share their connections.
@@ -89,8 +89,8 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
         time: Duration,
     ) -> Result<Vote, ResourceError> {
         let Reservations { database, service } = &self.reservations;
-        let names = &database.server.names;
-        let mut session = database.begin_on(&database.holds, hold.stand_in()).await?;
+        let names = &database.server().names;
+        let mut session = database.sessions().begin_hold(hold.stand_in()).await?;
         let voted = with_timeout(async {
             // Locks the hold's row before the service's rows, in the same order as `release_hold`, so that the two cannot deadlock.
             let added = run(&mut session, &hold_table::insert(names, hold, bytes, time)).await?;
@@ -132,14 +132,16 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
     ///
     /// The table can be neither created nor used: the error has the SQL for an administrator.
     pub async fn holds(&self) -> Result<Holds<R, D>, ResourceError> {
-        let begun = self.database.has_holds.get_or_try_init(|| async {
-            let created = self.database.create_table(hold_table::TABLE, hold_table::CREATE);
-            created.await?;
+        let expiry = self.database.hold_expiry();
+        let start = async {
+            self.database
+                .start_holding(hold_table::TABLE, hold_table::CREATE)
+                .await?;
             let (database, service) = (Arc::downgrade(&self.database), Arc::clone(&self.service));
-            tokio::spawn(keep_expiring(database, service, self.database.sweep_pause));
-            Ok::<_, ResourceError>(())
-        });
-        begun.await?;
+            tokio::spawn(keep_expiring(database, service, expiry.interval()));
+            Ok(())
+        };
+        expiry.enable(start).await?;
         Ok(Holds {
             reservations: self.clone(),
         })
@@ -152,7 +154,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         transaction: TransactionId,
         holds: &BTreeSet<HoldId>,
     ) -> Result<Vote, BoxError> {
-        let names = &self.database.server.names;
+        let names = &self.database.server().names;
         for hold in holds {
             let found = read(&D::run(connection, &hold_table::lock(names, hold)).await?)?;
             let vote = hold.vote(found.map(|(_, state)| state), transaction);
@@ -172,7 +174,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         holds: &BTreeSet<HoldId>,
         end: End,
     ) -> Result<(), Failure> {
-        let names = &self.database.server.names;
+        let names = &self.database.server().names;
         match end {
             End::Cancel => run(session, &hold_table::clear_promise(names, holds, transaction))
                 .await
@@ -199,21 +201,20 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         }
     }
 
-    /// Releases expired holds after a refusal. None if expired holds cannot have caused the refusal. Otherwise a retry may succeed, because
-    /// this process or another one may have released holds.
+    /// Releases expired holds if they may have caused a refusal with this reason.
     pub(super) async fn make_room(&self, reason: &str) -> Option<HoldSearch> {
-        if !self.database.has_holds.initialized() || reason.starts_with(BUSY) {
-            return None;
-        }
-        match timeout(self.database.operation_timeout, self.end_expired()).await {
-            Ok(Ok(search)) => Some(search),
-            Ok(Err(_)) | Err(_) => Some(HoldSearch::Incomplete),
-        }
+        self.database
+            .hold_expiry()
+            .make_room(reason, self.end_expired())
+            .await
     }
 
     /// Releases all expired holds.
     async fn end_expired(&self) -> Result<HoldSearch, ResourceError> {
-        let (server, expired_holds) = (&self.database.server, &self.database.expired_holds);
+        let (server, expired_holds) = (
+            self.database.server(),
+            self.database.hold_expiry().expired_holds(),
+        );
         let find = async {
             let overdue = server.rows(&hold_table::overdue(&server.names, BATCH)).await?;
             Ok::<Vec<HoldId>, ResourceError>(overdue.iter().filter_map(expired).collect())
@@ -232,8 +233,8 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         hold: &HoldId,
         may_end: fn(Hold) -> bool,
     ) -> Result<Result<bool, Failure>, ResourceError> {
-        let (database, names) = (&self.database, &self.database.server.names);
-        let mut session = database.begin_on(&database.holds, hold.stand_in()).await?;
+        let (database, names) = (&self.database, &self.database.server().names);
+        let mut session = database.sessions().begin_hold(hold.stand_in()).await?;
         let ended = with_timeout(async {
             let found = run(&mut session, &hold_table::lock(names, hold)).await?;
             let Some((operation, state)) = read(&found).map_err(Failure::of::<D>)? else {
@@ -320,13 +321,18 @@ where
         let Some(database) = database.upgrade() else {
             return;
         };
-        if database.expired_holds.is_abandoned(&database).await {
+        if database
+            .hold_expiry()
+            .expired_holds()
+            .is_abandoned(&database)
+            .await
+        {
             continue;
         }
         let service = Arc::clone(&service);
         let reservations = Reservations { database, service };
         if let Err(error) = reservations.end_expired().await {
-            let participant = &reservations.database.server.names.participant;
+            let participant = &reservations.database.server().names.participant;
             tracing::warn!(%participant, %error, "cannot look for expired holds; retrying");
         }
     }

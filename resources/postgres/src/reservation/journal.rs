@@ -9,13 +9,14 @@ use unanimo_core::{BUSY, Generation, RequestHash};
 use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
+use super::BATCH;
 use super::decision::run;
-use super::{BATCH, table};
-use crate::branch::database::Database;
-use crate::branch::shared_journal::{ORPHAN_AGE, no};
+use crate::branch::refusal::refuse_promise;
 use crate::connections::driver::Driver;
 use crate::connections::failure::Failure;
+use crate::database::{Database, ORPHAN_AGE};
 use crate::journal::tables;
+use crate::reservation_table as table;
 
 pub(super) struct ReservationJournal<D: Driver>(pub(super) Arc<Database<D>>);
 
@@ -23,16 +24,16 @@ impl<D: Driver> SharedJournal for ReservationJournal<D> {
     fn attend<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState> {
         Box::pin(async move {
             self.0.start_reserving().await?;
-            self.0.read_shared_state(address).await
+            self.0.journal().read_shared_state(address).await
         })
     }
 
     fn confirm(&self, generation: Generation, identity: Option<ClusterIdentity>) -> JournalFuture<'_, ()> {
-        self.0.confirm(generation, identity)
+        Box::pin(self.0.journal().confirm(generation, identity))
     }
 
     fn leave(&self) -> JournalFuture<'_, ()> {
-        self.0.leave()
+        Box::pin(self.0.journal().leave())
     }
 
     fn promise(
@@ -46,29 +47,30 @@ impl<D: Driver> SharedJournal for ReservationJournal<D> {
 
     fn find(&self, transaction: TransactionId) -> JournalFuture<'_, Lookup> {
         Box::pin(async move {
-            let reservation = table::find(&self.0.server.names, transaction);
-            self.0.find_in_journal(transaction, &reservation).await
+            let reservation = table::find(&self.0.server().names, transaction);
+            self.0.journal().find(transaction, &reservation).await
         })
     }
 
     fn lock(&self, transaction: TransactionId) -> JournalFuture<'_, ()> {
-        self.0.lock(transaction)
+        Box::pin(self.0.lock(transaction))
     }
 
     fn unlock(&self, transaction: TransactionId) -> JournalFuture<'_, bool> {
-        self.0.unlock(transaction)
+        Box::pin(async move { Ok(self.0.roll_back_open(transaction).await) })
     }
 
     fn open_promises(&self) -> JournalFuture<'_, Vec<TransactionId>> {
         Box::pin(async move {
             let database = &self.0;
-            if database.journal.is_clean_up_due() {
-                let delete = table::delete_applied(&database.server.names);
-                database.server.rows(&delete).await?;
+            if database.journal().is_clean_up_due() {
+                let delete = table::delete_applied(&database.server().names);
+                database.server().rows(&delete).await?;
             }
-            let waiting = database.reservations().await?.into_iter();
+            let waiting = table::list_open(database.server()).await?.into_iter();
             let old = waiting.filter(|one| one.age > ORPHAN_AGE);
             database
+                .journal()
                 .filter_recorded(old.map(|one| one.transaction).collect())
                 .await
         })
@@ -76,19 +78,19 @@ impl<D: Driver> SharedJournal for ReservationJournal<D> {
 
     fn settle(&self, transaction: TransactionId, request: RequestHash) -> JournalFuture<'_, ()> {
         Box::pin(async move {
-            let server = &self.0.server;
+            let server = self.0.server();
             let settle = table::settle(&server.names, transaction, request);
             server.rows(&settle).await.map(drop)
         })
     }
 
     fn sync(&self) -> JournalFuture<'_, Witness> {
-        self.0.sync()
+        Box::pin(self.0.journal().sync())
     }
 
     fn close_below(&self, below: TransactionId) -> JournalFuture<'_, ()> {
         Box::pin(async move {
-            let server = &self.0.server;
+            let server = self.0.server();
             server.rows(&tables::close(&server.names, below)).await?;
             for delete in table::delete_closed(&server.names, below, BATCH) {
                 while server.rows(&delete).await?.len() == BATCH {}
@@ -106,16 +108,16 @@ impl<D: Driver> ReservationJournal<D> {
         record: Bytes,
     ) -> Result<Promise, ResourceError> {
         let database = &self.0;
-        let Some(mut session) = database.branches.take_open(transaction) else {
+        let Some(mut session) = database.branches().take_open(transaction) else {
             let reason = format!("{BUSY} its SQL transaction has ended");
             return Ok(Promise::No { reason });
         };
-        let call = database.branches.call(transaction, session.application.clone());
-        let witness = match database.record(transaction, record).await.position() {
+        let call = database.branches().call(transaction, session.application.clone());
+        let witness = match database.journal().record(transaction, record).await.position() {
             Ok(witness) => witness,
-            Err(reason) => return no(Failure::Refused(reason), session, call).await,
+            Err(reason) => return refuse_promise(Failure::Refused(reason), session, call).await,
         };
-        let commit = table::promise(&database.server.names, transaction, request);
+        let commit = table::promise(&database.server().names, transaction, request);
         match run(&mut session, &commit).await {
             Ok(_) => {
                 call.finish(None);
@@ -123,7 +125,7 @@ impl<D: Driver> ReservationJournal<D> {
                 Ok(Promise::Yes(witness))
             }
             // Keeps the record. Without a reservation it has no effect, and it is deleted when the transaction is closed.
-            Err(refused) => no(refused, session, call).await,
+            Err(refused) => refuse_promise(refused, session, call).await,
         }
     }
 }

@@ -4,13 +4,12 @@ mod decision;
 mod hold_table;
 mod holds;
 mod journal;
-pub(crate) mod table;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout_at;
 use unanimo_core::{BUSY, HoldId, Vote, holds_of};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
@@ -18,10 +17,12 @@ use unanimo_participant::{
 };
 
 use crate::branch::branches::Branch;
-use crate::branch::database::{Database, end_reading, no, refuse};
+use crate::branch::refusal::{end_reading, no, refuse};
 use crate::connections::driver::{BoxError, Driver};
 use crate::connections::failure::Failure;
 use crate::connections::sql::{Sql, TokioPostgres};
+use crate::database::Database;
+use crate::reservation_table as table;
 use decision::End;
 pub use holds::Holds;
 use journal::ReservationJournal;
@@ -159,8 +160,8 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             Ok(request) => request,
             Err(error) => return Ok(no(format!("malformed operation: {error}"))),
         };
-        let deadline = Instant::now() + database.operation_timeout;
-        let Some((mut session, call)) = database.begin(transaction, deadline).await? else {
+        let deadline = database.sessions().deadline();
+        let Some((mut session, call)) = database.sessions().begin(transaction, deadline).await? else {
             return Ok(no(format!("{BUSY} all database connections are in use")));
         };
         let reserving = async {
@@ -170,10 +171,10 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             }
         };
         let voted = timeout_at(deadline, reserving).await;
-        let refused = match voted.map_err(|_| database.too_slow())? {
-            Ok(Vote::Yes) => match database.add_reservation(&mut session, bytes).await {
+        let refused = match voted.map_err(|_| database.sessions().too_slow())? {
+            Ok(Vote::Yes) => match self.add_reservation(&mut session, bytes).await {
                 // The SQL transaction stays open, because the record of the promise has to be written before the reservation is committed.
-                Ok(()) if database.shares_journal => {
+                Ok(()) if database.shares_journal() => {
                     call.finish(Some(Branch::Open(session)));
                     return Ok(yes());
                 }
@@ -182,11 +183,11 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
                     session.end();
                     return Ok(yes());
                 }
-                Err(Failure::Unavailable(error)) if !database.shares_journal => {
+                Err(Failure::Unavailable(error)) if !database.shares_journal() => {
                     let application = session.application.clone();
                     drop(session);
                     // The commit may have succeeded although the reply was lost.
-                    if !database.keep_reservation(transaction, &application).await? {
+                    if !self.keep_reservation(transaction, &application).await? {
                         return Err(ResourceError::unavailable(error));
                     }
                     call.finish(Some(Branch::Promised));
@@ -207,7 +208,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         };
         let refusal = refuse(refused, session, call).await?;
         // If another process has promised the same transaction, its reservation may be the reason for the refusal.
-        if database.shares_journal && database.has_reserved(transaction).await? {
+        if database.shares_journal() && table::has_reserved(database.server(), transaction).await? {
             return Err(ResourceError::elsewhere());
         }
         Ok(refusal)
@@ -220,10 +221,8 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         }
     }
 
-    async fn delete_old_marks(&self) -> Result<(), ResourceError> {
-        let unfinished = self.database.unfinished.lock();
-        let unfinished = unfinished.unwrap_or_else(PoisonError::into_inner).clone();
-        let server = &self.database.server;
+    async fn delete_old_marks(&self, unfinished: Vec<TransactionId>) -> Result<(), ResourceError> {
+        let server = self.database.server();
         let delete = table::delete_old_marks(&server.names, &unfinished, BATCH);
         while server.rows(&delete).await?.len() == BATCH {}
         Ok(())
@@ -263,28 +262,28 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
     }
 
     async fn commit(&self, transaction: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {
-        let own: &[u8] = if self.database.shares_journal { &[] } else { REDO };
+        let own: &[u8] = if self.database.shares_journal() { &[] } else { REDO };
         if redo != own {
             let error = "unknown redo format: written by another resource manager or a later version";
             return Err(ResourceError::promise_lost(error));
         }
         if !self.end(transaction, End::Confirm).await? {
-            if self.database.shares_journal {
+            if self.database.shares_journal() {
                 // Another process may run an earlier version of the service, which uses prepared transactions.
                 return self.database.commit(transaction, &redo).await;
             }
-            self.database.branches.remove(transaction);
+            self.database.branches().remove(transaction);
             let missing = format!("{} has no row for it", table::TABLE);
             return Err(ResourceError::promise_lost(missing));
         }
-        self.database.branches.remove(transaction);
+        self.database.branches().remove(transaction);
         self.database.remember_commit(transaction);
         Ok(Durable::Already)
     }
 
     async fn abort(&self, transaction: TransactionId, redo: Option<Bytes>) -> Result<(), ResourceError> {
         let database = &self.database;
-        if database.shares_journal {
+        if database.shares_journal() {
             if redo.is_none_or(|redo| !redo.is_empty()) {
                 return database.release(transaction).await;
             }
@@ -294,43 +293,40 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
             // Another process may run an earlier version of the service, which uses prepared transactions. If there is no prepared
             // transaction, the record is kept: its reservation may still be committing, and no process would end a reservation without a
             // record.
-            return database.roll_back_promise(transaction).await;
+            return database.journal().roll_back_promise(transaction).await;
         }
         // A branch without an entry in memory has neither locks nor changes at the server, so most aborts need no round trip.
-        if !database.branches.is_known(transaction) {
+        if !database.branches().is_known(transaction) {
             return Ok(());
         }
-        if let Some(application) = database.branches.interrupted(transaction) {
-            database.server.end_connection(&application).await?;
+        if let Some(application) = database.branches().interrupted(transaction) {
+            database.server().end_connection(&application).await?;
         }
-        database.branches.expect_rollback(transaction);
+        database.branches().expect_rollback(transaction);
         self.end(transaction, End::Cancel).await?;
-        database.branches.remove(transaction);
+        database.branches().remove(transaction);
         Ok(())
     }
 
     async fn restore(&self, transaction: TransactionId, _: Bytes) -> Result<(), ResourceError> {
-        self.database.take_over().await?;
-        // Restores only the entry in memory: the reservation itself is in its table.
-        self.database.restore(transaction);
-        Ok(())
+        self.database.restore(transaction).await
     }
 
     async fn prepared(&self) -> Result<Vec<TransactionId>, ResourceError> {
         let database = &self.database;
-        if !database.shares_journal {
+        if !database.shares_journal() {
             database.take_over().await?;
         }
         database.start_reserving().await?;
         // Interrupted branches of a participant that was stopped in this process.
-        for transaction in database.branches.all_interrupted() {
+        for transaction in database.branches().all_interrupted() {
             database.release(transaction).await?;
         }
-        let waiting = database.reservations().await?.into_iter();
+        let waiting = table::list_open(database.server()).await?.into_iter();
         let waiting: Vec<TransactionId> = waiting.map(|one| one.transaction).collect();
-        if !database.shares_journal {
+        if !database.shares_journal() {
             for transaction in &waiting {
-                database.branches.insert_earlier(*transaction);
+                database.branches().insert_earlier(*transaction);
             }
         }
         Ok(waiting)
@@ -338,14 +334,16 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
 
     async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
         let database = &self.database;
-        if database.shares_journal {
-            return database.forget_promises(transactions).await;
+        if database.shares_journal() {
+            return database.journal().forget_promises(transactions).await;
         }
-        let cleaned_up = &database.cleaned_up;
-        cleaned_up.get_or_try_init(|| self.delete_old_marks()).await?;
-        database.expected_data.forget(transactions);
-        let delete = table::delete_marks(&database.server.names, transactions);
-        database.server.rows(&delete).await.map(drop)
+        database
+            .earlier_runs()
+            .clean_up(|unfinished| self.delete_old_marks(unfinished))
+            .await?;
+        database.forget_commits(transactions);
+        let delete = table::delete_marks(&database.server().names, transactions);
+        database.server().rows(&delete).await.map(drop)
     }
 
     async fn lock_holders(&self, transaction: TransactionId) -> Result<Vec<LockHolder>, ResourceError> {
@@ -353,7 +351,7 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
     }
 
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {
-        let shares_journal = self.database.shares_journal;
+        let shares_journal = self.database.shares_journal();
         shares_journal.then(|| Arc::new(ReservationJournal(Arc::clone(&self.database))) as _)
     }
 }

@@ -1,5 +1,6 @@
-//! The journal that several processes of a participant share: implements [`SharedJournal`] on the tables of [`tables`].
+//! Reservations in the journal that several processes of a participant share: implements [`SharedJournal`] on the tables of [`tables`].
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use mysql_async::Params;
@@ -12,8 +13,9 @@ use unanimo_participant::shared_journal::{
 };
 use unanimo_participant::{Bytes, Preparation, ResourceError, TransactionId};
 
-use super::branches::{Branch, Call};
-use super::database::{BATCH, Database, TIMEOUT, answer, no_answer, unavailable, with_timeout};
+use crate::branch::branches::{Branch, Call};
+use crate::branch::database::{BATCH, Database};
+use crate::connections::deadline::{TIMEOUT, answer, no_answer, unavailable, with_timeout};
 use crate::connections::failure::Failure;
 use crate::connections::session::{Session, Start};
 use crate::journal::{LivenessLock, tables};
@@ -25,7 +27,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 const ORPHAN_AGE_SECONDS: u32 = 2;
 
 /// The journal's data about a transaction.
-pub(crate) struct JournalEntry {
+struct JournalEntry {
     /// Whether this process is alive in the current generation, and the cluster has confirmed it.
     is_current: bool,
     closed: Option<TransactionId>,
@@ -41,10 +43,18 @@ enum PromiseState {
     Cancelled,
 }
 
-impl SharedJournal for Database {
+pub(super) struct ReservationJournal {
+    database: Arc<Database>,
+}
+
+impl SharedJournal for ReservationJournal {
     fn attend<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState> {
         Box::pin(async move {
-            let shared_state = self.journal.read_shared_state(&self.target, &self.names, address);
+            let shared_state = self.database.journal().read_shared_state(
+                self.database.target(),
+                self.database.names(),
+                address,
+            );
             let shared_state = timeout(TIMEOUT, shared_state).await.map_err(|_| no_answer())?;
             shared_state.map_err(unavailable)
         })
@@ -52,16 +62,16 @@ impl SharedJournal for Database {
 
     fn confirm(&self, generation: Generation, identity: Option<ClusterIdentity>) -> JournalFuture<'_, ()> {
         Box::pin(async move {
-            let confirm = tables::confirm(&self.names, generation, identity);
-            self.execute::<Row>(&confirm).await?;
-            self.journal.confirm(generation);
+            let confirm = tables::confirm(self.database.names(), generation, identity);
+            self.database.execute::<Row>(&confirm).await?;
+            self.database.journal().confirm(generation);
             Ok(())
         })
     }
 
     fn leave(&self) -> JournalFuture<'_, ()> {
         Box::pin(async move {
-            let left = timeout(TIMEOUT, self.journal.leave(&self.names)).await;
+            let left = timeout(TIMEOUT, self.database.journal().leave(self.database.names())).await;
             left.map_err(|_| no_answer())?.map_err(unavailable)
         })
     }
@@ -81,7 +91,7 @@ impl SharedJournal for Database {
 
     fn lock(&self, transaction: TransactionId) -> JournalFuture<'_, ()> {
         Box::pin(async move {
-            let deadline = Instant::now() + self.operation_timeout;
+            let deadline = self.database.deadline();
             let begun = self.begin_locked(transaction, deadline).await?;
             let (session, call) = begun.ok_or_else(|| unavailable("all database connections are in use"))?;
             call.finish(Some(Branch::Held(session, Bytes::new())));
@@ -91,11 +101,14 @@ impl SharedJournal for Database {
 
     fn unlock(&self, transaction: TransactionId) -> JournalFuture<'_, bool> {
         Box::pin(async move {
-            let Some((session, _)) = self.branches.take_held(transaction) else {
+            let Some((session, _)) = self.database.branches().take_held(transaction) else {
                 return Ok(false);
             };
-            let call = self.branches.call(transaction, session.connection_id());
-            let unlocked = with_timeout(session.run(&self.rollback_statements(transaction))).await;
+            let call = self
+                .database
+                .branches()
+                .call(transaction, session.connection_id());
+            let unlocked = with_timeout(session.run(&self.database.rollback_statements(transaction))).await;
             let is_unlocked = matches!(unlocked, Ok(Ok(())));
             if is_unlocked {
                 session.end();
@@ -106,23 +119,26 @@ impl SharedJournal for Database {
     }
 
     fn open_promises(&self) -> JournalFuture<'_, Vec<TransactionId>> {
-        Box::pin(self.list_overdue_promises(ORPHAN_AGE_SECONDS))
+        Box::pin(self.database.list_overdue_promises(ORPHAN_AGE_SECONDS))
     }
 
     fn settle(&self, transaction: TransactionId, request: RequestHash) -> JournalFuture<'_, ()> {
         Box::pin(async move {
-            let settle = tables::settle(&self.names, transaction, request);
-            self.execute::<Row>(&settle).await.map(drop)
+            let settle = tables::settle(self.database.names(), transaction, request);
+            self.database.execute::<Row>(&settle).await.map(drop)
         })
     }
 
     fn sync(&self) -> JournalFuture<'_, Witness> {
         Box::pin(async move {
-            let liveness = self.journal.confirmed().ok_or_else(unregistered)?;
-            let before = self.journal.position();
-            let drawn: Vec<u64> = self.execute(&tables::sync(&self.names, &liveness)).await?;
+            let liveness = self.database.journal().confirmed().ok_or_else(unregistered)?;
+            let before = self.database.journal().position();
+            let drawn: Vec<u64> = self
+                .database
+                .execute(&tables::sync(self.database.names(), &liveness))
+                .await?;
             match drawn.first() {
-                Some(&position) if position > 0 => self.journal.take(&liveness, position, before),
+                Some(&position) if position > 0 => self.database.journal().take(&liveness, position, before),
                 _ => Err(self.record_lock_loss(&liveness)),
             }
         })
@@ -130,39 +146,47 @@ impl SharedJournal for Database {
 
     fn close_below(&self, below: TransactionId) -> JournalFuture<'_, ()> {
         Box::pin(async move {
-            self.execute::<Row>(&tables::close(&self.names, below)).await?;
+            self.database
+                .execute::<Row>(&tables::close(self.database.names(), below))
+                .await?;
             // Stores a higher position first, because the rows to delete may have the highest one.
             self.sync().await?;
-            let delete = tables::delete_closed(&self.names, below, BATCH);
-            while self.change(&delete, Params::Empty).await? == BATCH {}
+            let delete = tables::delete_closed(self.database.names(), below, BATCH);
+            while self.database.change(&delete, Params::Empty).await? == BATCH {}
             Ok(())
         })
     }
 }
 
-impl Database {
+impl ReservationJournal {
+    pub(super) fn new(database: &Arc<Database>) -> Self {
+        Self {
+            database: Arc::clone(database),
+        }
+    }
+
     /// Records that this process has lost its liveness lock. Also closes idle connections, because after a failover the address may lead
     /// to another server. The next heartbeat opens a new connection.
     fn record_lock_loss(&self, liveness: &LivenessLock) -> ResourceError {
-        self.journal.record_lock_loss(liveness);
-        self.operations.clear();
-        self.finishing.clear();
-        self.holds.clear();
+        self.database.journal().record_lock_loss(liveness);
+        self.database.close_idle_connections();
         unregistered()
     }
 
     /// Opens the SQL transaction of an operation, and locks the branch for this process. None if all connections are in use.
     /// After a restart of the server it waits until the cluster has confirmed the data.
-    pub(crate) async fn begin_locked(
+    pub(super) async fn begin_locked(
         &self,
         transaction: TransactionId,
         deadline: Instant,
     ) -> Result<Option<(Session, Call)>, ResourceError> {
         loop {
-            if let Some(liveness) = self.journal.confirmed() {
-                let locks = tables::locks(&self.names, transaction, &liveness);
+            if let Some(liveness) = self.database.journal().confirmed() {
+                let locks = tables::locks(self.database.names(), transaction, &liveness);
                 let start = Start::EarlyWith(tables::LOCK_BRANCH, &locks);
-                let begun = self.begin_reading::<(bool, bool)>(transaction, start, deadline);
+                let begun = self
+                    .database
+                    .begin_reading::<(bool, bool)>(transaction, start, deadline);
                 let Some((session, call, found)) = begun.await? else {
                     return Ok(None);
                 };
@@ -170,7 +194,8 @@ impl Database {
                 if is_locked && is_alive {
                     return Ok(Some((session, call)));
                 }
-                self.roll_back(session, &self.rollback_statements(transaction))
+                self.database
+                    .roll_back(session, &self.database.rollback_statements(transaction))
                     .await?;
                 call.finish(None);
                 if is_alive {
@@ -185,14 +210,6 @@ impl Database {
         }
     }
 
-    /// The statements that end the SQL transaction of an operation without a promise.
-    pub(crate) fn rollback_statements(&self, transaction: TransactionId) -> String {
-        match self.names.shares_journal {
-            false => "rollback".to_owned(),
-            true => format!("rollback; {}", tables::unlock_branch(&self.names, transaction)),
-        }
-    }
-
     async fn commit_reservation(
         &self,
         transaction: TransactionId,
@@ -200,18 +217,22 @@ impl Database {
         record: Bytes,
     ) -> Result<Promise, ResourceError> {
         let no = |reason| Ok(Promise::No { reason });
-        let Some((mut session, operation)) = self.branches.take_held(transaction) else {
+        let Some((mut session, operation)) = self.database.branches().take_held(transaction) else {
             return no(format!("{BUSY} its SQL transaction has ended"));
         };
-        let call = self.branches.call(transaction, session.connection_id());
-        let rollback = self.rollback_statements(transaction);
-        let Some(liveness) = self.journal.confirmed() else {
-            self.roll_back(session, &rollback).await?;
+        let call = self
+            .database
+            .branches()
+            .call(transaction, session.connection_id());
+        let rollback = self.database.rollback_statements(transaction);
+        let Some(liveness) = self.database.journal().confirmed() else {
+            self.database.roll_back(session, &rollback).await?;
             call.finish(None);
             return no(format!("{BUSY} {UNREGISTERED}"));
         };
-        let promise = tables::promise(&self.names, &liveness, session.latest_rows());
-        let values = tables::promise_values(&self.names, transaction, request, [&record, &operation]);
+        let promise = tables::promise(self.database.names(), &liveness, session.latest_rows());
+        let values =
+            tables::promise_values(self.database.names(), transaction, request, [&record, &operation]);
         let promising =
             session.commit_then::<(u64, Option<bool>)>(&promise, Some(tables::AFTER_PROMISE), values);
         let promised = with_timeout(promising).await?;
@@ -220,11 +241,13 @@ impl Database {
                 call.finish(None);
                 session.end();
                 let position = positions.first().map_or(0, |(position, _)| *position);
-                return Ok(Promise::Yes(self.journal.record_promise(&liveness, position)));
+                return Ok(Promise::Yes(
+                    self.database.journal().record_promise(&liveness, position),
+                ));
             }
             Err(failure) => failure.into_reason()?,
         };
-        self.roll_back(session, &rollback).await?;
+        self.database.roll_back(session, &rollback).await?;
         call.finish(None);
         let known = self.read_entry(transaction, &liveness).await?;
         if !known.is_current {
@@ -240,7 +263,7 @@ impl Database {
 
     /// Rolls back a refused operation. If another process has promised the same transaction, its reservation may be the reason for the
     /// refusal. Then the result is not a No, but an error that refers to the other process.
-    pub(crate) async fn refuse_locked(
+    pub(super) async fn refuse_locked(
         &self,
         failure: Failure,
         session: Session,
@@ -249,7 +272,7 @@ impl Database {
     ) -> Result<Preparation, ResourceError> {
         let reason = failure.into_reason()?;
         // Uses the operation's own connection, because the connections for decisions may be busy for seconds.
-        let refuse = tables::refuse(&self.names, transaction);
+        let refuse = tables::refuse(self.database.names(), transaction);
         let is_promised: Vec<bool> = answer(session.rows(&refuse)).await?;
         session.end();
         call.finish(None);
@@ -261,7 +284,7 @@ impl Database {
 
     async fn find_in_journal(&self, transaction: TransactionId) -> Result<Lookup, ResourceError> {
         self.end_call(transaction).await?;
-        let liveness = self.journal.confirmed().ok_or_else(unregistered)?;
+        let liveness = self.database.journal().confirmed().ok_or_else(unregistered)?;
         let known = self.read_entry(transaction, &liveness).await?;
         if !known.is_current {
             return Err(self.record_lock_loss(&liveness));
@@ -301,8 +324,8 @@ impl Database {
             Option<Vec<u8>>,
             Option<Vec<u8>>,
         );
-        let find = tables::find(&self.names, transaction, liveness);
-        let rows: Vec<Columns> = self.execute(&find).await?;
+        let find = tables::find(self.database.names(), transaction, liveness);
+        let rows: Vec<Columns> = self.database.execute(&find).await?;
         let found = rows.into_iter().next().ok_or_else(unregistered)?;
         let (is_current, closed, is_locked, position, is_waiting, is_committed, request, record) = found;
         let promise = position.map(|position| match (is_waiting, is_committed) {
@@ -330,16 +353,19 @@ impl Database {
     async fn holder(&self, transaction: TransactionId) -> Result<Option<String>, ResourceError> {
         // Both queries use the same connection, so that a restart of the server between them is an error. Otherwise the connection id could
         // belong to another connection.
-        let session = self.begin_finishing("do 0").await?;
-        let holder = tables::branch_holder(&self.names, transaction);
+        let session = self.database.begin_finishing("do 0").await?;
+        let holder = tables::branch_holder(self.database.names(), transaction);
         let holder: Vec<Option<u32>> = answer(session.rows(&holder)).await?;
         let Some(connection) = holder.into_iter().flatten().next() else {
             session.end();
             return Ok(None);
         };
-        let process = format!("{}; commit", tables::process_of(&self.names, connection));
+        let process = format!(
+            "{}; commit",
+            tables::process_of(self.database.names(), connection)
+        );
         let process: Vec<(String, String)> = answer(session.rows(&process)).await?;
-        let own = self.names.incarnation.to_string();
+        let own = self.database.names().incarnation.to_string();
         let by = match process.into_iter().next() {
             Some((process, _)) if process.starts_with(&own) => None,
             Some((_, address)) => Some(address),
@@ -353,22 +379,15 @@ impl Database {
         Ok(by)
     }
 
-    /// Promises that have waited for their decision for this many seconds.
-    pub(crate) async fn list_overdue_promises(
-        &self,
-        seconds: u32,
-    ) -> Result<Vec<TransactionId>, ResourceError> {
-        let rows: Vec<String> = self
-            .execute(&tables::select_overdue_promises(&self.names, seconds))
-            .await?;
-        Ok(rows.iter().filter_map(|row| row.parse().ok()).collect())
-    }
-
     /// Rolls back this process's unpromised work for a transaction. A promise is left intact.
-    pub(crate) async fn release(&self, transaction: TransactionId) -> Result<(), ResourceError> {
-        if let Some((session, _)) = self.branches.take_held(transaction) {
-            let call = self.branches.call(transaction, session.connection_id());
-            self.roll_back(session, &self.rollback_statements(transaction))
+    pub(super) async fn release(&self, transaction: TransactionId) -> Result<(), ResourceError> {
+        if let Some((session, _)) = self.database.branches().take_held(transaction) {
+            let call = self
+                .database
+                .branches()
+                .call(transaction, session.connection_id());
+            self.database
+                .roll_back(session, &self.database.rollback_statements(transaction))
                 .await?;
             call.finish(None);
         }
@@ -377,9 +396,9 @@ impl Database {
 
     /// Kills the connection of a call that ended without a result. This does not undo a commit that the call has made.
     async fn end_call(&self, transaction: TransactionId) -> Result<(), ResourceError> {
-        if let Some(connection) = self.branches.interrupted(transaction) {
-            self.end_connection(connection).await?;
-            self.branches.remove(transaction);
+        if let Some(connection) = self.database.branches().interrupted(transaction) {
+            self.database.end_connection(connection).await?;
+            self.database.branches().remove(transaction);
         }
         Ok(())
     }

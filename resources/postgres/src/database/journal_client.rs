@@ -1,29 +1,23 @@
-//! The journal that several processes of a participant share: implements [`SharedJournal`] on the tables of [`tables`].
+//! Reads and writes the journal that several processes of a participant share: what prepared transactions and reservations have in
+//! common.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::SimpleQueryRow;
 use unanimo_core::table::{ClusterIdentity, Witness};
-use unanimo_core::{BUSY, Generation, Position, RequestHash};
-use unanimo_participant::shared_journal::{
-    JournalFuture, Lookup, Promise, SharedJournal, SharedState, UNREGISTERED,
-};
-use unanimo_participant::{Bytes, Preparation, ResourceError, TransactionId};
+use unanimo_core::{Generation, Position, RequestHash};
+use unanimo_participant::shared_journal::{Lookup, SharedState, UNREGISTERED};
+use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
-use super::branches::{Branch, Call};
-use super::database::{Database, refuse};
-use super::session::{PrepareResult, Session};
+use crate::branch::branches::Branches;
+use crate::checks::start::StartCheck;
 use crate::connections::connection::column;
 use crate::connections::driver::Driver;
-use crate::connections::failure::Failure;
-use crate::journal::{RecordResult, tables};
-use crate::marks;
+use crate::journal::{Journal, RecordResult, tables};
 use crate::names::Incarnation;
-use crate::server::TIMEOUT;
-
-/// Maximum rows that one statement deletes, so that it does not delay concurrent promises for long.
-const DELETE_BATCH: u32 = 10_000;
+use crate::server::Server;
 
 /// Retry interval for writing the record of a promise.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
@@ -34,102 +28,64 @@ pub(crate) const ORPHAN_AGE: Duration = Duration::from_secs(2);
 /// How long a lookup waits for the server to end the session of a dead process.
 const SESSION_END: Duration = Duration::from_millis(500);
 
-impl<D: Driver> SharedJournal for Database<D> {
-    fn attend<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState> {
-        Box::pin(async move {
-            self.start_preparing().await?;
-            self.read_shared_state(address).await
-        })
-    }
-
-    fn confirm(&self, generation: Generation, identity: Option<ClusterIdentity>) -> JournalFuture<'_, ()> {
-        Box::pin(async move {
-            let confirm = tables::confirm(&self.server.names, generation.0, identity);
-            self.server.rows(&confirm).await.map(drop)
-        })
-    }
-
-    fn leave(&self) -> JournalFuture<'_, ()> {
-        Box::pin(async move {
-            let leave = tables::leave(&self.server.names);
-            self.server.rows(&leave).await.map(drop)
-        })
-    }
-
-    fn promise(
-        &self,
-        transaction: TransactionId,
-        request: RequestHash,
-        record: Bytes,
-    ) -> JournalFuture<'_, Promise> {
-        Box::pin(self.promise_in_journal(transaction, request, record))
-    }
-
-    fn find(&self, transaction: TransactionId) -> JournalFuture<'_, Lookup> {
-        Box::pin(self.find_in_journal(transaction, ""))
-    }
-
-    fn lock(&self, transaction: TransactionId) -> JournalFuture<'_, ()> {
-        Box::pin(async move {
-            let deadline = Instant::now() + self.operation_timeout;
-            let begun = self.begin(transaction, deadline).await?;
-            let exhausted = || ResourceError::unavailable("all database connections are in use");
-            let (session, call) = begun.ok_or_else(exhausted)?;
-            call.finish(Some(Branch::Open(session)));
-            Ok(())
-        })
-    }
-
-    fn unlock(&self, transaction: TransactionId) -> JournalFuture<'_, bool> {
-        Box::pin(async move { Ok(self.roll_back_open(transaction).await) })
-    }
-
-    fn open_promises(&self) -> JournalFuture<'_, Vec<TransactionId>> {
-        Box::pin(async move {
-            if self.journal.is_clean_up_due() {
-                let delete = tables::delete_committed(&self.server.names);
-                self.server.rows(&delete).await?;
-            }
-            let prepared = self.server.prepared().await?.into_iter();
-            let old = prepared.filter(|one| one.incarnation == Incarnation::SHARED && one.age > ORPHAN_AGE);
-            self.filter_recorded(old.map(|one| one.transaction).collect())
-                .await
-        })
-    }
-
-    fn settle(&self, transaction: TransactionId, request: RequestHash) -> JournalFuture<'_, ()> {
-        Box::pin(async move {
-            let settle = marks::settle(&self.server.names, transaction, request);
-            self.server.rows(&settle).await.map(drop)
-        })
-    }
-
-    fn sync(&self) -> JournalFuture<'_, Witness> {
-        Box::pin(async move {
-            let journal = &self.journal;
-            let sync = tables::sync(&self.server.names, journal.generation().0);
-            let rows = self.server.rows(&sync).await?;
-            let position = column(rows.first(), 0).parse();
-            position
-                .map(|position| journal.witness(position))
-                .map_err(|_| ResourceError::unavailable(UNREGISTERED))
-        })
-    }
-
-    fn close_below(&self, below: TransactionId) -> JournalFuture<'_, ()> {
-        Box::pin(async move {
-            let names = &self.server.names;
-            self.server.rows(&tables::close(names, below)).await?;
-            for table in ["unanimo_promises", marks::TABLE] {
-                let delete = tables::delete_closed(names, table, below, DELETE_BATCH);
-                while self.server.rows(&delete).await?.len() as u32 == DELETE_BATCH {}
-            }
-            Ok(())
-        })
-    }
+pub(crate) struct JournalClient<D: Driver> {
+    server: Arc<Server>,
+    branches: Arc<Branches<D>>,
+    start: Arc<StartCheck>,
+    journal: Journal,
+    /// Maximum wait for the cluster's confirmation after a restart of the server.
+    confirmation_timeout: Duration,
 }
 
-impl<D: Driver> Database<D> {
+impl<D: Driver> JournalClient<D> {
+    pub(super) fn new(
+        server: &Arc<Server>,
+        branches: &Arc<Branches<D>>,
+        start: &Arc<StartCheck>,
+        confirmation_timeout: Duration,
+    ) -> Self {
+        Self {
+            server: Arc::clone(server),
+            branches: Arc::clone(branches),
+            start: Arc::clone(start),
+            journal: Journal::default(),
+            confirmation_timeout,
+        }
+    }
+
+    /// Stores that the cluster has confirmed the generation.
+    pub(crate) async fn confirm(
+        &self,
+        generation: Generation,
+        identity: Option<ClusterIdentity>,
+    ) -> Result<(), ResourceError> {
+        let confirm = tables::confirm(&self.server.names, generation.0, identity);
+        self.server.rows(&confirm).await.map(drop)
+    }
+
+    /// Deletes the heartbeat of this process.
+    pub(crate) async fn leave(&self) -> Result<(), ResourceError> {
+        self.server
+            .rows(&tables::leave(&self.server.names))
+            .await
+            .map(drop)
+    }
+
+    /// Makes all earlier commits durable, and returns a position after them.
+    pub(crate) async fn sync(&self) -> Result<Witness, ResourceError> {
+        let sync = tables::sync(&self.server.names, self.journal.generation().0);
+        let rows = self.server.rows(&sync).await?;
+        let position = column(rows.first(), 0).parse();
+        position
+            .map(|position| self.journal.witness(position))
+            .map_err(|_| ResourceError::unavailable(UNREGISTERED))
+    }
+
+    /// See [`Journal::is_clean_up_due`].
+    pub(crate) fn is_clean_up_due(&self) -> bool {
+        self.journal.is_clean_up_due()
+    }
+
     /// Stores a heartbeat, and begins a new generation if the server has restarted.
     pub(crate) async fn read_shared_state(&self, address: &str) -> Result<SharedState, ResourceError> {
         let names = &self.server.names;
@@ -152,7 +108,7 @@ impl<D: Driver> Database<D> {
             self.journal.set_generation(generation);
             let processes = rows.iter().filter(|row| column(Some(row), 0) == "process");
             let addresses: Vec<String> = processes.map(|row| column(Some(row), 1).to_owned()).collect();
-            self.check_limits(addresses.len());
+            self.start.check_limits(addresses.len());
             return Ok(SharedState {
                 witness: Witness {
                     generation,
@@ -181,59 +137,9 @@ impl<D: Driver> Database<D> {
         Ok(rows.iter().filter_map(read).collect())
     }
 
-    async fn promise_in_journal(
-        &self,
-        transaction: TransactionId,
-        request: RequestHash,
-        record: Bytes,
-    ) -> Result<Promise, ResourceError> {
-        let Some(mut session) = self.branches.take_open(transaction) else {
-            let reason = format!("{BUSY} its SQL transaction has ended");
-            return Ok(Promise::No { reason });
-        };
-        let call = self.branches.call(transaction, session.application.clone());
-        let too_slow = |_| ResourceError::unavailable("the server did not prepare in time");
-        let has_changes = match timeout(TIMEOUT, session.has_changes()).await.map_err(too_slow)? {
-            Ok(has_changes) => has_changes,
-            Err(refused) => return no(refused, session, call).await,
-        };
-        if !has_changes {
-            call.finish(None);
-            session.end();
-            return Ok(Promise::ReadOnly);
-        }
-        let recorded = self.record(transaction, record).await;
-        let has_replaced = matches!(recorded, RecordResult::Replaced(_));
-        let witness = match recorded.position() {
-            Ok(witness) => witness,
-            Err(reason) => return no(Failure::Refused(reason), session, call).await,
-        };
-        let preparing = session.prepare(&self.server.names, Incarnation::SHARED, Some(request));
-        let refused = match timeout(TIMEOUT, preparing).await.map_err(too_slow)? {
-            Ok(PrepareResult::Yes) => {
-                call.finish(None);
-                session.end();
-                return Ok(Promise::Yes(witness));
-            }
-            Ok(PrepareResult::Duplicate) => {
-                no(Failure::Refused(String::new()), session, call).await?;
-                Promise::Elsewhere
-            }
-            // If the connection is lost, the server may have prepared the transaction. In this case `no` returns an error, and the record
-            // is kept.
-            Err(refused) => no(refused, session, call).await?,
-        };
-        // The replaced record may belong to a Yes whose prepared transaction was rolled back by hand. Without a record, its Commit would be
-        // refused as a violation, and not reported as a lost promise.
-        if !has_replaced {
-            self.forget_record(transaction, witness.position).await?;
-        }
-        Ok(refused)
-    }
-
     /// Writes the record of a promise. After a restart of the server it waits until the cluster has confirmed the data.
     pub(crate) async fn record(&self, transaction: TransactionId, record: Bytes) -> RecordResult {
-        let deadline = Instant::now() + self.operation_timeout;
+        let deadline = Instant::now() + self.confirmation_timeout;
         loop {
             let others = self.branches.record(transaction);
             let recorded = self
@@ -248,11 +154,7 @@ impl<D: Driver> Database<D> {
     }
 
     /// Reads the state of a transaction. `also` is an additional query about the transaction, whose rows have the same format.
-    pub(crate) async fn find_in_journal(
-        &self,
-        transaction: TransactionId,
-        also: &str,
-    ) -> Result<Lookup, ResourceError> {
+    pub(crate) async fn find(&self, transaction: TransactionId, also: &str) -> Result<Lookup, ResourceError> {
         let names = &self.server.names;
         if let Some(application) = self.branches.interrupted(transaction) {
             self.server.end_connection(&application).await?;
@@ -328,18 +230,6 @@ impl<D: Driver> Database<D> {
         Ok((!is_replaced).then(|| column(Some(row), 0).to_owned()))
     }
 
-    /// Rolls back this process's unpromised work for a transaction. A promise is left intact.
-    pub(crate) async fn release(&self, transaction: TransactionId) -> Result<(), ResourceError> {
-        if self.roll_back_open(transaction).await {
-            return Ok(());
-        }
-        if let Some(application) = self.branches.interrupted(transaction) {
-            self.server.end_connection(&application).await?;
-            self.branches.remove(transaction);
-        }
-        Ok(())
-    }
-
     /// Rolls back a promise of any process, after the decision Abort.
     pub(crate) async fn roll_back_promise(&self, transaction: TransactionId) -> Result<(), ResourceError> {
         // Read before the rollback, because the prepared transaction locks the branch until then. Afterwards another process may write a
@@ -356,7 +246,7 @@ impl<D: Driver> Database<D> {
 
     /// Deletes the record of a promise that was not made, or was rolled back. Deletes only the record at this position, because the branch
     /// is unlocked, and another process may have promised it since.
-    async fn forget_record(
+    pub(super) async fn forget_record(
         &self,
         transaction: TransactionId,
         position: Position,
@@ -368,17 +258,5 @@ impl<D: Driver> Database<D> {
     pub(crate) async fn forget_promises(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
         let delete = tables::delete_promises(&self.server.names, transactions);
         self.server.rows(&delete).await.map(drop)
-    }
-}
-
-/// Rolls back a refused promise, like [`refuse`].
-pub(crate) async fn no<D: Driver>(
-    refused: Failure,
-    session: Session<D>,
-    call: Call<'_, D>,
-) -> Result<Promise, ResourceError> {
-    match refuse(refused, session, call).await? {
-        Preparation::No { reason } => Ok(Promise::No { reason }),
-        other => unreachable!("expected a No vote for a refused branch, got {other:?}"),
     }
 }

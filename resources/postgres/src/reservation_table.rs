@@ -3,12 +3,17 @@
 //! A row with an operation is a reservation that waits for its decision. A row without one is a *mark*: it shows that a missing promise
 //! was committed, and not removed by hand.
 
-use unanimo_core::RequestHash;
-use unanimo_participant::TransactionId;
+use std::time::Duration;
 
+use tokio_postgres::SimpleQueryRow;
+use unanimo_core::RequestHash;
+use unanimo_participant::{ResourceError, TransactionId};
+
+use crate::connections::connection::column;
 use crate::journal::tables::delete_ended;
 use crate::marks::{OWN, TO_DISK, array};
 use crate::names::{Names, literal};
+use crate::server::Server;
 
 pub(crate) const TABLE: &str = "unanimo_reservations";
 
@@ -29,12 +34,12 @@ pub(crate) const IS_READABLE: &str =
     "select has_table_privilege(to_regclass('unanimo_reservations')::oid, 'select')";
 
 /// Commits durably.
-pub(super) fn commit() -> String {
+pub(crate) fn commit() -> String {
     format!("select {TO_DISK}; commit")
 }
 
 /// Adds a reservation. Disables the statement timeout, because it must not interrupt a commit that waits for a synchronous standby.
-pub(super) fn insert(names: &Names, operation: &[u8]) -> String {
+pub(crate) fn insert(names: &Names, operation: &[u8]) -> String {
     let (participant, start, operation) =
         (literal(&names.owner()), names.incarnation, hex::encode(operation));
     format!(
@@ -44,7 +49,7 @@ pub(super) fn insert(names: &Names, operation: &[u8]) -> String {
 }
 
 /// Adds the hash of the request, and commits.
-pub(super) fn promise(names: &Names, transaction: TransactionId, request: RequestHash) -> String {
+pub(crate) fn promise(names: &Names, transaction: TransactionId, request: RequestHash) -> String {
     let request = hex::encode(request.as_bytes());
     format!(
         "update {TABLE} set request = '{request}' where {}; {}",
@@ -54,7 +59,7 @@ pub(super) fn promise(names: &Names, transaction: TransactionId, request: Reques
 }
 
 /// Reads whether the decision was applied, and the operation, and locks the row.
-pub(super) fn lock(names: &Names, transaction: TransactionId) -> String {
+pub(crate) fn lock(names: &Names, transaction: TransactionId) -> String {
     format!(
         "select operation is null, encode(operation, 'hex') from {TABLE} where {} for update",
         is(names, transaction)
@@ -63,12 +68,12 @@ pub(super) fn lock(names: &Names, transaction: TransactionId) -> String {
 
 /// Turns the reservation into a mark, and commits. A repeated commit writes the mark again, so that it waits until the first commit is
 /// durable.
-pub(super) fn confirm(names: &Names, transaction: TransactionId) -> String {
+pub(crate) fn confirm(names: &Names, transaction: TransactionId) -> String {
     format!("{}; {}", leave_mark(names, transaction), commit())
 }
 
 /// Adds the mark of a transaction that an operator has committed by hand.
-pub(super) fn settle(names: &Names, transaction: TransactionId, request: RequestHash) -> String {
+pub(crate) fn settle(names: &Names, transaction: TransactionId, request: RequestHash) -> String {
     let (participant, start) = (literal(&names.owner()), names.incarnation);
     let request = hex::encode(request.as_bytes());
     format!(
@@ -79,7 +84,7 @@ pub(super) fn settle(names: &Names, transaction: TransactionId, request: Request
 
 /// Deletes the reservation with its record in the shared journal, and commits. After that another process may promise the transaction
 /// again.
-pub(super) fn cancel(names: &Names, transaction: TransactionId, shares_journal: bool) -> String {
+pub(crate) fn cancel(names: &Names, transaction: TransactionId, shares_journal: bool) -> String {
     let own = is(names, transaction);
     let record = match shares_journal {
         true => format!("delete from unanimo_promises where {own}; "),
@@ -102,7 +107,7 @@ fn leave_mark(names: &Names, transaction: TransactionId) -> String {
 
 /// Returns a row if the reservation waits for its decision, and writes the reservation again. The first commit may have been interrupted
 /// while it waited for the synchronous standbys. This commit waits for them again, which also covers the first commit.
-pub(super) fn keep(names: &Names, transaction: TransactionId) -> String {
+pub(crate) fn keep(names: &Names, transaction: TransactionId) -> String {
     format!(
         "update {TABLE} set reserved_by = reserved_by where {} and operation is not null and {TO_DISK} is not null \
          returning 1",
@@ -111,7 +116,7 @@ pub(super) fn keep(names: &Names, transaction: TransactionId) -> String {
 }
 
 /// Reads the state of a transaction, in the same row format as the journal's query.
-pub(super) fn find(names: &Names, transaction: TransactionId) -> String {
+pub(crate) fn find(names: &Names, transaction: TransactionId) -> String {
     format!(
         "select case when operation is null then 'mark' else 'prepared' end, request from {TABLE} where {}",
         is(names, transaction)
@@ -124,7 +129,7 @@ fn is(names: &Names, transaction: TransactionId) -> String {
 }
 
 /// Reads the reservations without a decision, with their age, and whether this run has made them.
-pub(super) fn select_undecided(names: &Names) -> String {
+fn select_undecided(names: &Names) -> String {
     let (participant, start) = (literal(&names.owner()), names.incarnation);
     format!(
         "select transaction, greatest(extract(epoch from now() - reserved), 0), reserved_by = '{start}' from {TABLE} \
@@ -134,7 +139,7 @@ pub(super) fn select_undecided(names: &Names) -> String {
 
 /// Deletes a batch of marks of earlier runs. Keeps the marks of transactions that were unfinished when this run started, because only these
 /// can be committed again.
-pub(super) fn delete_old_marks(names: &Names, unfinished: &[TransactionId], limit: usize) -> String {
+pub(crate) fn delete_old_marks(names: &Names, unfinished: &[TransactionId], limit: usize) -> String {
     let (participant, start, unfinished) = (literal(&names.owner()), names.incarnation, array(unfinished));
     format!(
         "delete from {TABLE} where ctid = any(array(select ctid from {TABLE} where participant = {participant} \
@@ -144,7 +149,7 @@ pub(super) fn delete_old_marks(names: &Names, unfinished: &[TransactionId], limi
 
 /// Deletes the marks of these transactions, with an asynchronous commit. If a crash undoes the commit, the marks are later deleted as marks
 /// of an earlier run.
-pub(super) fn delete_marks(names: &Names, transactions: &[TransactionId]) -> String {
+pub(crate) fn delete_marks(names: &Names, transactions: &[TransactionId]) -> String {
     let (participant, transactions) = (literal(&names.owner()), array(transactions));
     format!(
         "begin; set local synchronous_commit = off; \
@@ -153,12 +158,12 @@ pub(super) fn delete_marks(names: &Names, transactions: &[TransactionId]) -> Str
 }
 
 /// Deletes the records of ended promises that a crashed process has not deleted.
-pub(super) fn delete_applied(names: &Names) -> String {
+pub(crate) fn delete_applied(names: &Names) -> String {
     delete_ended(names, TABLE, "operation is null")
 }
 
 /// Deletes a batch of marks and records of closed transactions, but not the records of promises in doubt.
-pub(super) fn delete_closed(names: &Names, below: TransactionId, limit: usize) -> [String; 2] {
+pub(crate) fn delete_closed(names: &Names, below: TransactionId, limit: usize) -> [String; 2] {
     let participant = literal(&names.owner());
     let waits = format!(
         "exists (select from {TABLE} where participant = {participant} and transaction = promise.transaction and operation is not null)"
@@ -173,4 +178,31 @@ pub(super) fn delete_closed(names: &Names, below: TransactionId, limit: usize) -
              and transaction < '{below}' and {has_ended} limit {limit})) returning 1"
         )
     })
+}
+
+/// A reservation without a decision.
+pub(crate) struct OpenReservation {
+    pub(crate) transaction: TransactionId,
+    pub(crate) age: Duration,
+    /// Whether this run has made the reservation.
+    pub(crate) is_from_this_run: bool,
+}
+
+/// The reservations without a decision.
+pub(crate) async fn list_open(server: &Server) -> Result<Vec<OpenReservation>, ResourceError> {
+    let rows = server.rows(&select_undecided(&server.names)).await?;
+    let read = |row: &SimpleQueryRow| {
+        let age = column(Some(row), 1).parse().ok()?;
+        Some(OpenReservation {
+            transaction: column(Some(row), 0).parse().ok()?,
+            age: Duration::try_from_secs_f64(age).ok()?,
+            is_from_this_run: column(Some(row), 2) == "t",
+        })
+    };
+    Ok(rows.iter().filter_map(read).collect())
+}
+
+/// Whether a transaction has a reservation, or was committed since.
+pub(crate) async fn has_reserved(server: &Server, transaction: TransactionId) -> Result<bool, ResourceError> {
+    Ok(!server.rows(&find(&server.names, transaction)).await?.is_empty())
 }

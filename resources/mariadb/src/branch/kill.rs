@@ -1,0 +1,91 @@
+//! Ends the server sessions of crashed processes and interrupted calls.
+
+use std::time::Duration;
+
+use mysql_async::Conn;
+use mysql_async::prelude::Queryable as _;
+use tokio::time::{Instant, sleep};
+use unanimo_participant::ResourceError;
+
+use super::closing::{CLOSE_TIMEOUT, SECOND_STEP, list_open};
+use crate::connections::connection::Target;
+use crate::connections::deadline::{TIMEOUT, unavailable};
+use crate::connections::failure::code;
+use crate::names::{LOCKS, Names};
+
+/// There is no connection with this id.
+const NO_CONNECTION: u16 = 1094;
+
+/// Kills one connection, or all of the participant's connections, and waits until the server has rolled back their transactions.
+pub(super) async fn end_connections(
+    target: &Target,
+    names: &Names,
+    only: Option<u32>,
+) -> Result<(), ResourceError> {
+    let mut connection = target.connect().await.map_err(unavailable)?;
+    // Finds the connections by their locks, because the server releases a lock only after the rollback.
+    let names = format!("concat('{}', seq)", names.locks());
+    let list = format!(
+        "select distinct is_used_lock({names}) from seq_0_to_{} where is_used_lock({names}) is not null",
+        LOCKS - 1
+    );
+    // A connection that is committing ends only after its fsync.
+    let deadline = Instant::now() + TIMEOUT;
+    let mut killed = Vec::new();
+    loop {
+        let found: Vec<Option<u32>> = connection.query(list.as_str()).await.map_err(unavailable)?;
+        let left = found
+            .into_iter()
+            .flatten()
+            .filter(|id| only.is_none_or(|only| only == *id));
+        let left: Vec<u32> = left.collect();
+        if left.is_empty() {
+            let ended = only.map_or(killed, |only| vec![only]);
+            wait_until_closed(&mut connection, &ended).await?;
+            // A failed disconnect does not matter.
+            let _ = connection.disconnect().await;
+            // Waits for the second step of the detach (see the `closing` module), because the ended connections may have prepared XA
+            // branches.
+            sleep(SECOND_STEP).await;
+            return Ok(());
+        }
+        for id in left {
+            if killed.contains(&id) {
+                continue;
+            }
+            match connection.query_drop(format!("kill {id}")).await {
+                Err(error) if code(&error) != Some(NO_CONNECTION) => {
+                    let error = unanimo_core::error_chain(&error);
+                    return Err(unavailable(format!(
+                        "cannot kill connection {id} of this participant: {error}. If the database user has changed, it needs the \
+                             privilege CONNECTION ADMIN"
+                    )));
+                }
+                _ => killed.push(id),
+            }
+        }
+        if Instant::now() > deadline {
+            return Err(unavailable(format!(
+                "the server has not ended killed connections of this participant: {killed:?}"
+            )));
+        }
+        sleep(Duration::from_millis(1)).await;
+    }
+}
+
+/// Waits until the server has closed these connections, which it does after it has released their locks. A timeout is not an error, because
+/// after a restart of the server other connections may reuse the ids.
+async fn wait_until_closed(connection: &mut Conn, ended: &[u32]) -> Result<(), ResourceError> {
+    if ended.is_empty() {
+        return Ok(());
+    }
+    let list = list_open(ended);
+    let deadline = Instant::now() + CLOSE_TIMEOUT;
+    loop {
+        let open: Vec<u32> = connection.query(list.as_str()).await.map_err(unavailable)?;
+        if open.is_empty() || Instant::now() > deadline {
+            return Ok(());
+        }
+        sleep(Duration::from_millis(1)).await;
+    }
+}

@@ -1,0 +1,34 @@
+//! The deadline of this library's own statements.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+use unanimo_participant::ResourceError;
+
+use super::failure::{BoxError, Failure};
+
+/// Timeout of the statements that apply a decision, which wait for the disk. After a timeout the server still completes them, and the next
+/// attempt finds their effect.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The result of a statement, or an error after [`TIMEOUT`].
+pub(crate) async fn with_timeout<T>(
+    statement: impl Future<Output = Result<T, Failure>>,
+) -> Result<Result<T, Failure>, ResourceError> {
+    timeout(TIMEOUT, statement).await.map_err(|_| no_answer())
+}
+
+/// Like [`with_timeout`], but also returns the statement's failure as an error.
+pub(crate) async fn answer<T>(
+    statement: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, ResourceError> {
+    Ok(with_timeout(statement).await??)
+}
+
+pub(crate) fn no_answer() -> ResourceError {
+    unavailable(format!("the server did not answer within {TIMEOUT:?}"))
+}
+
+pub(crate) fn unavailable(error: impl Into<BoxError>) -> ResourceError {
+    ResourceError::unavailable(error)
+}

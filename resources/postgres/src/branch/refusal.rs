@@ -1,0 +1,61 @@
+//! Ends the SQL transaction of a branch that votes No or `ReadOnly`.
+
+use tokio::time::timeout;
+use unanimo_participant::shared_journal::Promise;
+use unanimo_participant::{Preparation, ResourceError};
+
+use super::branches::Call;
+use super::session::Session;
+use crate::connections::driver::Driver;
+use crate::connections::failure::Failure;
+use crate::server::TIMEOUT;
+
+/// Rolls back a refused operation. If the rollback fails, the result is an error instead of a No: the server may still have locks, so the
+/// participant has to abort the branch.
+pub(crate) async fn refuse<D: Driver>(
+    refused: Failure,
+    session: Session<D>,
+    call: Call<'_, D>,
+) -> Result<Preparation, ResourceError> {
+    match refused {
+        Failure::Refused(reason) | Failure::Lost(reason) => {
+            roll_back(session, call).await?;
+            Ok(no(reason))
+        }
+        Failure::Unavailable(error) => Err(ResourceError::unavailable(error)),
+    }
+}
+
+/// Rolls back a refused promise, like [`refuse`].
+pub(crate) async fn refuse_promise<D: Driver>(
+    refused: Failure,
+    session: Session<D>,
+    call: Call<'_, D>,
+) -> Result<Promise, ResourceError> {
+    match refuse(refused, session, call).await? {
+        Preparation::No { reason } => Ok(Promise::No { reason }),
+        other => unreachable!("expected a No vote for a refused branch, got {other:?}"),
+    }
+}
+
+/// Calls [`Session::end_reading`], and returns an error after [`TIMEOUT`].
+pub(crate) async fn end_reading<D: Driver>(
+    session: &mut Session<D>,
+) -> Result<Result<(), Failure>, ResourceError> {
+    let ended = timeout(TIMEOUT, session.end_reading()).await;
+    ended.map_err(ResourceError::unavailable)
+}
+
+/// Rolls back, and ends the call. After an error the server may still have locks.
+async fn roll_back<D: Driver>(session: Session<D>, call: Call<'_, D>) -> Result<(), ResourceError> {
+    let rolled_back = timeout(TIMEOUT, session.rollback()).await;
+    rolled_back
+        .map_err(ResourceError::unavailable)?
+        .map_err(ResourceError::unavailable)?;
+    call.finish(None);
+    Ok(())
+}
+
+pub(crate) fn no(reason: String) -> Preparation {
+    Preparation::No { reason }
+}

@@ -1,0 +1,394 @@
+//! The database, as one run of a participant uses it: operations, votes and decisions of prepared transactions, and the parts that
+//! reservations share with them.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, OptionFuture, join};
+use tokio::time::{timeout, timeout_at};
+use unanimo_core::{BUSY, Vote};
+use unanimo_participant::database::{EarlierRuns, HoldExpiry};
+use unanimo_participant::{Durable, LockHolder, Preparation, ResourceError, TransactionId};
+
+use super::journal_client::JournalClient;
+use super::sessions::Sessions;
+use crate::branch::branches::{Branch, BranchSession, Branches};
+use crate::branch::lock_holders::lock_holders;
+use crate::branch::operation::VoteResult;
+use crate::branch::refusal::{end_reading, no, refuse};
+use crate::branch::session::PromiseResult;
+use crate::checks::failover::FailoverCheck;
+use crate::checks::start::StartCheck;
+use crate::checks::sweep::PromiseSweep;
+use crate::connections::driver::Driver;
+use crate::connections::failure::Failure;
+use crate::connections::pool::Pool;
+use crate::names::Incarnation;
+use crate::options::PostgresOptions;
+use crate::server::{Server, TIMEOUT};
+
+pub(crate) struct Database<D: Driver> {
+    server: Arc<Server>,
+    branches: Arc<Branches<D>>,
+    start: Arc<StartCheck>,
+    sweep: Arc<PromiseSweep<D>>,
+    /// None with a shared journal.
+    failover: Option<Arc<FailoverCheck<D>>>,
+    sessions: Sessions<D>,
+    journal: JournalClient<D>,
+    earlier_runs: EarlierRuns,
+    hold_expiry: HoldExpiry,
+    shares_journal: bool,
+}
+
+impl<D: Driver> Database<D> {
+    /// Assembles the parts, and spawns the periodic sweep. `checks_client` is as in [`Sessions::new`].
+    pub(crate) fn open(
+        options: &PostgresOptions,
+        server: Arc<Server>,
+        start: StartCheck,
+        operations: Pool<D>,
+        checks_client: bool,
+    ) -> Arc<Self> {
+        let (branches, start, shares_journal) = (Arc::default(), Arc::new(start), options.shares_journal);
+        let sweep = Arc::new(PromiseSweep::new(&server, &branches, &start, shares_journal));
+        let failover = (!shares_journal).then(|| Arc::new(FailoverCheck::new(&server, &start, &sweep)));
+        let database = Arc::new(Self {
+            sessions: Sessions::new(
+                options,
+                &server,
+                &branches,
+                failover.clone(),
+                operations,
+                checks_client,
+            ),
+            journal: JournalClient::new(&server, &branches, &start, options.operation_timeout),
+            earlier_runs: EarlierRuns::default(),
+            hold_expiry: HoldExpiry::new(
+                options.connections,
+                options.operation_timeout,
+                options.sweep_pause,
+            ),
+            server,
+            branches,
+            start,
+            sweep,
+            failover,
+            shares_journal,
+        });
+        tokio::spawn(keep_sweeping(Arc::downgrade(&database), options.sweep_pause));
+        database
+    }
+
+    pub(crate) fn server(&self) -> &Server {
+        &self.server
+    }
+
+    pub(crate) fn branches(&self) -> &Branches<D> {
+        &self.branches
+    }
+
+    pub(crate) fn sessions(&self) -> &Sessions<D> {
+        &self.sessions
+    }
+
+    pub(crate) fn journal(&self) -> &JournalClient<D> {
+        &self.journal
+    }
+
+    pub(crate) fn earlier_runs(&self) -> &EarlierRuns {
+        &self.earlier_runs
+    }
+
+    pub(crate) fn hold_expiry(&self) -> &HoldExpiry {
+        &self.hold_expiry
+    }
+
+    /// Whether the participant has no data folder, and several processes may serve it.
+    pub(crate) fn shares_journal(&self) -> bool {
+        self.shares_journal
+    }
+
+    /// See [`StartCheck::start_preparing`].
+    pub(crate) async fn start_preparing(&self) -> Result<(), ResourceError> {
+        self.start.start_preparing().await
+    }
+
+    /// See [`StartCheck::start_reserving`].
+    pub(crate) async fn start_reserving(&self) -> Result<(), ResourceError> {
+        self.start.start_reserving(self.sessions.decision_pool()).await
+    }
+
+    /// Creates the table of holds if it is missing, and counts their connections towards the server's limits.
+    pub(crate) async fn start_holding(&self, table: &'static str, create: &str) -> Result<(), ResourceError> {
+        self.start.create_table(table, create).await?;
+        self.start
+            .count_hold_connections(self.sessions.hold_connections());
+        Ok(())
+    }
+
+    /// Opens the SQL transaction of a branch without an operation, which locks the branch against other processes.
+    pub(crate) async fn lock(&self, transaction: TransactionId) -> Result<(), ResourceError> {
+        let begun = self.sessions.begin(transaction, self.sessions.deadline()).await?;
+        let exhausted = || ResourceError::unavailable("all database connections are in use");
+        let (session, call) = begun.ok_or_else(exhausted)?;
+        call.finish(Some(Branch::Open(session)));
+        Ok(())
+    }
+
+    /// Runs an operation in the SQL transaction of the branch, which stays open after a success.
+    ///
+    /// The first operation is pipelined after the `begin`. If the `begin` fails because another process has locked the branch, the server
+    /// also refuses the operation's statements.
+    pub(crate) async fn run(
+        &self,
+        transaction: TransactionId,
+        operation: impl for<'a> FnOnce(&'a mut D::Connection) -> BoxFuture<'a, VoteResult>,
+    ) -> Result<Preparation, ResourceError> {
+        let deadline = self.sessions.deadline();
+        let open = self.branches.take_open(transaction);
+        let is_first = open.is_none();
+        let begun = match open {
+            Some(session) => Some(BranchSession {
+                call: self.branches.call(transaction, session.application.clone()),
+                session,
+                answer: None,
+            }),
+            None => self.sessions.begin_with_operation(transaction, deadline).await?,
+        };
+        let Some(BranchSession {
+            mut session,
+            call,
+            answer,
+        }) = begun
+        else {
+            return Ok(no(format!("{BUSY} all database connections are in use")));
+        };
+        // Polls both futures, because the connection returns the replies to the operation only after the reply to the `begin` was read.
+        let both = join(OptionFuture::from(answer), operation(session.connection()));
+        let (answer, voted) = timeout_at(deadline, both)
+            .await
+            .map_err(|_| self.sessions.too_slow())?;
+        if let Some(answer) = answer {
+            let begun = timeout_at(deadline, session.begun(answer)).await;
+            session = match begun.map_err(|_| self.sessions.too_slow())?? {
+                Some(session) => session,
+                None => {
+                    call.finish(None);
+                    return Err(ResourceError::elsewhere());
+                }
+            };
+        }
+        let refused = match voted {
+            Ok(Vote::Yes) => {
+                call.finish(Some(Branch::Open(session)));
+                return Ok(Preparation::Yes {
+                    redo: self.server.names.incarnation.to_redo(),
+                });
+            }
+            // Does not roll back, because earlier operations of the branch may have made changes.
+            Ok(Vote::ReadOnly) if !is_first => {
+                call.finish(Some(Branch::Open(session)));
+                return Ok(Preparation::ReadOnly);
+            }
+            Ok(Vote::ReadOnly) => match end_reading(&mut session).await? {
+                Ok(()) => {
+                    call.finish(None);
+                    session.end();
+                    return Ok(Preparation::ReadOnly);
+                }
+                Err(failure) => failure,
+            },
+            Ok(Vote::No { reason }) => Failure::Refused(reason),
+            Err(error) => Failure::of::<D>(error),
+        };
+        refuse(refused, session, call).await
+    }
+
+    /// Prepares the transaction. After this the server keeps it through any crash.
+    pub(crate) async fn promise(&self, transaction: TransactionId) -> Result<Preparation, ResourceError> {
+        let Some(mut session) = self.branches.take_open(transaction) else {
+            return Ok(no(format!("{BUSY} its SQL transaction has ended")));
+        };
+        let call = self.branches.call(transaction, session.application.clone());
+        let promised = timeout(TIMEOUT, session.promise(&self.server.names)).await;
+        match promised.map_err(|_| ResourceError::unavailable("the server did not prepare in time"))? {
+            Ok(PromiseResult::Yes) => {
+                call.finish(Some(Branch::Promised));
+                session.end();
+                Ok(Preparation::Yes {
+                    redo: self.server.names.incarnation.to_redo(),
+                })
+            }
+            Ok(PromiseResult::ReadOnly) => {
+                call.finish(None);
+                session.end();
+                Ok(Preparation::ReadOnly)
+            }
+            Err(refused) => refuse(refused, session, call).await,
+        }
+    }
+
+    /// Commits a promise of this run or an earlier one.
+    pub(crate) async fn commit(
+        &self,
+        transaction: TransactionId,
+        redo: &[u8],
+    ) -> Result<Durable, ResourceError> {
+        let Some(incarnation) = Incarnation::of_redo(redo) else {
+            let error = "unknown redo format: written by another resource manager or a later version";
+            return Err(ResourceError::promise_lost(error));
+        };
+        // If the prepared transaction is missing, an earlier call has committed it, or it was rolled back by hand.
+        let is_committed =
+            self.server.commit(transaction, incarnation).await? || self.server.keep_mark(transaction).await?;
+        self.branches.remove(transaction);
+        match is_committed {
+            true => {
+                self.remember_commit(transaction);
+                Ok(Durable::Already)
+            }
+            false => Err(ResourceError::promise_lost(format!(
+                "PostgreSQL has neither the prepared transaction {} nor its mark",
+                self.server.names.prepared(transaction, incarnation)
+            ))),
+        }
+    }
+
+    /// Releases all locks and changes of the branch. With a shared journal, promises are left to [`JournalClient::roll_back_promise`].
+    pub(crate) async fn abort(&self, transaction: TransactionId) -> Result<(), ResourceError> {
+        if self.shares_journal {
+            return self.release(transaction).await;
+        }
+        if self.roll_back_open(transaction).await {
+            return Ok(());
+        }
+        // A branch without an entry in memory has neither locks nor changes at the server, so most aborts need no round trip.
+        if !self.branches.is_known(transaction) {
+            return Ok(());
+        }
+        if let Some(application) = self.branches.interrupted(transaction) {
+            self.server.end_connection(&application).await?;
+        }
+        self.branches.expect_rollback(transaction);
+        self.server.roll_back(transaction).await?;
+        self.branches.remove(transaction);
+        Ok(())
+    }
+
+    /// Rolls back this process's unpromised work for a transaction. A promise is left intact.
+    pub(crate) async fn release(&self, transaction: TransactionId) -> Result<(), ResourceError> {
+        if self.roll_back_open(transaction).await {
+            return Ok(());
+        }
+        if let Some(application) = self.branches.interrupted(transaction) {
+            self.server.end_connection(&application).await?;
+            self.branches.remove(transaction);
+        }
+        Ok(())
+    }
+
+    /// Rolls back the open SQL transaction of a branch. False if there is none, or its connection is lost.
+    pub(crate) async fn roll_back_open(&self, transaction: TransactionId) -> bool {
+        let Some(session) = self.branches.take_open(transaction) else {
+            return false;
+        };
+        let call = self.branches.call(transaction, session.application.clone());
+        let is_rolled_back = matches!(timeout(TIMEOUT, session.rollback()).await, Ok(Ok(())));
+        if is_rolled_back {
+            call.finish(None);
+        }
+        is_rolled_back
+    }
+
+    /// Ends the connections of earlier runs: see [`EarlierRuns::take_over`].
+    pub(crate) async fn take_over(&self) -> Result<(), ResourceError> {
+        self.earlier_runs
+            .take_over(|| self.server.end_earlier_starts())
+            .await
+    }
+
+    /// Adds a promise of an earlier run. Restores only the entry in memory, because the server has kept the promise itself.
+    pub(crate) async fn restore(&self, transaction: TransactionId) -> Result<(), ResourceError> {
+        self.take_over().await?;
+        self.branches.insert_earlier(transaction);
+        self.earlier_runs.add_unfinished(transaction);
+        Ok(())
+    }
+
+    /// All prepared transactions of this participant.
+    pub(crate) async fn prepared(&self) -> Result<Vec<TransactionId>, ResourceError> {
+        if !self.shares_journal {
+            self.take_over().await?;
+        }
+        let prepared = self.server.prepared().await?;
+        for one in &prepared {
+            if one.incarnation != self.server.names.incarnation && !self.shares_journal {
+                self.branches.insert_earlier(one.transaction);
+            }
+        }
+        Ok(prepared.into_iter().map(|one| one.transaction).collect())
+    }
+
+    /// Deletes the marks of these transactions, because no retried commit can need them. The first call also deletes the marks of
+    /// earlier runs.
+    pub(crate) async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
+        if self.shares_journal {
+            return self.journal.forget_promises(transactions).await;
+        }
+        let delete_old_marks = |unfinished: Vec<TransactionId>| async move {
+            while self.server.delete_marks(&unfinished).await? {}
+            Ok(())
+        };
+        self.earlier_runs.clean_up(delete_old_marks).await?;
+        self.forget_commits(transactions);
+        self.server.delete_marks_of(transactions).await
+    }
+
+    /// See [`FailoverCheck::expect_commit`].
+    pub(crate) fn remember_commit(&self, transaction: TransactionId) {
+        if let Some(failover) = &self.failover {
+            failover.expect_commit(transaction);
+        }
+    }
+
+    /// See [`FailoverCheck::forget`].
+    pub(crate) fn forget_commits(&self, transactions: &[TransactionId]) {
+        if let Some(failover) = &self.failover {
+            failover.forget(transactions);
+        }
+    }
+
+    /// See [`lock_holders`].
+    pub(crate) async fn lock_holders(
+        &self,
+        transaction: TransactionId,
+    ) -> Result<Vec<LockHolder>, ResourceError> {
+        lock_holders(&self.server, &self.branches, transaction).await
+    }
+
+    async fn sweep(&self) -> Result<(), ResourceError> {
+        if self.start.reserves() {
+            // Does not end interrupted calls, because the participant cancels their reservations.
+            return self.sweep.sweep_reservations().await;
+        }
+        for transaction in self.branches.all_interrupted() {
+            self.abort(transaction).await?;
+        }
+        self.sweep.sweep_prepared().await
+    }
+}
+
+/// Sweeps until the database is dropped.
+async fn keep_sweeping<D: Driver>(database: Weak<Database<D>>, pause: Duration) {
+    loop {
+        tokio::time::sleep(pause).await;
+        let Some(database) = database.upgrade() else {
+            return;
+        };
+        if let Err(error) = database.sweep().await {
+            let participant = &database.server.names.participant;
+            tracing::warn!(%participant, %error, "cannot check the prepared transactions; retrying");
+        }
+    }
+}

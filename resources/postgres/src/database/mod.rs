@@ -1,0 +1,10 @@
+//! One run of a participant on its database: its sessions, its branches from the first operation to the decision, and its journal.
+
+mod instance;
+mod journal_client;
+mod prepared_journal;
+mod sessions;
+
+pub(crate) use instance::Database;
+pub(crate) use journal_client::ORPHAN_AGE;
+pub(crate) use prepared_journal::PreparedJournal;

@@ -1,0 +1,157 @@
+//! Prepared transactions in the journal that several processes of a participant share.
+
+use std::sync::Arc;
+
+use tokio::time::timeout;
+use unanimo_core::table::{ClusterIdentity, Witness};
+use unanimo_core::{BUSY, Generation, RequestHash};
+use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
+use unanimo_participant::{Bytes, ResourceError, TransactionId};
+
+use super::instance::Database;
+use super::journal_client::ORPHAN_AGE;
+use crate::branch::refusal::refuse_promise;
+use crate::branch::session::PrepareResult;
+use crate::connections::driver::Driver;
+use crate::connections::failure::Failure;
+use crate::journal::{RecordResult, tables};
+use crate::marks;
+use crate::names::Incarnation;
+use crate::server::TIMEOUT;
+
+/// Maximum rows that one statement deletes, so that it does not delay concurrent promises for long.
+const DELETE_BATCH: u32 = 10_000;
+
+/// The [`SharedJournal`] of a service with prepared transactions.
+pub(crate) struct PreparedJournal<D: Driver>(pub(crate) Arc<Database<D>>);
+
+impl<D: Driver> SharedJournal for PreparedJournal<D> {
+    fn attend<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState> {
+        Box::pin(async move {
+            self.0.start_preparing().await?;
+            self.0.journal().read_shared_state(address).await
+        })
+    }
+
+    fn confirm(&self, generation: Generation, identity: Option<ClusterIdentity>) -> JournalFuture<'_, ()> {
+        Box::pin(self.0.journal().confirm(generation, identity))
+    }
+
+    fn leave(&self) -> JournalFuture<'_, ()> {
+        Box::pin(self.0.journal().leave())
+    }
+
+    fn promise(
+        &self,
+        transaction: TransactionId,
+        request: RequestHash,
+        record: Bytes,
+    ) -> JournalFuture<'_, Promise> {
+        Box::pin(self.prepare(transaction, request, record))
+    }
+
+    fn find(&self, transaction: TransactionId) -> JournalFuture<'_, Lookup> {
+        Box::pin(self.0.journal().find(transaction, ""))
+    }
+
+    fn lock(&self, transaction: TransactionId) -> JournalFuture<'_, ()> {
+        Box::pin(self.0.lock(transaction))
+    }
+
+    fn unlock(&self, transaction: TransactionId) -> JournalFuture<'_, bool> {
+        Box::pin(async move { Ok(self.0.roll_back_open(transaction).await) })
+    }
+
+    fn open_promises(&self) -> JournalFuture<'_, Vec<TransactionId>> {
+        Box::pin(async move {
+            if self.0.journal().is_clean_up_due() {
+                let delete = tables::delete_committed(&self.0.server().names);
+                self.0.server().rows(&delete).await?;
+            }
+            let prepared = self.0.server().prepared().await?.into_iter();
+            let old = prepared.filter(|one| one.incarnation == Incarnation::SHARED && one.age > ORPHAN_AGE);
+            self.0
+                .journal()
+                .filter_recorded(old.map(|one| one.transaction).collect())
+                .await
+        })
+    }
+
+    fn settle(&self, transaction: TransactionId, request: RequestHash) -> JournalFuture<'_, ()> {
+        Box::pin(async move {
+            let settle = marks::settle(&self.0.server().names, transaction, request);
+            self.0.server().rows(&settle).await.map(drop)
+        })
+    }
+
+    fn sync(&self) -> JournalFuture<'_, Witness> {
+        Box::pin(self.0.journal().sync())
+    }
+
+    fn close_below(&self, below: TransactionId) -> JournalFuture<'_, ()> {
+        Box::pin(async move {
+            let names = &self.0.server().names;
+            self.0.server().rows(&tables::close(names, below)).await?;
+            for table in ["unanimo_promises", marks::TABLE] {
+                let delete = tables::delete_closed(names, table, below, DELETE_BATCH);
+                while self.0.server().rows(&delete).await?.len() as u32 == DELETE_BATCH {}
+            }
+            Ok(())
+        })
+    }
+}
+
+impl<D: Driver> PreparedJournal<D> {
+    async fn prepare(
+        &self,
+        transaction: TransactionId,
+        request: RequestHash,
+        record: Bytes,
+    ) -> Result<Promise, ResourceError> {
+        let Some(mut session) = self.0.branches().take_open(transaction) else {
+            let reason = format!("{BUSY} its SQL transaction has ended");
+            return Ok(Promise::No { reason });
+        };
+        let call = self.0.branches().call(transaction, session.application.clone());
+        let too_slow = |_| ResourceError::unavailable("the server did not prepare in time");
+        let has_changes = match timeout(TIMEOUT, session.has_changes()).await.map_err(too_slow)? {
+            Ok(has_changes) => has_changes,
+            Err(refused) => return refuse_promise(refused, session, call).await,
+        };
+        if !has_changes {
+            call.finish(None);
+            session.end();
+            return Ok(Promise::ReadOnly);
+        }
+        let recorded = self.0.journal().record(transaction, record).await;
+        let has_replaced = matches!(recorded, RecordResult::Replaced(_));
+        let witness = match recorded.position() {
+            Ok(witness) => witness,
+            Err(reason) => return refuse_promise(Failure::Refused(reason), session, call).await,
+        };
+        let preparing = session.prepare(&self.0.server().names, Incarnation::SHARED, Some(request));
+        let refused = match timeout(TIMEOUT, preparing).await.map_err(too_slow)? {
+            Ok(PrepareResult::Yes) => {
+                call.finish(None);
+                session.end();
+                return Ok(Promise::Yes(witness));
+            }
+            Ok(PrepareResult::Duplicate) => {
+                refuse_promise(Failure::Refused(String::new()), session, call).await?;
+                Promise::Elsewhere
+            }
+            // If the connection is lost, the server may have prepared the transaction. In this case `refuse_promise` returns an error,
+            // and the record is kept.
+            Err(refused) => refuse_promise(refused, session, call).await?,
+        };
+        // The replaced record may belong to a Yes whose prepared transaction was rolled back by hand. Without a record, its Commit would be
+        // refused as a violation, and not reported as a lost promise.
+        if !has_replaced {
+            self.0
+                .journal()
+                .forget_record(transaction, witness.position)
+                .await?;
+        }
+        Ok(refused)
+    }
+}

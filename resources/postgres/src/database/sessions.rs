@@ -1,0 +1,244 @@
+//! The pools on which the service's own SQL runs, and the `begin` of its SQL transactions.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout, timeout_at};
+use unanimo_participant::{ResourceError, TransactionId};
+
+use crate::branch::branches::{BranchSession, Branches, Call};
+use crate::branch::session::Session;
+use crate::branch::settings::SessionSettings;
+use crate::checks::failover::FailoverCheck;
+use crate::connections::driver::Driver;
+use crate::connections::failure::Failure;
+use crate::connections::pool::{Lease, NoConnection, Pool};
+use crate::options::PostgresOptions;
+use crate::server::{Server, TIMEOUT};
+
+/// The settings for decisions and holds. After the lock timeout a decision is retried.
+const SETTINGS: SessionSettings = SessionSettings {
+    lock_timeout: Duration::from_secs(10),
+    idle_timeout: TIMEOUT,
+    checks_client: false,
+};
+
+pub(crate) struct Sessions<D: Driver> {
+    server: Arc<Server>,
+    branches: Arc<Branches<D>>,
+    /// None with a shared journal.
+    failover: Option<Arc<FailoverCheck<D>>>,
+    operations: Pool<D>,
+    /// Connections for the decisions of a service with reservations. With a common pool there would be a deadlock: all operations may
+    /// wait for rows that only a decision releases.
+    decisions: Pool<D>,
+    /// Connections for holds. A separate pool, so that customers cannot starve transactions of connections.
+    holds: Pool<D>,
+    /// Settings of the connections for operations.
+    settings: SessionSettings,
+    operation_timeout: Duration,
+    shares_journal: bool,
+    /// The number for the `application_name` of the next connection.
+    next_number: AtomicU32,
+}
+
+impl<D: Driver> Sessions<D> {
+    /// `checks_client` is whether the server can detect a dead client during a statement.
+    pub(super) fn new(
+        options: &PostgresOptions,
+        server: &Arc<Server>,
+        branches: &Arc<Branches<D>>,
+        failover: Option<Arc<FailoverCheck<D>>>,
+        operations: Pool<D>,
+        checks_client: bool,
+    ) -> Self {
+        Self {
+            server: Arc::clone(server),
+            branches: Arc::clone(branches),
+            failover,
+            decisions: operations.sibling(options.finishing_connections),
+            holds: operations.sibling(options.connections),
+            operations,
+            settings: SessionSettings {
+                lock_timeout: options.lock_timeout,
+                idle_timeout: options.idle_timeout,
+                checks_client: options.shares_journal && checks_client,
+            },
+            operation_timeout: options.operation_timeout,
+            shares_journal: options.shares_journal,
+            next_number: AtomicU32::new(0),
+        }
+    }
+
+    /// The deadline of an operation that starts now.
+    pub(crate) fn deadline(&self) -> Instant {
+        Instant::now() + self.operation_timeout
+    }
+
+    /// The error of an operation that has passed its deadline.
+    pub(crate) fn too_slow(&self) -> ResourceError {
+        ResourceError::unavailable(format!(
+            "the operation took longer than {:?}",
+            self.operation_timeout
+        ))
+    }
+
+    pub(super) fn hold_connections(&self) -> usize {
+        self.holds.size
+    }
+
+    pub(super) fn decision_pool(&self) -> &Pool<D> {
+        &self.decisions
+    }
+
+    /// Like [`begin`](Self::begin), but returns before the server's reply if the driver supports pipelining.
+    ///
+    /// Pipelines only for a participant without a data folder, because only such a participant retries the operation if the server has
+    /// just closed the connection.
+    pub(super) async fn begin_with_operation(
+        &self,
+        transaction: TransactionId,
+        deadline: Instant,
+    ) -> Result<Option<BranchSession<'_, D>>, ResourceError> {
+        if !D::PIPELINES || !self.shares_journal || self.operations.is_pooled() {
+            let begun = self.begin(transaction, deadline).await?;
+            return Ok(begun.map(|(session, call)| BranchSession {
+                session,
+                call,
+                answer: None,
+            }));
+        }
+        let Some(lease) = self.connection().await? else {
+            return Ok(None);
+        };
+        let application = self.application_of(&lease);
+        let call = self.branches.call(transaction, application.clone());
+        let lock = Some(self.server.names.lock_key(transaction));
+        let sending = Session::<D>::send_begin(lease, transaction, application, self.settings, lock);
+        let sent = timeout_at(deadline, sending).await;
+        let (session, answer) = sent.map_err(|_| self.too_slow())??;
+        Ok(Some(BranchSession {
+            session,
+            call,
+            answer: Some(answer),
+        }))
+    }
+
+    /// Takes a connection for an operation. None if the pool is exhausted.
+    async fn connection(&self) -> Result<Option<Lease<D::Connection>>, ResourceError> {
+        match self.operations.take(self.operation_timeout).await {
+            Ok(lease) => Ok(Some(lease)),
+            Err(NoConnection::Busy) => Ok(None),
+            Err(NoConnection::Failed(error)) => Err(ResourceError::unavailable(error)),
+        }
+    }
+
+    /// Opens the SQL transaction of a branch. None if all connections are in use.
+    pub(crate) async fn begin(
+        &self,
+        transaction: TransactionId,
+        deadline: Instant,
+    ) -> Result<Option<(Session<D>, Call<'_, D>)>, ResourceError> {
+        loop {
+            let Some(mut lease) = self.connection().await? else {
+                return Ok(None);
+            };
+            let was_idle = lease.was_idle;
+            // A connection to a pooler may outlive the server behind it.
+            if let Some(failover) = &self.failover
+                && (lease.is_new || lease.is_pooled)
+            {
+                let checked = timeout_at(deadline, failover.check_timeline(&mut lease.connection)).await;
+                match checked.map_err(|_| self.too_slow())? {
+                    // The server may have closed this connection since the service started. The next attempt opens a new connection, which
+                    // shows whether the server is available.
+                    Err(ResourceError::Unavailable { .. }) if lease.is_new && was_idle => continue,
+                    checked => checked?,
+                }
+            }
+            let application = self.application_of(&lease);
+            let call = self.branches.call(transaction, application.clone());
+            let begun = Session::<D>::begin(
+                lease,
+                transaction,
+                application,
+                self.settings,
+                self.shares_journal
+                    .then(|| self.server.names.lock_key(transaction)),
+            );
+            match timeout_at(deadline, begun).await.map_err(|_| self.too_slow())? {
+                Ok(Some(session)) => return Ok(Some((session, call))),
+                Ok(None) => {
+                    call.finish(None);
+                    return Err(ResourceError::elsewhere());
+                }
+                // The server has closed the connection while it was idle, so the transaction has not begun.
+                Err(Failure::Unavailable(_)) if was_idle => call.finish(None),
+                Err(failure) => return Err(failure.into()),
+            }
+        }
+    }
+
+    /// Begins the SQL transaction of a decision.
+    pub(crate) async fn begin_decision(
+        &self,
+        transaction: TransactionId,
+    ) -> Result<Session<D>, ResourceError> {
+        self.begin_on(&self.decisions, transaction).await
+    }
+
+    /// Begins the SQL transaction that makes or releases a hold.
+    pub(crate) async fn begin_hold(&self, stand_in: TransactionId) -> Result<Session<D>, ResourceError> {
+        self.begin_on(&self.holds, stand_in).await
+    }
+
+    /// Begins an SQL transaction that ends with an ordinary commit, on a connection of this pool.
+    async fn begin_on(
+        &self,
+        pool: &Pool<D>,
+        transaction: TransactionId,
+    ) -> Result<Session<D>, ResourceError> {
+        loop {
+            let mut lease = match pool.take(TIMEOUT).await {
+                Ok(lease) => lease,
+                Err(NoConnection::Busy) => {
+                    let error = "all connections for confirmations, or for holds, are in use";
+                    return Err(ResourceError::unavailable(error));
+                }
+                Err(NoConnection::Failed(error)) => return Err(ResourceError::unavailable(error)),
+            };
+            let was_idle = lease.was_idle;
+            let sets_timeout = lease.is_new && !lease.is_pooled;
+            let beginning = async {
+                if sets_timeout {
+                    // If this timeout interrupted a commit that waits for a synchronous standby, the server would report success.
+                    let set = D::run(&mut lease.connection, "set statement_timeout = 0").await;
+                    set.map_err(Failure::of::<D>)?;
+                }
+                let application = self.application_of(&lease);
+                Session::<D>::begin(lease, transaction, application, SETTINGS, None).await
+            };
+            match timeout(TIMEOUT, beginning)
+                .await
+                .map_err(ResourceError::unavailable)?
+            {
+                Ok(Some(session)) => return Ok(session),
+                // Cannot happen: no lock was requested.
+                Ok(None) => {}
+                // The server has closed the connection while it was idle.
+                Err(Failure::Unavailable(_)) if was_idle => {}
+                Err(failure) => return Err(failure.into()),
+            }
+        }
+    }
+
+    /// The `application_name` for a transaction on this connection. Through a pooler each transaction gets its own.
+    fn application_of(&self, lease: &Lease<D::Connection>) -> String {
+        let new = || {
+            let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+            self.server.names.session(number)
+        };
+        lease.application.clone().unwrap_or_else(new)
+    }
+}
