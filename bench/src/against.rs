@@ -231,7 +231,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::{Size, Way};
+    use crate::{PaymentMode, Size};
 
     /// A fake build: accepts the flags of a single point, records each call, and prints these figures.
     fn build(folder: &Path, name: &str, figures: &str) -> PathBuf {
@@ -265,7 +265,7 @@ mod tests {
             storage: Storage::Journal,
             pools: PoolSizes::default(),
             one: SinglePoint {
-                way: Way::Unanimo,
+                way: PaymentMode::Unanimo,
                 in_flight: 16,
                 size: Size::USUAL,
                 lasting: Duration::from_secs(1),

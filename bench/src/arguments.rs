@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bench::against::LEAST_PAIRS;
 use bench::single_point::SinglePoint;
-use bench::{DatabaseUrl, MAX_MEMBERS, PoolSizes, Size, Storage, VaultConfig, Way};
+use bench::{DatabaseUrl, MAX_MEMBERS, PaymentMode, PoolSizes, Size, Storage, VaultConfig};
 use clap::{ArgGroup, Args, Parser, Subcommand};
 use unanimo_core::{ClusterId, ParticipantId};
 
@@ -41,7 +41,7 @@ pub(crate) struct Arguments {
     pub(crate) retained: Option<u64>,
     /// Measure one way of payment only, for profiling.
     #[arg(long, value_name = "WAY")]
-    only: Option<Way>,
+    only: Option<PaymentMode>,
     /// A/B comparison: measure one way (transactions, unless --only names another) alternately with this build and the given
     /// one.
     #[arg(long, value_name = "BINARY")]
@@ -129,7 +129,9 @@ impl Arguments {
     /// The single point that was requested, if any.
     pub(crate) fn one(&self) -> Option<SinglePoint> {
         Some(SinglePoint {
-            way: self.only.or(self.against.as_ref().map(|_| Way::Unanimo))?,
+            way: self
+                .only
+                .or(self.against.as_ref().map(|_| PaymentMode::Unanimo))?,
             in_flight: usize::from(self.in_flight),
             size: Size {
                 nodes: self.nodes,

@@ -33,12 +33,15 @@ pub use experiments::point::{Point, PointResult, Turns};
 pub use experiments::tls_cost::TlsCost;
 pub use figures::{Cost, Figures, Latency};
 pub use floor::Floor;
-pub use load::{Pace, Way};
+pub use load::{Pace, PaymentMode};
 pub use ratio::Ratio;
 pub use run::{Plan, Results, RunError, run};
 pub use summary::Summary;
 pub use system::disk::{NoDisk, folder_on_disk};
 pub use vault::{ServingError, VaultConfig, serve as serve_bank};
+
+/// The name of [`PaymentMode`] in 0.1.0.
+pub use PaymentMode as Way;
 
 /// The messages and services of `proto/bench.proto`.
 #[allow(missing_docs, unreachable_pub, clippy::all)]

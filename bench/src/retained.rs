@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::cluster::stage::{Problem, Stage, StageError, on_stage};
 use crate::cluster::world::{Place, Role, Size};
 use crate::experiments::in_turns::in_turns;
-use crate::load::{Pace, Way};
+use crate::load::{Pace, PaymentMode};
 use crate::{Figures, Turns};
 
 /// Load while throughput is measured.
@@ -45,7 +45,10 @@ pub async fn measure(
         let mut remembered = 0;
         while remembered < decisions {
             say(&format!("{remembered} decisions are retained"));
-            remembered += full.slice(Way::Unanimo, FILLING, FILLING_SLICE).await?.made;
+            remembered += full
+                .slice(PaymentMode::Unanimo, FILLING, FILLING_SLICE)
+                .await?
+                .made;
         }
         // Measured alternately, because the machine's speed may have changed while decisions accumulated.
         let compared = on_stage(place, Size::USUAL, false, async |new| {

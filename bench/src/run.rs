@@ -11,7 +11,9 @@ use crate::experiments::leader_kill::{self, LeaderKills};
 use crate::experiments::{alone, tls_cost};
 use crate::summary::find;
 use crate::system::cpu_steal::ProcessorTime;
-use crate::{AloneTurn, Figures, MembersTurn, Pace, Place, Point, PointResult, Size, Summary, Turns, Way};
+use crate::{
+    AloneTurn, Figures, MembersTurn, Pace, PaymentMode, Place, Point, PointResult, Size, Summary, Turns,
+};
 
 /// The plan of a run.
 #[derive(Clone, Debug)]
@@ -60,7 +62,7 @@ pub enum RunError {
     )]
     TooFewForced {
         /// The way of payment.
-        way: Way,
+        way: PaymentMode,
         /// Forced writes for each payment.
         syncs: f64,
     },
@@ -71,7 +73,11 @@ impl Plan {
     pub fn full() -> Self {
         let in_flight = |count| Point::new(Pace::InFlight(count));
         let stepwise = |point: Point| Point {
-            ways: vec![Way::Baseline, Way::Unanimo, Way::Interactive],
+            ways: vec![
+                PaymentMode::Baseline,
+                PaymentMode::Unanimo,
+                PaymentMode::Interactive,
+            ],
             ..point
         };
         let among = |members| Point {
@@ -86,7 +92,7 @@ impl Plan {
                 nodes: 5,
                 ..Size::USUAL
             },
-            ways: vec![Way::Unanimo],
+            ways: vec![PaymentMode::Unanimo],
             ..in_flight(64)
         };
         let hot = Point {
@@ -157,7 +163,7 @@ pub async fn run(place: &Place, plan: &Plan, say: impl Fn(&str)) -> Result<Resul
             measured.push(point);
         }
     }
-    let half_rate = find(&measured, Way::Unanimo, 64, 2).map(|figures| figures.per_second / 2.0);
+    let half_rate = find(&measured, PaymentMode::Unanimo, 64, 2).map(|figures| figures.per_second / 2.0);
     if let Some(per_second) = half_rate.filter(|_| plan.open_loop) {
         let point = Point::new(Pace::PerSecond(per_second.round()));
         say(&point.to_string());
@@ -186,7 +192,7 @@ pub async fn run(place: &Place, plan: &Plan, say: impl Fn(&str)) -> Result<Resul
 
 /// Checks that payments were acknowledged after forced writes. Applies to single payments only: concurrent ones share a forced
 /// write.
-fn check_forced(way: Way, figures: &Figures) -> Result<(), RunError> {
+fn check_forced(way: PaymentMode, figures: &Figures) -> Result<(), RunError> {
     let syncs = figures.syncs;
     if syncs < 1.0 {
         return Err(RunError::TooFewForced { way, syncs });

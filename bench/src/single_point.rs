@@ -6,13 +6,13 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::cluster::stage::{StageError, on_stage};
-use crate::{Figures, Pace, Place, Size, Way};
+use crate::{Figures, Pace, PaymentMode, Place, Size};
 
 /// A single point.
 #[derive(Clone, Copy, Debug)]
 pub struct SinglePoint {
     /// The way of payment.
-    pub way: Way,
+    pub way: PaymentMode,
     /// Payments in flight.
     pub in_flight: usize,
     /// Number of banks and of coordinators.

@@ -15,7 +15,7 @@ use crate::ratio::{Ratio, write_ratios};
 use crate::report::table::{point_lines, write_points};
 use crate::run::Plan;
 use crate::system::cpu_steal::ProcessorTime;
-use crate::{Figures, Pace, Place, Point, PointResult, Way};
+use crate::{Figures, Pace, PaymentMode, Place, Point, PointResult};
 
 /// The results: the figures of each way, and the ratios.
 #[derive(Clone, Debug)]
@@ -83,18 +83,18 @@ pub async fn measure(
     let turns = plan.turns.count * plan.groups.get();
     let point = async |in_flight| {
         let mut point = Point::new(Pace::InFlight(in_flight));
-        point.ways = vec![Way::Baseline, Way::Prepared, Way::Unanimo];
+        point.ways = vec![PaymentMode::Baseline, PaymentMode::Prepared, PaymentMode::Unanimo];
         say(&point.to_string());
         MeasuredPoint::measure(place, point, turns, plan.turns.lasting).await
     };
     let [one, sixteen, sixty_four] = [point(1).await?, point(16).await?, point(64).await?];
     let per_second = |slice: &Slice| slice.per_second;
     let spread = SqlRatios {
-        ratio_prepared_16: sixteen.ratio_to(Way::Prepared, per_second),
-        ratio_prepared_64: sixty_four.ratio_to(Way::Prepared, per_second),
-        ratio_plain_16: sixteen.ratio_to(Way::Baseline, per_second),
-        ratio_plain_64: sixty_four.ratio_to(Way::Baseline, per_second),
-        ratio_latency_1: one.ratio_to(Way::Baseline, Slice::median_us),
+        ratio_prepared_16: sixteen.ratio_to(PaymentMode::Prepared, per_second),
+        ratio_prepared_64: sixty_four.ratio_to(PaymentMode::Prepared, per_second),
+        ratio_plain_16: sixteen.ratio_to(PaymentMode::Baseline, per_second),
+        ratio_plain_64: sixty_four.ratio_to(PaymentMode::Baseline, per_second),
+        ratio_latency_1: one.ratio_to(PaymentMode::Baseline, Slice::median_us),
     };
     let processors = ProcessorTime::now().zip(begun);
     Ok(SqlComparison {
@@ -115,7 +115,7 @@ pub async fn measure(
 /// The slices of each way at a point, turn by turn.
 struct MeasuredPoint {
     point: Point,
-    slices: BTreeMap<Way, Vec<Slice>>,
+    slices: BTreeMap<PaymentMode, Vec<Slice>>,
 }
 
 impl MeasuredPoint {
@@ -127,7 +127,7 @@ impl MeasuredPoint {
     ) -> Result<Self, StageError> {
         let (pace, mut ways) = (point.pace, point.ways.clone());
         let slices = on_stage(place, point.size, point.hot, async |stage| {
-            let mut slices: BTreeMap<Way, Vec<Slice>> = BTreeMap::new();
+            let mut slices: BTreeMap<PaymentMode, Vec<Slice>> = BTreeMap::new();
             for _ in 0..turns {
                 for &way in &ways {
                     let slice = stage.slice(way, pace, lasting).await?;
@@ -145,13 +145,15 @@ impl MeasuredPoint {
     }
 
     /// The ratio of transactions to another way, over all turns.
-    fn ratio_to(&self, other: Way, of: impl Fn(&Slice) -> f64) -> Ratio {
-        let turns = self.slices[&Way::Unanimo].iter().zip(&self.slices[&other]);
+    fn ratio_to(&self, other: PaymentMode, of: impl Fn(&Slice) -> f64) -> Ratio {
+        let turns = self.slices[&PaymentMode::Unanimo]
+            .iter()
+            .zip(&self.slices[&other]);
         Ratio::of(turns.map(|(transactions, other)| of(transactions) / of(other)))
     }
 
     fn into_result(self) -> PointResult {
-        let figures = |(way, slices): (Way, Vec<Slice>)| (way, Figures::of(&slices));
+        let figures = |(way, slices): (PaymentMode, Vec<Slice>)| (way, Figures::of(&slices));
         PointResult {
             point: self.point,
             ways: self.slices.into_iter().map(figures).collect(),

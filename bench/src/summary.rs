@@ -7,7 +7,7 @@ use crate::experiments::in_turns::ten_over_two;
 use crate::experiments::leader_kill::LeaderKills;
 use crate::experiments::tls_cost::TlsCost;
 use crate::figures::median;
-use crate::{AloneTurn, Figures, Floor, MembersTurn, Pace, PointResult, Size, Way};
+use crate::{AloneTurn, Figures, Floor, MembersTurn, Pace, PaymentMode, PointResult, Size};
 
 /// The last line of the output of `--json`. Figures that were not measured are `null`.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -56,8 +56,8 @@ impl Summary {
         stolen_share: Option<f64>,
     ) -> Self {
         let figures = |way, in_flight, members| find(measured, way, in_flight, members);
-        let unanimo = |in_flight| figures(Way::Unanimo, in_flight, 2);
-        let baseline_256 = figures(Way::Baseline, 256, 2).map(|figures| figures.per_second);
+        let unanimo = |in_flight| figures(PaymentMode::Unanimo, in_flight, 2);
+        let baseline_256 = figures(PaymentMode::Baseline, 256, 2).map(|figures| figures.per_second);
         let transfers_256 = unanimo(256).map(|figures| figures.per_second);
         let p50 = |figures: &Figures| figures.latency_us.p50;
         Self {
@@ -88,7 +88,12 @@ fn ratio(of: Option<f64>, to: Option<f64>) -> Option<f64> {
 }
 
 /// The figures of a way with this number in flight and no hot account.
-pub(crate) fn find(measured: &[PointResult], way: Way, in_flight: usize, members: u16) -> Option<&Figures> {
+pub(crate) fn find(
+    measured: &[PointResult],
+    way: PaymentMode,
+    in_flight: usize,
+    members: u16,
+) -> Option<&Figures> {
     let point = measured.iter().find(|measured| {
         let point = &measured.point;
         let size = Size {
@@ -136,8 +141,8 @@ mod tests {
         PointResult {
             point,
             ways: BTreeMap::from([
-                (Way::Baseline, figures(per_second * 2.0, p50 / 2.0)),
-                (Way::Unanimo, figures(per_second, p50)),
+                (PaymentMode::Baseline, figures(per_second * 2.0, p50 / 2.0)),
+                (PaymentMode::Unanimo, figures(per_second, p50)),
             ]),
         }
     }

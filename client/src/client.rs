@@ -19,7 +19,7 @@ use unanimo_proto::transport::{
 };
 use unanimo_proto::v1;
 use unanimo_proto::{
-    ErrorReason, Inquiry, InquiryAnswer, Outcome, Registering, add_version, members_to_wire,
+    ErrorReason, Inquiry, InquiryAnswer, Outcome, RegisterMessage, add_version, members_to_wire,
     operation_branches, transaction_from_wire, whole_milliseconds,
 };
 use unanimo_trace::{Span, SpanKind};
@@ -432,7 +432,7 @@ impl Client {
 
     /// Registers a participant with its address and the end of its journal (R11). For participants. [`ErrorReason::Outdated`] is
     /// permanent: the participant runs on a stale copy of its data.
-    pub async fn register(&self, registering: &Registering, timeout: Duration) -> Result<(), CallError> {
+    pub async fn register(&self, registering: &RegisterMessage, timeout: Duration) -> Result<(), CallError> {
         self.register_at(registering, timeout).await.map(drop)
     }
 
@@ -440,7 +440,7 @@ impl Client {
     #[doc(hidden)]
     pub async fn register_at(
         &self,
-        registering: &Registering,
+        registering: &RegisterMessage,
         timeout: Duration,
     ) -> Result<(Option<ClusterIdentity>, BTreeSet<SerialNumber>), CallError> {
         let request = registering.to_wire(&self.options.cluster);

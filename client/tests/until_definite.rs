@@ -814,7 +814,7 @@ async fn queries_are_answered_retried_or_refused() {
         Some(Decision::Commit)
     );
     assert_eq!(client.outcome(transaction, TIMEOUT).await.unwrap(), None);
-    let registering = unanimo_proto::Registering {
+    let registering = unanimo_proto::RegisterMessage {
         participant: "a".parse().unwrap(),
         registration: unanimo_core::table::Registration {
             addresses: unanimo_core::table::Addresses::One("127.0.0.1:1".to_owned()),

@@ -11,5 +11,5 @@ mod serial;
 pub use call::Call;
 pub use policy::{Access, Forbidden, Server, WrongServer};
 pub use principal::{Principal, PrincipalError};
-pub use role::{MayUse, Role, RoleError, RoleKind};
+pub use role::{AllowedMembers, Role, RoleError, RoleKind};
 pub use serial::{SerialError, SerialNumber};

@@ -18,4 +18,4 @@ pub use journal_state::{DurableWatermark, JournalState};
 pub use read_only::ReadOnlyBranches;
 pub use recovery::{RecoveredBranch, Recovery};
 pub use retention::{CoveredPart, Extent, MAX_EXTENTS, RetentionIndex};
-pub use watermark::{Admission, MAX_AHEAD, Raise, Watermark};
+pub use watermark::{Admission, MAX_AHEAD, RaiseResult, Watermark};

@@ -2,9 +2,9 @@
 
 /// A random number generator (splitmix64), deterministic for a seed and purpose.
 #[derive(Clone, Debug)]
-pub(crate) struct Draw(u64);
+pub(crate) struct SeededRng(u64);
 
-impl Draw {
+impl SeededRng {
     /// The stream for this purpose.
     pub(crate) fn new(seed: u64, purpose: &str) -> Self {
         // FNV-1a, because the standard library's hasher may change.
@@ -47,7 +47,7 @@ mod tests {
 
     #[test]
     fn streams_are_deterministic_for_a_seed_and_purpose() {
-        let drawn = |seed, purpose| Draw::new(seed, purpose).number();
+        let drawn = |seed, purpose| SeededRng::new(seed, purpose).number();
         assert_eq!(drawn(1, "faults"), drawn(1, "faults"));
         assert_ne!(drawn(1, "faults"), drawn(2, "faults"));
         assert_ne!(drawn(1, "faults"), drawn(1, "work"));
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn a_range_includes_both_ends() {
-        let mut draw = Draw::new(1, "range");
+        let mut draw = SeededRng::new(1, "range");
         let drawn: std::collections::BTreeSet<u64> = (0..100).map(|_| draw.between(3, 5)).collect();
         assert_eq!(drawn.into_iter().collect::<Vec<_>>(), [3, 4, 5]);
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::draw::Draw;
+use crate::draw::SeededRng;
 use crate::environment::failure::Part;
 
 /// Short enough for most transactions to expire during a run.
@@ -143,7 +143,7 @@ impl Fault {
 
 impl Plan {
     pub(crate) fn of(seed: u64) -> Self {
-        let mut draw = Draw::new(seed, "plan");
+        let mut draw = SeededRng::new(seed, "plan");
         let milliseconds = Duration::from_millis;
         let heartbeat_ms = *draw.pick(&[60, 100, 100]);
         // The reply to a heartbeat, including a sync, has to arrive within three quarters of its interval.
@@ -177,7 +177,7 @@ impl Plan {
             plan.fault_phase += plan.window;
         }
         plan.faults = plan.draw_faults();
-        let mut draw = Draw::new(seed, "unmarked");
+        let mut draw = SeededRng::new(seed, "unmarked");
         if draw.chance(12) {
             plan.unmarked = Some(draw.pick(&plan.coordinator_hosts()).clone());
         }
@@ -212,7 +212,7 @@ impl Plan {
     }
 
     fn draw_faults(&self) -> Vec<ScheduledFault> {
-        let mut draw = Draw::new(self.seed, "faults");
+        let mut draw = SeededRng::new(self.seed, "faults");
         // Each run omits some kinds of faults, so that the others also occur without them.
         let kinds: Vec<&str> = Fault::KINDS.into_iter().filter(|_| draw.chance(60)).collect();
         let mut faults = Vec::new();
@@ -240,7 +240,7 @@ impl Plan {
         faults
     }
 
-    fn draw_fault(&self, kind: &str, draw: &mut Draw) -> Fault {
+    fn draw_fault(&self, kind: &str, draw: &mut SeededRng) -> Fault {
         let (coordinators, participants) = (self.coordinator_hosts(), self.participant_hosts());
         let machines = [coordinators.as_slice(), participants.as_slice()].concat();
         let leader = LEADER.to_owned();

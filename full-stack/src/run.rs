@@ -16,7 +16,7 @@ use crate::cluster::ledger::Ledger;
 use crate::cluster::machine::Machine;
 use crate::cluster::observer::observe;
 use crate::decided::DecisionObserver;
-use crate::draw::Draw;
+use crate::draw::SeededRng;
 use crate::environment::clock::EPOCH;
 use crate::environment::failure::Part;
 use crate::environment::links::{LinkFault, Links};
@@ -87,7 +87,7 @@ fn watch_progress(steps: Arc<AtomicU64>) {
 }
 
 fn seed_raft(seed: u64) {
-    let seed = Draw::new(seed, "raft").number();
+    let seed = SeededRng::new(seed, "raft").number();
     #[cfg(tokio_unstable)]
     unanimo_coordinator::seed_raft(seed);
     // Not reached: `main` refuses a build without a seeded tokio.
@@ -139,7 +139,7 @@ struct Run {
 impl Run {
     fn new(plan: Plan, notes: Notes) -> Result<Self, unanimo_table::TableError> {
         let mut sim = turmoil::Builder::new()
-            .rng_seed(Draw::new(plan.seed, "network").number())
+            .rng_seed(SeededRng::new(plan.seed, "network").number())
             .epoch(SystemTime::UNIX_EPOCH + EPOCH)
             .simulation_duration(MAX_DURATION * 2)
             .tick_duration(TICK)

@@ -11,10 +11,10 @@ pub struct Caller(Kind);
 #[derive(Clone)]
 enum Kind {
     Anonymous,
-    Named(Arc<NameOf>),
+    Named(Arc<NameFunction>),
 }
 
-type NameOf = dyn Fn(&Parts) -> Option<String> + Send + Sync;
+type NameFunction = dyn Fn(&Parts) -> Option<String> + Send + Sync;
 
 impl Caller {
     /// Identifies callers by name. The name has to be authenticated, for example by an outer layer that adds it as an extension.

@@ -99,6 +99,9 @@ struct StoreArguments {
     /// Keep the participant's journal in that database.
     #[arg(long, requires = "database")]
     without_folder: bool,
+    /// The size of its journal's segments.
+    #[arg(long)]
+    segment_mib: Option<u16>,
 }
 
 #[derive(Debug, Args)]
@@ -160,6 +163,9 @@ struct CommonArguments {
     /// Connect everything in plain text, not with TLS.
     #[arg(long)]
     plain_text: bool,
+    /// The size of the participants' journal segments. A start reads and rewrites up to two of them, so small ones shorten restarts.
+    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u16).range(8..=64))]
+    segment_mib: Option<u16>,
     /// Print the result as one line of JSON.
     #[arg(long)]
     json: bool,
@@ -267,6 +273,7 @@ async fn participant(arguments: StoreArguments) -> Result<ExitCode, AnyError> {
         certificates: arguments.certificates,
         database: arguments.database,
         without_folder: arguments.without_folder,
+        segment_mib: arguments.segment_mib,
     };
     store::run(config).await?;
     Ok(ExitCode::SUCCESS)
@@ -470,6 +477,7 @@ impl CommonArguments {
             databases: self.databases.clone(),
             without_folders,
             plain_text: self.plain_text,
+            segment_mib: self.segment_mib,
             command: self.command(workload.name(), seed),
             workload,
             faults,
@@ -503,6 +511,10 @@ impl CommonArguments {
         let command = match names.is_empty() {
             true => command,
             false => format!("{command} --databases {}", names.join(",")),
+        };
+        let command = match self.segment_mib {
+            Some(mib) => format!("{command} --segment-mib {mib}"),
+            None => command,
         };
         match self.plain_text {
             true => format!("{command} --plain-text"),

@@ -54,6 +54,8 @@ pub struct Plan {
     pub without_folders: bool,
     /// Whether all connections are in plain text, not with TLS.
     pub plain_text: bool,
+    /// The size of the participants' journal segments. None for the default.
+    pub segment_mib: Option<u16>,
     /// Generates the clients' operations.
     pub workload: Box<dyn Workload>,
     /// The kinds of fault that the nemesis may inject.
@@ -167,6 +169,7 @@ async fn run_in_namespace(mut plan: Plan, place: Place, addresses: Addresses) ->
         databases: plan.databases.clone(),
         without_folders: plan.without_folders,
         plain_text: plan.plain_text,
+        segment_mib: plan.segment_mib,
     };
     let mut cluster = Cluster::start_with(place, addresses, &plan.executable, &data, plan.layout, settings)?;
     cluster.wait_for_leader(START).await?;

@@ -51,7 +51,7 @@ mod write;
 
 pub use disk::real::RealDisk;
 pub use disk::simulated::SimulatedDisk;
-pub use disk::simulated_machine::Lose;
+pub use disk::simulated_machine::UnsyncedLoss;
 pub use disk::{Disk, DiskFile};
 pub use error::{AppendError, OpenError, ReadError};
 pub use failure::JournalFailure;
@@ -81,3 +81,6 @@ pub type Unread = DeferredCheck;
 // The name in 0.1.0. A re-export, because a program cannot import variants through a type alias.
 #[doc(hidden)]
 pub use write::running_writer::DiskExecutor as Writing;
+
+/// The name of [`UnsyncedLoss`] in 0.1.0.
+pub use UnsyncedLoss as Lose;

@@ -9,7 +9,8 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;
 
-/// Starts a record. The released `bank-transfer` writes no marker, and parses this one as the sign of a timestamp.
+/// Starts a record. The released `bank-transfer` writes no marker, and parses this one as the sign of a timestamp. A
+/// fragment directly before one of its lines is not detected.
 const START: char = '+';
 const END: char = '\n';
 

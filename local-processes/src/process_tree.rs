@@ -28,7 +28,7 @@ pub(crate) fn kill_tree(process: &mut Child, timeout: Duration) -> io::Result<()
     process.kill()?;
     process.wait()?;
     while children.iter().any(|child| is_running(*child)) {
-        wait_until(deadline, "its child processes still run")?;
+        wait_until(deadline, "timed out waiting for child processes to exit")?;
     }
     Ok(())
 }

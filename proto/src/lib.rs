@@ -23,7 +23,7 @@ mod settled;
 pub use context::{BRANCH_KEY, BadContext, BranchReport, BranchState, CONTEXT_KEY, Context, HOLD_KEY};
 pub use convert::{
     AbortMessage, CommitMessage, Inquiry, InquiryAnswer, MalformedMessage, Outcome, ParticipantAnswer,
-    ParticipantCall, ParticipantMessage, ParticipantReply, PrepareMessage, PrepareVote, Registering,
+    ParticipantCall, ParticipantMessage, ParticipantReply, PrepareMessage, PrepareVote, RegisterMessage,
     audit_entry_to_wire, check_cluster, decode_members, encode_members, encode_names, known_members,
     malformed_answer, members_from_wire, members_to_wire, operation_branches, transaction_from_wire,
     whole_milliseconds,
@@ -37,6 +37,9 @@ pub use participant_version::{add_version, forward_version, version_in};
 #[cfg(feature = "reflection")]
 pub use reflection::with_reflection;
 pub use settled::{is_settled_by_operator, settled_by_operator};
+
+/// The name of [`RegisterMessage`] in 0.1.0.
+pub use RegisterMessage as Registering;
 
 /// The public messages and services, package `unanimo.v1`.
 #[allow(missing_docs, unreachable_pub, clippy::all)]

@@ -16,7 +16,7 @@ use super::observer::{Observer, ObserverError};
 use super::world::{Addresses, CLUSTER, Place, Role, Size, World, WorldError};
 use crate::figures::Slice;
 use crate::floor::time_fdatasync;
-use crate::load::{AccountRange, Calls, Pace, PayError, Payer, Way};
+use crate::load::{AccountRange, Calls, Pace, PayError, Payer, PaymentMode};
 use crate::wire::vault_client::VaultClient;
 use crate::wire::{GetTotalsRequest, OpenAccountsRequest};
 
@@ -158,7 +158,7 @@ impl<'a> Stage<'a> {
     /// because the disk stalls, the slice is repeated with twice the duration.
     pub(crate) async fn slice(
         &mut self,
-        way: Way,
+        way: PaymentMode,
         pace: Pace,
         mut lasting: Duration,
     ) -> Result<Slice, Problem> {

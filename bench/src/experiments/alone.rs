@@ -5,7 +5,7 @@ use serde::Serialize;
 use crate::cluster::stage::{Problem, Stage, StageError, on_stage};
 use crate::figures::median;
 use crate::floor::{time_echo, time_fdatasync};
-use crate::{Floor, Pace, Place, Size, Turns, Way};
+use crate::{Floor, Pace, PaymentMode, Place, Size, Turns};
 
 /// One turn, in microseconds. Both values are measured within the same few seconds, so a slow machine affects both.
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -23,7 +23,7 @@ pub(crate) async fn measure(place: &Place, turns: Turns) -> Result<Vec<AloneTurn
         for _ in 0..turns.count {
             let floor = measure_floor(stage).await?;
             let slice = stage
-                .slice(Way::Unanimo, Pace::InFlight(1), turns.lasting)
+                .slice(PaymentMode::Unanimo, Pace::InFlight(1), turns.lasting)
                 .await?;
             let transaction = slice.median_us();
             alone.push(AloneTurn { floor, transaction });

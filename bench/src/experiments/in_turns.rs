@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use crate::cluster::stage::{Problem, Stage, StageError, on_stage};
 use crate::figures::{Slice, median};
-use crate::{Pace, Place, Size, Turns, Way};
+use crate::{Pace, PaymentMode, Place, Size, Turns};
 
 /// The load when ten members are compared with two.
 const MEMBERS_LOAD: Pace = Pace::InFlight(16);
@@ -54,11 +54,11 @@ pub(crate) async fn in_turns(
     for turn in 0..turns.count {
         // The order alternates, so that a machine that slows down favours neither cluster.
         if turn % 2 == 0 {
-            ones.push(one.slice(Way::Unanimo, pace, turns.lasting).await?);
+            ones.push(one.slice(PaymentMode::Unanimo, pace, turns.lasting).await?);
         }
-        others.push(other.slice(Way::Unanimo, pace, turns.lasting).await?);
+        others.push(other.slice(PaymentMode::Unanimo, pace, turns.lasting).await?);
         if turn % 2 == 1 {
-            ones.push(one.slice(Way::Unanimo, pace, turns.lasting).await?);
+            ones.push(one.slice(PaymentMode::Unanimo, pace, turns.lasting).await?);
         }
     }
     Ok((ones, others))

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::cluster::stage::{Problem, Stage, StageError, on_stage};
 use crate::cluster::world::{Place, Role, Size};
-use crate::load::{Call, Pace, Way};
+use crate::load::{Call, Pace, PaymentMode};
 
 /// Payments in flight.
 const IN_FLIGHT: usize = 64;
@@ -69,7 +69,9 @@ pub(crate) async fn measure(place: &Place, kills: u32) -> Result<LeaderKills, St
         let until = started + WARM_UP + KILL_INTERVAL * kills;
         let payer = stage.payer.clone();
         let load = async {
-            let calls = Pace::InFlight(IN_FLIGHT).pay(&payer, Way::Unanimo, until).await;
+            let calls = Pace::InFlight(IN_FLIGHT)
+                .pay(&payer, PaymentMode::Unanimo, until)
+                .await;
             calls.map_err(Problem::from)
         };
         let (mut calls, outages) = tokio::try_join!(load, kill_leaders(stage, started, kills))?;

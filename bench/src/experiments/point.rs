@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::cluster::stage::{StageError, on_stage};
-use crate::load::{Pace, Way};
+use crate::load::{Pace, PaymentMode};
 use crate::{Figures, Place, Size};
 
 /// The parameters of one point.
@@ -22,7 +22,7 @@ pub struct Point {
     pub hot: bool,
     /// The compared ways of payment.
     #[serde(skip)]
-    pub ways: Vec<Way>,
+    pub ways: Vec<PaymentMode>,
 }
 
 /// Number and length of turns.
@@ -40,7 +40,7 @@ pub struct PointResult {
     /// The settings that were measured.
     pub point: Point,
     /// The figures of each way.
-    pub ways: BTreeMap<Way, Figures>,
+    pub ways: BTreeMap<PaymentMode, Figures>,
 }
 
 impl Point {
@@ -50,7 +50,7 @@ impl Point {
             pace,
             size: Size::USUAL,
             hot: false,
-            ways: vec![Way::Baseline, Way::Unanimo],
+            ways: vec![PaymentMode::Baseline, PaymentMode::Unanimo],
         }
     }
 
@@ -64,7 +64,7 @@ impl Point {
                     slices.entry(way).or_insert_with(Vec::new).push(slice);
                 }
             }
-            let figures = |(way, slices): (Way, Vec<_>)| (way, Figures::of(&slices));
+            let figures = |(way, slices): (PaymentMode, Vec<_>)| (way, Figures::of(&slices));
             Ok(PointResult {
                 point: self.clone(),
                 ways: slices.into_iter().map(figures).collect(),

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 #[cfg(test)]
 pub(crate) use calls::empty_histogram;
 pub(crate) use calls::{Call, Calls};
-pub use payer::Way;
+pub use payer::PaymentMode;
 pub(crate) use payer::{AccountRange, PayError, Payer, PaymentResult};
 
 /// Closed or open loop.
@@ -27,7 +27,12 @@ pub enum Pace {
 
 impl Pace {
     /// Starts payments until `until`, and returns when all have been answered.
-    pub(crate) async fn pay(self, payer: &Payer, way: Way, until: Instant) -> Result<Calls, PayError> {
+    pub(crate) async fn pay(
+        self,
+        payer: &Payer,
+        way: PaymentMode,
+        until: Instant,
+    ) -> Result<Calls, PayError> {
         match self {
             Self::InFlight(in_flight) => closed_loop(payer, way, in_flight, until).await,
             Self::PerSecond(per_second) => open_loop(payer, way, per_second, until).await,
@@ -35,7 +40,12 @@ impl Pace {
     }
 }
 
-async fn closed_loop(payer: &Payer, way: Way, in_flight: usize, until: Instant) -> Result<Calls, PayError> {
+async fn closed_loop(
+    payer: &Payer,
+    way: PaymentMode,
+    in_flight: usize,
+    until: Instant,
+) -> Result<Calls, PayError> {
     let mut places = JoinSet::new();
     for _ in 0..in_flight {
         let payer = payer.clone();
@@ -55,7 +65,12 @@ async fn closed_loop(payer: &Payer, way: Way, in_flight: usize, until: Instant) 
 }
 
 /// Latency counts from the scheduled time, so queueing is included (no coordinated omission).
-async fn open_loop(payer: &Payer, way: Way, per_second: f64, until: Instant) -> Result<Calls, PayError> {
+async fn open_loop(
+    payer: &Payer,
+    way: PaymentMode,
+    per_second: f64,
+    until: Instant,
+) -> Result<Calls, PayError> {
     let mut payments = JoinSet::new();
     let started = Instant::now();
     for place in 0_u32.. {

@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// How a payment is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
-pub enum Way {
+pub enum PaymentMode {
     /// One plain call to each bank, in parallel. Each call is durable on its own, but the payment is not atomic.
     Baseline,
     /// One plain call to each bank, whose database prepares the change before it commits it (`PREPARE TRANSACTION`). Nothing
@@ -35,7 +35,7 @@ pub enum Way {
     Interactive,
 }
 
-impl Way {
+impl PaymentMode {
     /// The name on the command line.
     pub fn name(self) -> &'static str {
         match self {
@@ -94,15 +94,15 @@ pub(crate) struct Payer {
 }
 
 impl Payer {
-    pub(crate) async fn pay(&self, way: Way) -> Result<PaymentResult, PayError> {
+    pub(crate) async fn pay(&self, way: PaymentMode) -> Result<PaymentResult, PayError> {
         match way {
-            Way::Baseline | Way::Prepared => self.pay_plainly(way).await,
-            Way::Unanimo => self.pay_one_shot().await,
-            Way::Interactive => self.pay_interactively().await,
+            PaymentMode::Baseline | PaymentMode::Prepared => self.pay_plainly(way).await,
+            PaymentMode::Unanimo => self.pay_one_shot().await,
+            PaymentMode::Interactive => self.pay_interactively().await,
         }
     }
 
-    async fn pay_plainly(&self, way: Way) -> Result<PaymentResult, PayError> {
+    async fn pay_plainly(&self, way: PaymentMode) -> Result<PaymentResult, PayError> {
         let id = self.client.new_transaction().as_u128().to_be_bytes();
         let id = Bytes::copy_from_slice(&id);
         let calls = self.banks.iter().zip(self.changes()).map(|((_, bank), change)| {
@@ -115,7 +115,7 @@ impl Payer {
             request.set_timeout(TIMEOUT);
             async move {
                 match way {
-                    Way::Prepared => bank.change_in_two_phases(request).await,
+                    PaymentMode::Prepared => bank.change_in_two_phases(request).await,
                     _ => bank.change_plainly(request).await,
                 }
             }

@@ -1,7 +1,7 @@
 //! The results as a self-contained HTML page with charts.
 
 use super::chart::{Axis, Chart, Series, escaped};
-use crate::{Figures, LeaderKills, Pace, Point, PointResult, Results, Size, Way};
+use crate::{Figures, LeaderKills, Pace, PaymentMode, Point, PointResult, Results, Size};
 
 const STYLE: &str = include_str!("page.css");
 
@@ -62,7 +62,7 @@ fn in_flight(point: &Point) -> Option<f64> {
 
 /// One line for each way of payment.
 fn lines(along: &SortedPoints<'_>, place: impl Fn(f64, &Figures) -> (f64, f64)) -> Vec<Series> {
-    let line = |way: Way| {
+    let line = |way: PaymentMode| {
         let figures = along
             .iter()
             .filter_map(|(at, measured)| Some((*at, measured.ways.get(&way)?)));
@@ -71,11 +71,15 @@ fn lines(along: &SortedPoints<'_>, place: impl Fn(f64, &Figures) -> (f64, f64)) 
             points: figures.map(|(at, figures)| place(at, figures)).collect(),
         }
     };
-    [Way::Baseline, Way::Unanimo, Way::Interactive]
-        .map(line)
-        .into_iter()
-        .filter(|series| !series.points.is_empty())
-        .collect()
+    [
+        PaymentMode::Baseline,
+        PaymentMode::Unanimo,
+        PaymentMode::Interactive,
+    ]
+    .map(line)
+    .into_iter()
+    .filter(|series| !series.points.is_empty())
+    .collect()
 }
 
 fn highest(series: &[Series]) -> f64 {

@@ -5,14 +5,16 @@ use std::fmt;
 use serde::Serialize;
 
 use crate::ratio::write_ratios;
-use crate::{AloneTurn, Figures, LeaderKills, MembersTurn, Point, PointResult, Results, Summary, Way};
+use crate::{
+    AloneTurn, Figures, LeaderKills, MembersTurn, PaymentMode, Point, PointResult, Results, Summary,
+};
 
 /// One line of `--json`: the figures of one way at one point.
 #[derive(Serialize)]
 struct Line<'a> {
     #[serde(flatten)]
     point: &'a Point,
-    way: Way,
+    way: PaymentMode,
     #[serde(flatten)]
     figures: &'a Figures,
 }
@@ -110,7 +112,7 @@ pub(crate) fn write_points(f: &mut fmt::Formatter<'_>, measured: &[PointResult])
     )
 }
 
-fn write_figures(f: &mut fmt::Formatter<'_>, way: Way, figures: &Figures) -> fmt::Result {
+fn write_figures(f: &mut fmt::Formatter<'_>, way: PaymentMode, figures: &Figures) -> fmt::Result {
     let latency = figures.latency_us;
     let milliseconds = [latency.p50, latency.p99, latency.p999, latency.max].map(|us| us / 1000.0);
     let [p50, p99, p999, max] = milliseconds;

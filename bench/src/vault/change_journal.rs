@@ -181,7 +181,7 @@ mod tests {
     use futures::FutureExt as _;
     use tokio::sync::oneshot;
     use unanimo_core::Timestamp;
-    use unanimo_journal::{Lose, SimulatedDisk, Step};
+    use unanimo_journal::{SimulatedDisk, Step, UnsyncedLoss};
     use unanimo_table::{CheckpointStep, CheckpointWriter, MemoryTable, Table as _};
 
     use super::*;
@@ -261,7 +261,7 @@ mod tests {
             let _ = sender.send(result.is_err());
         };
         changes.record(&[(transaction(1), CHANGE)], callback).unwrap();
-        disk.fail_nth_sync(1, Lose::Nothing);
+        disk.fail_nth_sync(1, UnsyncedLoss::Nothing);
         let mut running = Box::pin(changes.run_callbacks());
         assert_eq!(writer.step(), Step::Failed);
         assert!(

@@ -1,7 +1,7 @@
 //! The section `[[roles]]` of the configuration file, for authorities whose certificates name no role.
 
 use serde::{Deserialize, Serialize};
-use unanimo_core::access::{MayUse, Role, RoleKind};
+use unanimo_core::access::{AllowedMembers, Role, RoleKind};
 use unanimo_core::{ClientId, ClusterId, ParticipantId};
 use unanimo_proto::certificate::{Holder, RoleTable};
 
@@ -59,7 +59,7 @@ impl RoleEntry {
                 let participants = participants.collect::<Result<_, _>>();
                 Role::Client {
                     name: ClientId::new(&name).map_err(|error| error.to_string())?,
-                    may_use: MayUse::Only(participants.map_err(|error| error.to_string())?),
+                    may_use: AllowedMembers::Only(participants.map_err(|error| error.to_string())?),
                 }
             }
             (kind, Some(_)) => return Err(format!("may_use is for clients, not for a {kind}")),

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use unanimo_core::table::{Addresses, Command, CommandResult, Horizon, View as _};
 use unanimo_core::{Address, Generation, ParticipantId};
-use unanimo_proto::Registering;
+use unanimo_proto::RegisterMessage;
 
 use super::state::DriverState;
 use super::{Driver, DriverError};
@@ -35,11 +35,11 @@ impl Driver {
     /// an unspecified host.
     pub(crate) async fn register(
         &self,
-        registering: Registering,
+        registering: RegisterMessage,
         origin: Option<&str>,
     ) -> Result<(), DriverError> {
         self.shared.leading()?;
-        let Registering {
+        let RegisterMessage {
             participant,
             mut registration,
         } = registering;

@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use super::{Call, MayUse, Role, RoleKind};
+use super::{AllowedMembers, Call, Role, RoleKind};
 use crate::ParticipantId;
 
 /// Whether the holders of a role may make a call.
@@ -161,8 +161,8 @@ fn concerns(role: &Role, participant: &ParticipantId) -> bool {
     match role {
         Role::Participant(own) => own == participant,
         Role::Client { may_use, .. } => match may_use {
-            MayUse::All => true,
-            MayUse::Only(participants) => participants.contains(participant),
+            AllowedMembers::All => true,
+            AllowedMembers::Only(participants) => participants.contains(participant),
         },
         Role::Node(_) | Role::Operator(_) => false,
     }

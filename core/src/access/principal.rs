@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use thiserror::Error;
 
-use super::{MayUse, Role, RoleError, RoleKind};
+use super::{AllowedMembers, Role, RoleError, RoleKind};
 use crate::{ClientId, ClusterId, IdError, Members, ParticipantId};
 
 const SCHEME: &str = "spiffe://";
@@ -69,7 +69,7 @@ impl Principal {
             _ if uri.len() > MAX_BYTES => Err(PrincipalProblem::TooLong(uri.len())),
             Role::Node(0) => Err(RoleError::BadNode.into()),
             Role::Client {
-                may_use: MayUse::Only(participants),
+                may_use: AllowedMembers::Only(participants),
                 ..
             } if participants.is_empty() => Err(PrincipalProblem::NoParticipants),
             _ => Ok(()),
@@ -100,7 +100,7 @@ impl fmt::Display for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{SCHEME}{}/{}", self.cluster, self.role)?;
         if let Role::Client {
-            may_use: MayUse::Only(participants),
+            may_use: AllowedMembers::Only(participants),
             ..
         } = &self.role
         {
@@ -149,7 +149,7 @@ fn parse_client(text: &str) -> Result<Role, PrincipalProblem> {
     let participants = participants.split('/').map(ParticipantId::new);
     Ok(Role::Client {
         name: ClientId::new(name)?,
-        may_use: MayUse::Only(participants.collect::<Result<Members, IdError>>()?),
+        may_use: AllowedMembers::Only(participants.collect::<Result<Members, IdError>>()?),
     })
 }
 
@@ -225,7 +225,7 @@ mod tests {
         let cluster = ClusterId::new("demo").unwrap();
         let client = |participants: Members| Role::Client {
             name: ClientId::new("billing").unwrap(),
-            may_use: MayUse::Only(participants),
+            may_use: AllowedMembers::Only(participants),
         };
         let many = (0..64).map(|number| ParticipantId::new(&format!("{number:064}")).unwrap());
         for (role, reason) in [

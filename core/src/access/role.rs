@@ -18,7 +18,7 @@ pub enum Role {
         /// The name that its certificate states.
         name: ClientId,
         /// The participants that may be members of its transactions.
-        may_use: MayUse,
+        may_use: AllowedMembers,
     },
     /// An operator, by name.
     Operator(OperatorId),
@@ -26,7 +26,7 @@ pub enum Role {
 
 /// The participants that may be members of a client's transactions.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum MayUse {
+pub enum AllowedMembers {
     /// Every participant of the cluster.
     All,
     /// Only the listed participants.
@@ -95,7 +95,7 @@ impl Role {
             RoleKind::Participant => Self::Participant(ParticipantId::new(name)?),
             RoleKind::Client => Self::Client {
                 name: ClientId::new(name)?,
-                may_use: MayUse::All,
+                may_use: AllowedMembers::All,
             },
             RoleKind::Operator => Self::Operator(OperatorId::new(name)?),
         })

@@ -15,7 +15,7 @@ pub struct Watermark(Option<TransactionId>);
 
 /// The result of [`Watermark::raise`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Raise {
+pub enum RaiseResult {
     /// The watermark has risen.
     Raised,
     /// The received watermark is stale or a duplicate.
@@ -55,15 +55,15 @@ impl Watermark {
     }
 
     /// Takes the watermark of a coordinator's message.
-    pub fn raise(&mut self, received: Option<TransactionId>, now: Timestamp) -> Raise {
+    pub fn raise(&mut self, received: Option<TransactionId>, now: Timestamp) -> RaiseResult {
         if received <= self.0 {
-            return Raise::Late;
+            return RaiseResult::Late;
         }
         if received.is_some_and(|received| received.timestamp() > now.after(MAX_AHEAD)) {
-            return Raise::Implausible;
+            return RaiseResult::Implausible;
         }
         self.0 = received;
-        Raise::Raised
+        RaiseResult::Raised
     }
 
     /// Whether the transaction is closed, so that nothing may begin under its id.
@@ -144,11 +144,11 @@ mod tests {
     fn the_watermark_is_monotonic_and_ignores_far_future_ids() {
         let mut watermark = Watermark::default();
         for (received, raise, below) in [
-            (None, Raise::Late, None),
-            (Some(10), Raise::Raised, Some(10)),
-            (Some(9), Raise::Late, Some(10)),
-            (Some(13), Raise::Implausible, Some(10)),
-            (Some(12), Raise::Raised, Some(12)),
+            (None, RaiseResult::Late, None),
+            (Some(10), RaiseResult::Raised, Some(10)),
+            (Some(9), RaiseResult::Late, Some(10)),
+            (Some(13), RaiseResult::Implausible, Some(10)),
+            (Some(12), RaiseResult::Raised, Some(12)),
         ] {
             assert_eq!(watermark.raise(received.map(id), day(10)), raise, "{received:?}");
             assert_eq!(watermark.below(), below.map(id));

@@ -12,7 +12,7 @@ use unanimo_participant::{Bytes, Durable, Preparation, ResourceError, ResourceMa
 use unanimo_table::{Batch, MemoryTable, Table, TableError};
 
 use crate::decided::DecisionObserver;
-use crate::draw::Draw;
+use crate::draw::SeededRng;
 use crate::notes::Notes;
 
 const ACCOUNT: &str = "account/";
@@ -152,7 +152,7 @@ struct BankState {
     promised: BTreeSet<TransactionId>,
     /// Applied changes without a checkpoint. A crash may lose them, so their credits are not available.
     fresh: BTreeMap<TransactionId, Changes>,
-    draw: Draw,
+    draw: SeededRng,
 }
 
 impl Bank {
@@ -160,7 +160,7 @@ impl Bank {
         name: &str,
         vault: Vault,
         decided: DecisionObserver,
-        mut draw: Draw,
+        mut draw: SeededRng,
         pause: Duration,
     ) -> Self {
         let syncs_commits = draw.between(0, 1) == 1;

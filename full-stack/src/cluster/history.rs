@@ -75,11 +75,13 @@ impl History {
         lines.push(line);
     }
 
-    /// Writes the events, one per line.
+    /// Writes the events, one per line. The file appears whole, because its absence marks a seed that has crashed.
     pub(crate) fn write(&self, file: &Path) -> io::Result<()> {
         let lines = self.lock();
         let text: Vec<String> = lines.iter().map(|line| format!("{line}\n")).collect();
-        fs::write(file, text.concat())
+        let partial = file.with_extension("partial");
+        fs::write(&partial, text.concat())?;
+        fs::rename(partial, file)
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Value>> {

@@ -12,7 +12,7 @@ use unanimo_participant::{DiskExecutor, Participant, ParticipantOptions, Parts a
 use super::bank::Bank;
 use super::machine::Machine;
 use crate::decided::{DecisionObserver, WatchedTable};
-use crate::draw::Draw;
+use crate::draw::SeededRng;
 use crate::environment::network::{SimulatedConnector, address, listen};
 use crate::plan::Plan;
 
@@ -49,7 +49,7 @@ async fn run_coordinator(
     machine: &Machine,
     plan: &Plan,
     decided: DecisionObserver,
-    draw: Draw,
+    draw: SeededRng,
 ) -> Result<(), AnyError> {
     let mut log_options = JournalOptions::new("raft log");
     log_options.segment_bytes = LOG_SEGMENT_BYTES;
@@ -119,7 +119,7 @@ pub(crate) async fn participate(
 async fn run_participant(
     machine: &Machine,
     plan: &Plan,
-    mut draw: Draw,
+    mut draw: SeededRng,
     decided: DecisionObserver,
 ) -> Result<(), AnyError> {
     let Some(vault) = machine.vault.clone() else {
@@ -160,7 +160,7 @@ async fn run_participant(
 }
 
 /// Generates ids from the seed.
-struct SeededIds(Mutex<Draw>);
+struct SeededIds(Mutex<SeededRng>);
 
 impl IdSource for SeededIds {
     fn random(&self) -> u128 {

@@ -15,7 +15,7 @@ use super::bank::Changes;
 use super::history::Answer;
 use super::hosts::CLUSTER;
 use super::ledger::Ledger;
-use crate::draw::Draw;
+use crate::draw::SeededRng;
 use crate::environment::clock::HostClock;
 use crate::environment::network::{SimulatedConnector, address};
 use crate::notes::Notes;
@@ -48,7 +48,7 @@ impl Initiator {
     /// Submits transactions until the faults are over, then retries most of those with an unknown outcome, and submits new transactions
     /// until one commits.
     pub(crate) async fn work(self) -> Result<(), Box<dyn Error>> {
-        let mut draw = Draw::new(self.plan.seed, &self.name);
+        let mut draw = SeededRng::new(self.plan.seed, &self.name);
         let mut hosts = self.plan.coordinator_hosts();
         let first = draw.between(0, hosts.len() as u64 - 1) as usize;
         hosts.rotate_left(first);
@@ -73,7 +73,7 @@ impl Initiator {
 
     /// Submits new transactions until one commits: a cluster that finishes all earlier ones may still be unable to commit. Some
     /// may abort, because an account may lack funds and the voting timeout may be short, but each needs an outcome.
-    async fn commit_new_transaction(&self, client: &Client, draw: &mut Draw) {
+    async fn commit_new_transaction(&self, client: &Client, draw: &mut SeededRng) {
         let until = self.notes.now() + TIMEOUT_AFTER_HEALING;
         loop {
             let (transaction, branches) = self.generate_transaction(draw);
@@ -93,7 +93,12 @@ impl Initiator {
     }
 
     /// Runs one transaction, in one of the usual patterns of applications.
-    async fn transact(&self, client: &Client, draw: &mut Draw, open: &mut BTreeMap<TransactionId, Branches>) {
+    async fn transact(
+        &self,
+        client: &Client,
+        draw: &mut SeededRng,
+        open: &mut BTreeMap<TransactionId, Branches>,
+    ) {
         let (transaction, branches) = self.generate_transaction(draw);
         let timeout = match draw.between(0, 9) {
             0 => Duration::from_millis(draw.between(5, 200)),
@@ -122,7 +127,7 @@ impl Initiator {
     }
 
     /// Changes of two or three accounts at different participants, sometimes with a read-only branch.
-    fn generate_transaction(&self, draw: &mut Draw) -> (TransactionId, Branches) {
+    fn generate_transaction(&self, draw: &mut SeededRng) -> (TransactionId, Branches) {
         let random = u128::from(draw.number()) << 64 | u128::from(draw.number());
         let transaction = TransactionId::new(HostClock::default().now(), random);
         let mut hosts = self.plan.participant_hosts();
@@ -179,7 +184,7 @@ impl Initiator {
     }
 
     /// Submits another request under a committed id, which must have no effect (R12).
-    async fn submit_conflicting(&self, client: &Client, transaction: TransactionId, draw: &mut Draw) {
+    async fn submit_conflicting(&self, client: &Client, transaction: TransactionId, draw: &mut SeededRng) {
         let (_, other) = self.generate_transaction(draw);
         let answer = call(client, transaction, &other, Duration::from_secs(3)).await;
         self.notes.trace(
@@ -227,7 +232,7 @@ impl Initiator {
     async fn resolve_unknown(
         &self,
         client: &Client,
-        draw: &mut Draw,
+        draw: &mut SeededRng,
         open: BTreeMap<TransactionId, Branches>,
     ) {
         for (transaction, branches) in open {

@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use std::time::Duration;
 
-use unanimo_journal::{Lose, SimulatedDisk};
+use unanimo_journal::{SimulatedDisk, UnsyncedLoss};
 use unanimo_participant::Participant;
 use unanimo_table::MemoryTable;
 
 use super::bank::{Bank, Vault};
-use crate::draw::Draw;
+use crate::draw::SeededRng;
 use crate::environment::clock::HostClock;
 use crate::environment::disk::WatchedDisk;
 use crate::environment::failure::{FailingTable, Failure, Part};
@@ -69,7 +69,7 @@ impl Machine {
     }
 
     /// Restarts the machine. Returns the number of the run, and its random stream.
-    pub(crate) fn start_run(&self) -> (u64, Draw) {
+    pub(crate) fn start_run(&self) -> (u64, SeededRng) {
         let mut run = self.lock();
         let number = run.number + 1;
         *run = MachineRun {
@@ -129,7 +129,11 @@ impl Machine {
 
     /// Schedules a failed sync of this part. For a table, the next checkpoint or write fails instead.
     pub(crate) fn fail_sync_in(&self, part: Part, syncs: u64, data_is_gone: bool) {
-        let lose = if data_is_gone { Lose::Data } else { Lose::Nothing };
+        let lose = if data_is_gone {
+            UnsyncedLoss::Data
+        } else {
+            UnsyncedLoss::Nothing
+        };
         match part {
             Part::Journal => self.journal.disk.fail_nth_sync(syncs, lose),
             Part::Folder => self.folder.disk.fail_nth_sync(syncs, lose),
@@ -186,8 +190,8 @@ impl Machine {
         [folder, journal, snapshots, &self.table.failure]
     }
 
-    fn draw(&self, run: u64, purpose: &str) -> Draw {
-        Draw::new(self.seed, &format!("{} {run} {purpose}", self.name))
+    fn draw(&self, run: u64, purpose: &str) -> SeededRng {
+        SeededRng::new(self.seed, &format!("{} {run} {purpose}", self.name))
     }
 
     fn lock(&self) -> MutexGuard<'_, MachineRun> {

@@ -219,7 +219,7 @@ mod tests {
     use std::time::Duration;
 
     use unanimo_core::Timestamp;
-    use unanimo_journal::Lose;
+    use unanimo_journal::UnsyncedLoss;
 
     use super::*;
     use crate::environment::failure::Part;
@@ -275,7 +275,7 @@ mod tests {
         ] {
             let (disk, notes) = disk();
             let file = disk.create("a").unwrap();
-            disk.disk.fail_nth_sync(1, Lose::Data);
+            disk.disk.fail_nth_sync(1, UnsyncedLoss::Data);
             assert!(file.sync_data().is_err());
             assert_eq!(notes.violations(), []);
             assert!(disk.failure.since().is_some());

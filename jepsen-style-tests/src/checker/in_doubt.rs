@@ -245,7 +245,7 @@ mod tests {
             ("fsync-stall", "delay_enter=900000 of fsync of c1 (process 7)"),
             ("disk-full", "the disk of c2 is full"),
             ("packet-loss", "30 % of all packets lost"),
-            ("hold-messages", "at p3 held, in silence: …"),
+            ("hold-messages", "p3 holds the Prepares of …"),
             ("flapping", "c1, the leader, alone periodically"),
             ("membership", "c4 added, c1 removed"),
             ("kill-leader", "kill -9"),

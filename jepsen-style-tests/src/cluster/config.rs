@@ -19,6 +19,8 @@ pub struct Settings {
     pub without_folders: bool,
     /// Whether all connections are in plain text, not with TLS.
     pub plain_text: bool,
+    /// The size of the participants' journal segments. None for the default.
+    pub segment_mib: Option<u16>,
 }
 
 const RETENTION: Duration = Duration::from_secs(24 * 3600);

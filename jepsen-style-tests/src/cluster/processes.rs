@@ -174,6 +174,11 @@ impl Cluster {
         if self.is_without_folder(member) {
             arguments.push("--without-folder".to_owned());
         }
+        arguments.extend(
+            self.settings
+                .segment_mib
+                .map(|mib| format!("--segment-mib={mib}")),
+        );
         arguments
     }
 

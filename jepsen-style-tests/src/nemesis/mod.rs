@@ -5,21 +5,13 @@ mod database;
 mod disk;
 mod draw;
 mod error;
-mod fake_clock;
 mod fault;
-mod file_descriptors;
 mod idle;
-mod kill;
 mod membership;
-mod memory;
-mod memory_limit;
 mod messages;
-mod monotonic;
 mod packets;
 mod partition;
-mod pause;
 mod process;
-mod restart;
 mod target;
 mod transfer;
 
@@ -44,7 +36,7 @@ pub fn of_databases() -> Vec<Box<dyn Fault>> {
 /// The faults for runs in which participants have no data folders: database faults and kills. A kill affects only
 /// the first of a participant's two processes.
 pub fn without_folders() -> Vec<Box<dyn Fault>> {
-    unless_idle(kill::all().into_iter().chain(database::all()).collect())
+    unless_idle(process::kills().into_iter().chain(database::all()).collect())
 }
 
 fn unless_idle(faults: Vec<Box<dyn Fault>>) -> Vec<Box<dyn Fault>> {
@@ -55,16 +47,11 @@ fn unless_idle(faults: Vec<Box<dyn Fault>>) -> Vec<Box<dyn Fault>> {
 }
 
 fn real() -> Vec<Box<dyn Fault>> {
-    let mut faults: Vec<Box<dyn Fault>> = Vec::new();
-    faults.extend(kill::all());
-    faults.extend(pause::all());
-    faults.push(Box::new(restart::RollingRestart::new()));
+    let mut faults = process::signals();
     faults.push(Box::new(transfer::LeaderTransfer::new()));
     faults.push(Box::new(membership::Membership::new()));
-    faults.push(Box::new(file_descriptors::FileDescriptors::new()));
-    faults.push(Box::new(memory::Memory::new()));
+    faults.extend(process::limits());
     faults.extend(clock::all());
-    faults.push(Box::new(monotonic::MonotonicOffset::new()));
     faults.extend(partition::all());
     faults.extend(packets::all());
     faults.extend(disk::all());

@@ -20,14 +20,14 @@ pub(super) struct Drawing {
     pub(super) narrow: Markup,
 }
 
-type Draw = fn(&RunView<'_>, Size) -> Option<Markup>;
+type PlotFunction = fn(&RunView<'_>, Size) -> Option<Markup>;
 
 /// CSS classes of participants; further ones share the last.
 const MEMBERS: [&str; 5] = ["m1", "m2", "m3", "m4", "m5"];
 
 /// All plots that have data.
 pub(super) fn all(seen: &RunView<'_>) -> Vec<Drawing> {
-    let drawings: [(&'static str, Draw, String); 5] = [
+    let drawings: [(&'static str, PlotFunction, String); 5] = [
         ("rate", rate, "Operations by the time of their completion, stacked by outcome.".into()),
         (
             "latency",

@@ -51,6 +51,8 @@ pub struct StoreConfig {
     pub database: Option<String>,
     /// Whether the participant keeps its journal in that database, too, where several processes share it.
     pub without_folder: bool,
+    /// The size of its journal's segments. None for the default.
+    pub segment_mib: Option<u16>,
 }
 
 /// A store failed to start, or stopped.
@@ -137,6 +139,9 @@ pub async fn run(config: StoreConfig) -> Result<(), StoreError> {
         config.coordinators,
         config.data.join("participant"),
     );
+    if let Some(mib) = config.segment_mib {
+        options.segment_bytes = u64::from(mib) << 20;
+    }
     let process = StoreProcess {
         listener,
         terminated,

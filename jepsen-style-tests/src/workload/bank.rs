@@ -9,7 +9,7 @@ use rand::seq::SliceRandom as _;
 
 use super::chance::PercentChoice;
 use super::money::{self, ACCOUNTS};
-use super::{Ask, Leaves, Request, Work, Workload};
+use super::{ClientCrash, ClientRequest, Request, Work, Workload};
 use crate::cluster::Layout;
 use crate::history::{Call, Step, Style};
 
@@ -56,7 +56,7 @@ impl Workload for Bank {
 impl Work for BankClient {
     fn next(&mut self) -> Request {
         if self.random.random_ratio(1, ONE_LEAVES_LOCKS_IN) {
-            return Request::One(Ask::from(self.interactive()).leaves(Leaves::AfterCalls));
+            return Request::One(ClientRequest::from(self.interactive()).leaves(ClientCrash::AfterCalls));
         }
         let mut lot = PercentChoice::draw(&mut self.random);
         if lot.is(AUDITS) {
@@ -70,7 +70,7 @@ impl Work for BankClient {
         } else if lot.is(UNANSWERED) {
             Request::One(self.unanswered())
         } else if lot.is(AFTER_BEGIN) {
-            Request::One(Ask::from(self.interactive()).leaves(Leaves::AfterBegin))
+            Request::One(ClientRequest::from(self.interactive()).leaves(ClientCrash::AfterBegin))
         } else {
             let steps = self.transfer();
             money::transact(Style::OneShot, steps).into()
@@ -127,13 +127,13 @@ impl BankClient {
     }
 
     /// A transfer whose client does not wait for the outcome.
-    fn unanswered(&mut self) -> Ask {
+    fn unanswered(&mut self) -> ClientRequest {
         let call = match self.random.random() {
             true => money::transact(Style::OneShot, self.transfer()),
             false => self.interactive(),
         };
         let after = Duration::from_millis(self.random.random_range(0..30));
-        Ask::from(call).leaves(Leaves::Unanswered(after))
+        ClientRequest::from(call).leaves(ClientCrash::Unanswered(after))
     }
 
     /// Accounts of different participants, up to five.

@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 
 use super::chance::{PercentChoice, skewed};
 use super::money::{self, add, transact};
-use super::{Ask, Leaves, Request, Work, Workload};
+use super::{ClientCrash, ClientRequest, Request, Work, Workload};
 use crate::cluster::Layout;
 use crate::history::{Answer, Call, Step, Style};
 
@@ -102,7 +102,7 @@ impl Work for Traveller {
     fn next(&mut self) -> Request {
         self.pending = PendingOperation::Nothing;
         if self.random.random_ratio(1, ONE_LEAVES_LOCKS_IN) {
-            return Request::One(Ask::from(self.book()).leaves(Leaves::AfterCalls));
+            return Request::One(ClientRequest::from(self.book()).leaves(ClientCrash::AfterCalls));
         }
         let mut lot = PercentChoice::draw(&mut self.random);
         if lot.is(AUDITS) {
@@ -113,10 +113,10 @@ impl Work for Traveller {
         }
         if lot.is(UNANSWERED) {
             let after = Duration::from_millis(self.random.random_range(0..30));
-            return Request::One(Ask::from(self.book()).leaves(Leaves::Unanswered(after)));
+            return Request::One(ClientRequest::from(self.book()).leaves(ClientCrash::Unanswered(after)));
         }
         if lot.is(AFTER_BEGIN) {
-            return Request::One(Ask::from(self.book()).leaves(Leaves::AfterBegin));
+            return Request::One(ClientRequest::from(self.book()).leaves(ClientCrash::AfterBegin));
         }
         let call = self.book();
         call.into()

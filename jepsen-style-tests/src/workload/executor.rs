@@ -16,7 +16,7 @@ use unanimo_core::Members;
 use unanimo_proto::ErrorReason;
 use unanimo_proto::transport::BadAddress;
 
-use super::{Ask, Leaves, Request, Work};
+use super::{ClientCrash, ClientRequest, Request, Work};
 use crate::cluster::{Addresses, CLUSTER, Caller, Cluster, Connections, Member};
 use crate::history::{Action, Answer, Call, PendingCall, Process, Recorder, Step, Style, Tx};
 use crate::wire::{Add, Read, Steps, step};
@@ -149,7 +149,7 @@ impl Executor {
         self.ask(process, call.into()).await
     }
 
-    async fn ask(&self, process: Process, ask: Ask) -> (Process, Call, Option<Answer>) {
+    async fn ask(&self, process: Process, ask: ClientRequest) -> (Process, Call, Option<Answer>) {
         if !ask.after.is_zero() {
             tokio::time::sleep(ask.after).await;
         }
@@ -187,7 +187,7 @@ impl Executor {
         &self,
         call: &mut Call,
         through: Option<u64>,
-        leaves: Option<Leaves>,
+        leaves: Option<ClientCrash>,
     ) -> Result<Outcome, ExecutorError> {
         match call {
             Call::Transact {
@@ -239,15 +239,15 @@ impl Executor {
         transaction: &mut Option<Tx>,
         submission: Submission,
         through: Option<u64>,
-        leaves: Option<Leaves>,
+        leaves: Option<ClientCrash>,
     ) -> Outcome {
         let submitted = self.submit_through(&submission, through);
         let submitted = match leaves {
-            Some(Leaves::Unanswered(after)) => match timeout(after, submitted).await {
+            Some(ClientCrash::Unanswered(after)) => match timeout(after, submitted).await {
                 Ok(submitted) => submitted,
                 Err(_) => return went_away_unanswered(),
             },
-            Some(Leaves::AfterBegin | Leaves::AfterCalls) | None => submitted.await,
+            Some(ClientCrash::AfterBegin | ClientCrash::AfterCalls) | None => submitted.await,
         };
         match submitted {
             Ok((id, decision)) => {

@@ -6,7 +6,7 @@ use tokio::time::timeout;
 use unanimo_client::{CommitError, Decision, InteractiveTransaction};
 
 use super::executor::{Outcome, decided, to_wire, went_away_unanswered};
-use super::{Executor, Leaves};
+use super::{ClientCrash, Executor};
 use crate::history::{Action, Answer, Step, Tx};
 use crate::wire::ExecuteRequest;
 use crate::wire::store_client::StoreClient;
@@ -24,11 +24,11 @@ impl Executor {
         &self,
         transaction: &mut Option<Tx>,
         steps: &mut [Step],
-        leaves: Option<Leaves>,
+        leaves: Option<ClientCrash>,
     ) -> Outcome {
         let (time, is_abandoned) = match leaves {
-            Some(Leaves::AfterBegin | Leaves::AfterCalls) => (ABANDONED_DEADLINE, true),
-            Some(Leaves::Unanswered(_)) | None => (self.timeout / DEADLINE_DIVISOR, false),
+            Some(ClientCrash::AfterBegin | ClientCrash::AfterCalls) => (ABANDONED_DEADLINE, true),
+            Some(ClientCrash::Unanswered(_)) | None => (self.timeout / DEADLINE_DIVISOR, false),
         };
         let interactive = match self.client.begin(time).await {
             Ok(interactive) => interactive,
@@ -40,11 +40,11 @@ impl Executor {
             Err(error) => return Outcome::Fail(None, error.to_string()),
         };
         *transaction = Some(Tx(interactive.transaction()));
-        if leaves == Some(Leaves::AfterBegin) {
+        if leaves == Some(ClientCrash::AfterBegin) {
             return abandon(interactive, "after begin");
         }
         let called = self.execute(&interactive, steps).await;
-        if leaves == Some(Leaves::AfterCalls) {
+        if leaves == Some(ClientCrash::AfterCalls) {
             return abandon(interactive, "after its calls");
         }
         if let Err(error) = called {
@@ -52,10 +52,10 @@ impl Executor {
         }
         let committed = commit(interactive, self.timeout);
         match leaves {
-            Some(Leaves::Unanswered(after)) => timeout(after, committed)
+            Some(ClientCrash::Unanswered(after)) => timeout(after, committed)
                 .await
                 .unwrap_or_else(|_| went_away_unanswered()),
-            Some(Leaves::AfterBegin | Leaves::AfterCalls) | None => committed.await,
+            Some(ClientCrash::AfterBegin | ClientCrash::AfterCalls) | None => committed.await,
         }
     }
 

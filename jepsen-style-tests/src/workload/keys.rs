@@ -10,7 +10,7 @@ use rand::seq::SliceRandom as _;
 
 use super::chance::PercentChoice;
 use super::money::{self, ACCOUNTS};
-use super::{Ask, Leaves, Request, Work, Workload};
+use super::{ClientCrash, ClientRequest, Request, Work, Workload};
 use crate::cluster::Layout;
 use crate::history::{Call, Step, Style};
 
@@ -87,7 +87,7 @@ impl Work for Payer {
             let call = self.new_key();
             self.again = Some(call.clone());
             let after = Duration::from_millis(self.random.random_range(0..30));
-            return Request::One(Ask::from(call).leaves(Leaves::Unanswered(after)));
+            return Request::One(ClientRequest::from(call).leaves(ClientCrash::Unanswered(after)));
         }
         let call = self.new_key();
         self.through_different_nodes([call.clone(), call])
@@ -141,7 +141,7 @@ impl Payer {
 
     fn through_any_node(&mut self, call: Call) -> Request {
         let node = self.random.random_range(1..=self.layout.coordinators);
-        Request::One(Ask::from(call).through(node))
+        Request::One(ClientRequest::from(call).through(node))
     }
 
     fn through_different_nodes(&mut self, calls: [Call; 2]) -> Request {
@@ -151,7 +151,7 @@ impl Payer {
         let asks = calls
             .into_iter()
             .zip(nodes)
-            .map(|(call, node)| Ask::from(call).through(node));
+            .map(|(call, node)| ClientRequest::from(call).through(node));
         Request::Together(asks.collect())
     }
 }

@@ -19,7 +19,13 @@ use crate::cluster::Layout;
 use crate::history::{Answer, Call, Step};
 
 pub use executor::{Executor, ExecutorError};
-pub use request::{Ask, Leaves, Request};
+pub use request::{ClientCrash, ClientRequest, Request};
+
+/// The name of [`ClientRequest`] in 0.1.0.
+pub use ClientRequest as Ask;
+
+/// The name of [`ClientCrash`] in 0.1.0.
+pub use ClientCrash as Leaves;
 
 /// A kind of load.
 pub trait Workload: Send + Sync {

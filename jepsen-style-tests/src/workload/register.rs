@@ -12,7 +12,7 @@ use unanimo_proto::transport::{Clock as _, SystemClock};
 
 use super::chance::PercentChoice;
 use super::money::{self, ACCOUNTS};
-use super::{Ask, Request, Work, Workload};
+use super::{ClientRequest, Request, Work, Workload};
 use crate::cluster::Layout;
 use crate::history::{Answer, Call, Step, Style, Tx};
 
@@ -129,18 +129,20 @@ impl RegisterClient {
         let mut asks = self.query_all_nodes(tx, MAX_RACE_DELAY_MS);
         if self.random.random_ratio(1, ONE_ABORTED_IN) {
             let after = self.random_delay(MAX_RACE_DELAY_MS);
-            asks.push(Ask::from(abort_of(tx, &call)).after(after));
+            asks.push(ClientRequest::from(abort_of(tx, &call)).after(after));
         }
         let node = self.random.random_range(1..=self.layout.coordinators);
-        asks.insert(0, Ask::from(call).through(node));
+        asks.insert(0, ClientRequest::from(call).through(node));
         Request::Together(asks)
     }
 
     /// Queries the outcome at every node, each after a random delay of up to `within_ms`.
-    fn query_all_nodes(&mut self, transaction: Tx, within_ms: u64) -> Vec<Ask> {
+    fn query_all_nodes(&mut self, transaction: Tx, within_ms: u64) -> Vec<ClientRequest> {
         let nodes = self.layout.nodes();
         nodes
-            .map(|node| Ask::from(Call::Query { transaction, node }).after(self.random_delay(within_ms)))
+            .map(|node| {
+                ClientRequest::from(Call::Query { transaction, node }).after(self.random_delay(within_ms))
+            })
             .collect()
     }
 
@@ -150,7 +152,7 @@ impl RegisterClient {
 
     fn through_any_node(&mut self, call: Call) -> Request {
         let node = self.random.random_range(1..=self.layout.coordinators);
-        Request::One(Ask::from(call).through(node))
+        Request::One(ClientRequest::from(call).through(node))
     }
 
     /// A random remembered transaction.

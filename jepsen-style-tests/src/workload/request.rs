@@ -8,14 +8,14 @@ use crate::history::Call;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     /// A single call.
-    One(Ask),
+    One(ClientRequest),
     /// Concurrent calls, each as a process of its own.
-    Together(Vec<Ask>),
+    Together(Vec<ClientRequest>),
 }
 
 /// A call with its options.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ask {
+pub struct ClientRequest {
     /// What the client asks of the cluster.
     pub call: Call,
     /// Delay before the call.
@@ -24,12 +24,12 @@ pub struct Ask {
     /// has no leader, or is overloaded.
     pub through: Option<u64>,
     /// The point at which the client disappears, if it does.
-    pub leaves: Option<Leaves>,
+    pub leaves: Option<ClientCrash>,
 }
 
 /// A point at which a client disappears, as in a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Leaves {
+pub enum ClientCrash {
     /// After `Begin` of an interactive transaction, before any participant has joined.
     AfterBegin,
     /// After all calls of an interactive transaction, without a Commit.
@@ -38,7 +38,7 @@ pub enum Leaves {
     Unanswered(Duration),
 }
 
-impl Ask {
+impl ClientRequest {
     /// Delays the call.
     pub fn after(mut self, after: Duration) -> Self {
         self.after = after;
@@ -52,13 +52,13 @@ impl Ask {
     }
 
     /// Makes the client disappear at this point.
-    pub fn leaves(mut self, leaves: Leaves) -> Self {
+    pub fn leaves(mut self, leaves: ClientCrash) -> Self {
         self.leaves = Some(leaves);
         self
     }
 }
 
-impl From<Call> for Ask {
+impl From<Call> for ClientRequest {
     fn from(call: Call) -> Self {
         Self {
             call,

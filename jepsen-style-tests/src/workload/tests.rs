@@ -45,14 +45,14 @@ fn drawn(workload: &dyn Workload, seed: u64) -> Vec<Request> {
     drawn
 }
 
-fn asks(request: &Request) -> &[Ask] {
+fn asks(request: &Request) -> &[ClientRequest] {
     match request {
         Request::One(ask) => std::slice::from_ref(ask),
         Request::Together(asks) => asks,
     }
 }
 
-fn all_asks(requests: &[Request]) -> Vec<&Ask> {
+fn all_asks(requests: &[Request]) -> Vec<&ClientRequest> {
     requests.iter().flat_map(asks).collect()
 }
 
@@ -74,23 +74,23 @@ fn delta(step: &Step) -> i64 {
     }
 }
 
-fn style(ask: &Ask) -> Option<Style> {
+fn style(ask: &ClientRequest) -> Option<Style> {
     match ask.call {
         Call::Transact { style, .. } => Some(style),
         Call::Query { .. } | Call::Abort { .. } => None,
     }
 }
 
-fn leaves(asks: &[&Ask]) -> [usize; 3] {
-    let count = |is: fn(&Leaves) -> bool| {
+fn leaves(asks: &[&ClientRequest]) -> [usize; 3] {
+    let count = |is: fn(&ClientCrash) -> bool| {
         asks.iter()
             .filter(|ask| ask.leaves.as_ref().is_some_and(is))
             .count()
     };
     [
-        count(|leaves| *leaves == Leaves::AfterBegin),
-        count(|leaves| *leaves == Leaves::AfterCalls),
-        count(|leaves| matches!(leaves, Leaves::Unanswered(_))),
+        count(|leaves| *leaves == ClientCrash::AfterBegin),
+        count(|leaves| *leaves == ClientCrash::AfterCalls),
+        count(|leaves| matches!(leaves, ClientCrash::Unanswered(_))),
     ]
 }
 

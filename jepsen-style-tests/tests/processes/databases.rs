@@ -76,6 +76,7 @@ async fn run_once(folder: &Path, is_asked: fn(&str) -> bool, without_folders: bo
         databases: vec![Product::Postgres, Product::Mariadb],
         without_folders,
         plain_text: false,
+        segment_mib: None,
         workload: workloads.find(|workload| workload.name() == "bank").unwrap(),
         faults,
         executable: Path::new(env!("CARGO_BIN_EXE_jepsen-style-tests")).to_owned(),

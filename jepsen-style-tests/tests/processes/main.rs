@@ -180,7 +180,7 @@ async fn clients_and_participants_continue_after_every_node_was_replaced() {
         let evidence = inject_fault(fault.as_mut(), &mut cluster, &mut random)
             .await
             .unwrap();
-        let votes = format!("c{} votes, c{replaced} does not", replaced + 3);
+        let votes = format!("c{} is a voter, c{replaced} is not", replaced + 3);
         assert!(evidence.contains(&votes), "{evidence}");
         cluster.wait_until_healthy(TIMEOUT).await.unwrap();
     }

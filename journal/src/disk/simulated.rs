@@ -4,7 +4,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::disk::simulated_file::{SimulatedFile, SplitMix64};
-use crate::disk::simulated_machine::{EntryChange, Lose, Machine, is_due};
+use crate::disk::simulated_machine::{EntryChange, Machine, UnsyncedLoss, is_due};
 use crate::disk::{Disk, DiskFile};
 
 /// A directory of files in memory, for tests and simulations. Clones are the same disk.
@@ -65,7 +65,7 @@ impl SimulatedDisk {
     }
 
     /// Makes the `nth` sync of a file from now on (1 is the next one) fail with `EIO`.
-    pub fn fail_nth_sync(&self, nth: u64, lose: Lose) {
+    pub fn fail_nth_sync(&self, nth: u64, lose: UnsyncedLoss) {
         self.lock().sync_fault = Some((nth, lose));
     }
 
@@ -258,8 +258,8 @@ impl Handle {
                 file.sync();
                 return Ok(());
             }
-            Some(Lose::Nothing) => {}
-            Some(Lose::Data) => file.forget_unsynced(),
+            Some(UnsyncedLoss::Nothing) => {}
+            Some(UnsyncedLoss::Data) => file.forget_unsynced(),
         }
         Err(io::Error::from_raw_os_error(SimulatedDisk::EIO))
     }

@@ -7,7 +7,7 @@ use crate::disk::simulated_file::{SimulatedFile, SplitMix64};
 
 /// What happens to a file's unsynced bytes when its sync fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lose {
+pub enum UnsyncedLoss {
     /// They stay unsynced, and a later sync makes them durable.
     Nothing,
     /// They can be read until the next crash, but are marked as clean, so that no later sync makes them durable. This is Linux's
@@ -31,7 +31,7 @@ pub(crate) struct Machine {
     pub(crate) syncs: u64,
     pub(crate) writes: u64,
     pub(crate) off_at: Option<u64>,
-    pub(crate) sync_fault: Option<(u64, Lose)>,
+    pub(crate) sync_fault: Option<(u64, UnsyncedLoss)>,
     pub(crate) write_fault: Option<(u64, i32)>,
 }
 

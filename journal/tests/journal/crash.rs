@@ -2,7 +2,7 @@
 
 use crate::driver::oracle::Oracle;
 use crate::driver::{Driver, small};
-use unanimo_journal::{Lose, OpenError, SimulatedDisk, Step};
+use unanimo_journal::{OpenError, SimulatedDisk, Step, UnsyncedLoss};
 
 /// The workload between two power losses. Deterministic, so that operations have the same counts in every run.
 fn run_workload(disk: &SimulatedDisk, oracle: &mut Oracle) -> Result<(), OpenError> {
@@ -167,7 +167,7 @@ fn failing(
 
 #[test]
 fn a_failed_sync_acknowledges_no_lost_record_even_if_it_drops_the_data() {
-    for lose in [Lose::Nothing, Lose::Data] {
+    for lose in [UnsyncedLoss::Nothing, UnsyncedLoss::Data] {
         failing(
             SimulatedDisk::syncs,
             |disk, nth| disk.fail_nth_sync(nth, lose),
@@ -199,7 +199,7 @@ fn recovery_redoes_the_writes_of_a_failed_recovery() {
         for nth in 1..=3 {
             let (disk, mut oracle) = (disk.fork(), oracle.clone());
             disk.power_on();
-            disk.fail_nth_sync(nth, Lose::Data);
+            disk.fail_nth_sync(nth, UnsyncedLoss::Data);
             let first = Driver::try_open(&disk, small()).map(drop);
             disk.power_on();
             let context = format!("killed at {operation}, recovery {first:?} at sync {nth}");
@@ -257,7 +257,7 @@ fn a_torn_record_does_not_reappear_if_the_sync_of_its_zeros_failed() {
         if !second_is_there || Driver::open(&disk.fork()).replayed.len() != 1 {
             continue;
         }
-        disk.fail_nth_sync(1, Lose::Data);
+        disk.fail_nth_sync(1, UnsyncedLoss::Data);
         assert!(Driver::try_open(&disk, small()).is_err());
         disk.power_on();
         // If the first record is appended again, the stale second record would be a valid continuation.

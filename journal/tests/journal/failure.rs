@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use crate::driver::{Driver, open, small};
 use futures::FutureExt;
 use unanimo_journal::{
-    AppendError, Journal, Lose, OpenError, Options, ReadError, Sequence, SimulatedDisk, Step,
+    AppendError, Journal, OpenError, Options, ReadError, Sequence, SimulatedDisk, Step, UnsyncedLoss,
 };
 
 fn at(number: u64) -> Sequence {
@@ -70,7 +70,7 @@ fn a_failed_sync_is_final() {
     driver
         .journal
         .on_failure(move |failed| hook.lock().unwrap().push(failed));
-    disk.fail_nth_sync(1, Lose::Data);
+    disk.fail_nth_sync(1, UnsyncedLoss::Data);
     driver.append("two");
     driver.append("three");
     assert_eq!(driver.writer.step(), Step::Failed);

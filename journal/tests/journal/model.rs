@@ -3,7 +3,7 @@
 use crate::driver::Driver;
 use crate::driver::oracle::Oracle;
 use proptest::prelude::*;
-use unanimo_journal::{Lose, Options, SimulatedDisk, Step};
+use unanimo_journal::{Options, SimulatedDisk, Step, UnsyncedLoss};
 
 #[derive(Clone, Debug)]
 enum Action {
@@ -118,8 +118,14 @@ impl Run {
                 self.reopen("crashed");
             }
             Action::FailSync { nth, lose } => {
-                self.disk
-                    .fail_nth_sync(nth, if lose { Lose::Data } else { Lose::Nothing });
+                self.disk.fail_nth_sync(
+                    nth,
+                    if lose {
+                        UnsyncedLoss::Data
+                    } else {
+                        UnsyncedLoss::Nothing
+                    },
+                );
             }
             Action::FailWrite { nth } => self.disk.fail_nth_write(nth, SimulatedDisk::EIO),
         }

@@ -45,7 +45,7 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(30);
 const RETENTION: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 /// Handles a service's message to a saga.
-type Receive<S> = Box<dyn Fn(&mut S, &Message) -> Result<(), BoxError> + Send + Sync>;
+type MessageHandler<S> = Box<dyn Fn(&mut S, &Message) -> Result<(), BoxError> + Send + Sync>;
 
 /// A kind of saga: its steps, which change a state `S` and run on connections `C`.
 ///
@@ -55,7 +55,7 @@ type Receive<S> = Box<dyn Fn(&mut S, &Message) -> Result<(), BoxError> + Send + 
 pub struct Saga<C, S> {
     name: String,
     plan: Plan<C, S>,
-    receive: Option<Receive<S>>,
+    receive: Option<MessageHandler<S>>,
     retention: Duration,
 }
 

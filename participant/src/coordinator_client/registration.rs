@@ -8,7 +8,7 @@ use unanimo_core::table::{Addresses, ClusterIdentity, Registration, Witness};
 use unanimo_core::{Address, Generation, Position, TransactionId};
 use unanimo_proto::identity::IdentityHeader;
 use unanimo_proto::transport::Credentials;
-use unanimo_proto::{ErrorReason, Registering};
+use unanimo_proto::{ErrorReason, RegisterMessage};
 
 use crate::backoff::Jitter;
 use crate::branch::BranchRecovery;
@@ -69,7 +69,7 @@ impl Refusals {
 pub(super) async fn register_once(
     client: &Client,
     credentials: Option<&Credentials>,
-    registering: &Registering,
+    registering: &RegisterMessage,
 ) -> Result<Option<ClusterIdentity>, CallError> {
     let (identity, revoked) = client.register_at(registering, CALL_TIMEOUT).await?;
     if let Some(credentials) = credentials {
@@ -253,7 +253,7 @@ impl Registrar {
     }
 
     async fn register(&self, position: Position) -> Result<Option<ClusterIdentity>, CallError> {
-        let registering = Registering {
+        let registering = RegisterMessage {
             participant: self.options.name.clone(),
             registration: Registration {
                 addresses: Addresses::One(self.options.address.clone()),

@@ -12,7 +12,7 @@ use unanimo_core::participant::Backoff;
 use unanimo_core::table::{Addresses, ClusterIdentity, Registration, Witness};
 use unanimo_proto::identity::IdentityHeader;
 use unanimo_proto::transport::Credentials;
-use unanimo_proto::{ErrorReason, Registering};
+use unanimo_proto::{ErrorReason, RegisterMessage};
 
 use super::registration::{
     CHECK_INTERVAL_FACTOR, INITIAL_BACKOFF, Refusals, WITHOUT_IDENTITY, called_by_other_cluster,
@@ -266,7 +266,7 @@ impl SharedRegistrar {
         witness: Witness,
     ) -> Result<Option<ClusterIdentity>, CallError> {
         let addresses = Addresses::Shared(state.addresses.iter().cloned().collect());
-        let registering = Registering {
+        let registering = RegisterMessage {
             participant: self.options.name.clone(),
             registration: Registration { addresses, witness },
         };

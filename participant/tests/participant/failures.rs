@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use unanimo_core::table::ClusterIdentity;
 use unanimo_core::{TransactionId, Vote};
-use unanimo_journal::{Lose, SimulatedDisk};
+use unanimo_journal::{SimulatedDisk, UnsyncedLoss};
 use unanimo_participant::{DiskExecutor, Participant, Parts, StopReason};
 use unanimo_proto::transport::Clock as _;
 use unanimo_proto::{Context, ErrorReason};
@@ -89,7 +89,7 @@ async fn a_resource_manager_whose_storage_failed_stops_the_participant() {
 
 #[tokio::test]
 async fn after_a_failed_sync_nothing_is_answered() {
-    for lose in [Lose::Data, Lose::Nothing] {
+    for lose in [UnsyncedLoss::Data, UnsyncedLoss::Nothing] {
         let world = World::new();
         let (participant, peer) = world.start().await;
         let promised = transaction(1);

@@ -8,7 +8,7 @@ mod outcome;
 mod participant_answers;
 mod participant_calls;
 mod prepare;
-mod registering;
+mod register;
 mod trace;
 
 use bytes::Bytes;
@@ -35,8 +35,8 @@ pub(crate) use participant_answers::{answers_from_wire, answers_to_wire};
 pub use participant_calls::{ParticipantCall, ParticipantMessage};
 pub(crate) use participant_calls::{calls_from_wire, calls_to_wire};
 pub use prepare::{PrepareMessage, PrepareVote};
-pub use registering::Registering;
-pub(crate) use registering::addresses_to_wire;
+pub use register::RegisterMessage;
+pub(crate) use register::addresses_to_wire;
 pub(crate) use trace::{trace_from_wire, trace_to_wire};
 
 /// A call or an answer on a stream, with the number that pairs the two.

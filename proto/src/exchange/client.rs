@@ -24,14 +24,14 @@ const UNARY_PERIOD: Duration = Duration::from_secs(60);
 const LINGER: Duration = Duration::from_millis(1);
 
 type OpenResult<E> = Result<BoxStream<'static, Result<<E as Exchange>::Answers, Status>>, Status>;
-type Open<E> = Box<dyn Fn(CallStream<E>) -> BoxFuture<'static, OpenResult<E>> + Send + Sync>;
+type StreamOpener<E> = Box<dyn Fn(CallStream<E>) -> BoxFuture<'static, OpenResult<E>> + Send + Sync>;
 
 /// Makes calls to one server over one stream, which is opened for the first call and again after it broke.
 ///
 /// A call that is dropped before it was sent is never sent. So there are never more pending calls than waiting callers, however
 /// slow the server is (R14).
 pub struct StreamClient<E: Exchange> {
-    open: Open<E>,
+    open: StreamOpener<E>,
     /// Timeout of a call; None without one.
     timeout: Option<Duration>,
     state: Mutex<ClientState<E>>,

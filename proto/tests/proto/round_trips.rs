@@ -25,7 +25,7 @@ use unanimo_proto::storage::{
 use unanimo_proto::{
     AbortMessage, CommitMessage, ErrorReason, Inquiry, InquiryAnswer, MalformedMessage, Outcome,
     ParticipantAnswer, ParticipantCall, ParticipantMessage, ParticipantReply, PrepareMessage, PrepareVote,
-    Registering, decode_members, encode_members, encode_names, v1,
+    RegisterMessage, decode_members, encode_members, encode_names, v1,
 };
 use unanimo_trace::TraceContext;
 
@@ -525,8 +525,8 @@ proptest! {
         let asker = members.last().unwrap().clone();
         let inquiry = Inquiry { transaction, request_hash, members };
         prop_assert_eq!(Inquiry::from_wire(inquiry.clone().into(), &asker).unwrap(), inquiry);
-        let registering = Registering { participant: asker, registration };
-        prop_assert_eq!(Registering::try_from(registering.to_wire(&cluster)).unwrap(), registering);
+        let registering = RegisterMessage { participant: asker, registration };
+        prop_assert_eq!(RegisterMessage::try_from(registering.to_wire(&cluster)).unwrap(), registering);
     }
 
     #[test]

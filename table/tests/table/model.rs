@@ -256,8 +256,8 @@ fn a_crash_is_deterministic_per_seed() {
 
 #[test]
 fn a_failure_of_a_memory_table_is_final_until_the_restart() {
-    type Arm = fn(&MemoryTable);
-    let arms: [(Arm, bool); 2] = [
+    type FaultSetter = fn(&MemoryTable);
+    let arms: [(FaultSetter, bool); 2] = [
         (MemoryTable::fail_next_apply, true),
         (MemoryTable::fail_next_checkpoint, false),
     ];

@@ -11,7 +11,7 @@ mod own_folder;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, value_parser};
-use unanimo_core::access::{MayUse, Role};
+use unanimo_core::access::{AllowedMembers, Role};
 use unanimo_core::{ClientId, ClusterId, OperatorId, ParticipantId};
 
 use crate::config::Config;
@@ -135,8 +135,8 @@ impl CertCommand {
                 change,
             } => {
                 let may_use = match may_use.is_empty() {
-                    true => MayUse::All,
-                    false => MayUse::Only(may_use.into_iter().collect()),
+                    true => AllowedMembers::All,
+                    false => AllowedMembers::Only(may_use.into_iter().collect()),
                 };
                 (Role::Client { name, may_use }, change)
             }

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use unanimo_core::access::{MayUse, Principal, Role};
+use unanimo_core::access::{AllowedMembers, Principal, Role};
 use unanimo_proto::certificate::Certificate;
 
 use super::authority::{AUTHORITY, AUTHORITY_CERTIFICATE, IssuedCertificate, common_name};
@@ -99,7 +99,7 @@ pub(super) fn is_unlimited(role: &Role) -> bool {
     matches!(
         role,
         Role::Client {
-            may_use: MayUse::All,
+            may_use: AllowedMembers::All,
             ..
         }
     )

@@ -285,7 +285,7 @@ async fn a_failed_write_stops_the_log() {
         .on_failure(move |failed| drop(sender.send(failed.to_string())));
     let writer = RunningWriter::start(writer, DiskExecutor::Tasks).unwrap();
     log.save_vote(&Vote::new(1, 1)).await.unwrap();
-    disk.fail_nth_sync(1, unanimo_journal::Lose::Data);
+    disk.fail_nth_sync(1, unanimo_journal::UnsyncedLoss::Data);
     let (callback, answer) = flushed();
     log.append([step_entry(1, 0)], callback).await.unwrap();
     assert!(answer.await.is_err());

@@ -277,7 +277,7 @@ async fn after_a_failed_write_no_more_snapshots_are_written() {
     assert!(damaged.finish().is_err());
     let mut incoming = store.receive().unwrap();
     incoming.write(&bytes).unwrap();
-    disk.fail_nth_sync(1, unanimo_journal::Lose::Nothing);
+    disk.fail_nth_sync(1, unanimo_journal::UnsyncedLoss::Nothing);
     assert!(incoming.finish().is_err());
     assert!(store.receive().is_err());
     let whole = store.newest().unwrap();

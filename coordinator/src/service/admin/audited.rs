@@ -11,7 +11,7 @@ use unanimo_proto::v1::{self, admin_server::Admin};
 use unanimo_proto::{ErrorReason, audit_entry_to_wire, reason_of};
 
 use super::recovery::BackupStream;
-use super::{AdminService, MayHaveTakenEffect, malformed, setting_error_status};
+use super::{AdminService, IndefiniteMarker, malformed, setting_error_status};
 use crate::driver::{CommandFailure, Driver};
 use crate::service::GrpcResult;
 use crate::service::access::{caller_name, is_node};
@@ -75,9 +75,7 @@ fn failure<A>(reply: &GrpcResult<A>) -> Option<CommandFailure<'_>> {
     }
     let is_unknown = match reason_of(error) {
         None | Some(ErrorReason::OutcomeUnknown | ErrorReason::StorageFailed) => true,
-        Some(_) => error
-            .source()
-            .is_some_and(|cause| cause.is::<MayHaveTakenEffect>()),
+        Some(_) => error.source().is_some_and(|cause| cause.is::<IndefiniteMarker>()),
     };
     Some(match is_unknown {
         true => CommandFailure::Unknown(error.message()),

@@ -65,13 +65,13 @@ fn bad_state(error: impl Display) -> Status {
 /// Marks the status of a command that may have taken effect, for the audit trail. Callers learn it from the message.
 #[derive(Debug, Error)]
 #[error("the command may have taken effect")]
-struct MayHaveTakenEffect;
+struct IndefiniteMarker;
 
 /// The status for a change of the membership that failed.
 fn failed_change_status(error: impl Display, is_unfinished: bool) -> Status {
     let mut status = bad_state(error);
     if is_unfinished {
-        status.set_source(Arc::new(MayHaveTakenEffect));
+        status.set_source(Arc::new(IndefiniteMarker));
     }
     status
 }

@@ -16,7 +16,7 @@ use unanimo_core::{Address, AddressError, ClusterId, Decision, IdempotencyKey, M
 use unanimo_proto::exchange::{Answers, Initiators, answer_initiators};
 use unanimo_proto::v1::{self, coordinator_server::Coordinator};
 use unanimo_proto::{
-    ErrorReason, MalformedMessage, Outcome, Registering, check_cluster, known_members, members_from_wire,
+    ErrorReason, MalformedMessage, Outcome, RegisterMessage, check_cluster, known_members, members_from_wire,
     operation_branches, refusal, transaction_from_wire, version_in, whole_milliseconds,
 };
 
@@ -252,7 +252,7 @@ impl Coordinator for CoordinatorService {
                 return self.forwarder.forward(request, register).await;
             }
             let (metadata, caller, message) = request.into_parts();
-            let registering = Registering::try_from(message)?;
+            let registering = RegisterMessage::try_from(message)?;
             check_participants(access::Call::Register, &caller, [&registering.participant])?;
             let participant = registering.participant.clone();
             self.driver.register(registering, origin.as_deref()).await?;

@@ -150,9 +150,9 @@ mod tests {
     }
 
     /// A resource manager without effects, which acknowledges everything.
-    struct Nothing;
+    struct NullManager;
 
-    impl ResourceManager for Nothing {
+    impl ResourceManager for NullManager {
         async fn prepare(&self, _: TransactionId, redo: Bytes) -> Result<Preparation, ResourceError> {
             Ok(Preparation::Yes { redo })
         }
@@ -176,7 +176,7 @@ mod tests {
         let before = SystemClock.now();
         for transaction in [committed, aborted] {
             // Reopened each time, as after a kill.
-            let log = DecisionLog::new(Nothing, &file).unwrap();
+            let log = DecisionLog::new(NullManager, &file).unwrap();
             log.prepare(promised, Bytes::new()).await.unwrap();
             log.restore(promised, Bytes::new()).await.unwrap();
             if transaction == committed {

@@ -19,7 +19,7 @@ use unanimo_proto::v1::{
 
 use super::answers::{Answers, MessageAnswer, MessageSituation};
 use super::recorded_calls::{Message, RecordedCall, RecordedCalls, SharedCalls};
-use super::to_coordinators::{CoordinatorEnvelope, ToCoordinator};
+use super::to_coordinators::{CoordinatorEnvelope, CoordinatorMessageKind};
 use super::{FIRST_COMMIT_TIMEOUT, TIMEOUT, channel, nodes, participants, to_coordinators, to_participants};
 use crate::cluster::{Caller, Cluster, Member};
 use crate::late::{DeliveryKind, LateAnswers, Reaction};
@@ -86,7 +86,7 @@ impl OtherCluster {
             envelopes.push(CoordinatorEnvelope {
                 about,
                 transaction: Some(kept.transaction),
-                message: ToCoordinator::GetOutcome(GetOutcomeRequest {
+                message: CoordinatorMessageKind::GetOutcome(GetOutcomeRequest {
                     cluster: String::new(),
                     transaction: kept.transaction.to_string(),
                 }),
@@ -98,7 +98,7 @@ impl OtherCluster {
                 .map(|message| CoordinatorEnvelope {
                     about,
                     transaction: None,
-                    message: ToCoordinator::Register(message),
+                    message: CoordinatorMessageKind::Register(message),
                 }),
         );
         for envelope in &mut envelopes {

@@ -21,8 +21,9 @@ use crate::nemesis::{Fault, HEALTHY_TIMEOUT, NemesisError};
 use crate::tap::HoldRequest;
 use crate::tap::tap_client::TapClient;
 
-/// Timeout for a matching call.
-const CALL_ARRIVAL_TIMEOUT: Duration = Duration::from_secs(4);
+/// Timeout for a matching call, and for the first reply to a late one. On a busy machine a process may get no processor for seconds.
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 pub(super) struct Hold {
@@ -70,18 +71,18 @@ impl Fault for Hold {
                 held: Vec::new(),
             };
             send_hold(cluster, at, hold).await?;
-            let deadline = Instant::now() + CALL_ARRIVAL_TIMEOUT;
+            let deadline = Instant::now() + CALL_TIMEOUT;
             while holding.held.is_empty() && Instant::now() < deadline {
-                tokio::time::sleep(Duration::from_millis(20)).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 holding.collect_held(cluster).await?;
             }
             self.holding = Some(holding);
             Ok(format!(
-                "at {at} held, {}: the Prepares of up to {} transactions, {} Commits, {} Aborts; delivered later{}",
-                if hold.silent { "in silence" } else { "as unavailable" },
+                "{at} holds the Prepares of up to {} transactions, {} Commits and {} Aborts, {}; they are delivered later{}",
                 hold.prepares,
                 hold.commits,
                 hold.aborts,
+                if hold.silent { "without a reply" } else { "and replies Unavailable" },
                 if restart { ", after a kill and restart" } else { "" },
             ))
         }
@@ -112,18 +113,7 @@ impl Fault for Hold {
             let Some(process) = cluster.process(holding.at) else {
                 return Ok(None);
             };
-            let mut envelopes = Vec::new();
-            for kept in &holding.held {
-                envelopes.extend(to_participants::again(
-                    &holding.memory,
-                    process,
-                    kept,
-                    DeliveryKind::Late,
-                    &mut holding.random,
-                ));
-            }
-            let mut answers = Answers::default();
-            answers.add(to_participants::send(cluster, envelopes, &mut holding.random).await?);
+            let answers = holding.deliver_late(cluster, process).await?;
             let summary = answers.summary();
             self.answers.absorb(answers);
             Ok(summary.map(|summary| format!("{} held; delivered late: {summary}", holding.held.len())))
@@ -146,6 +136,29 @@ impl ActiveHold {
             }
         }
         Ok(())
+    }
+
+    /// Sends the held calls to this process, with retries until it replies to one. Returns the replies of all attempts.
+    async fn deliver_late(&mut self, cluster: &Cluster, process: u32) -> Result<Answers, NemesisError> {
+        let deadline = Instant::now() + CALL_TIMEOUT;
+        let mut answers = Answers::default();
+        loop {
+            let mut envelopes = Vec::new();
+            for kept in &self.held {
+                envelopes.extend(to_participants::again(
+                    &self.memory,
+                    process,
+                    kept,
+                    DeliveryKind::Late,
+                    &mut self.random,
+                ));
+            }
+            answers.add(to_participants::send(cluster, envelopes, &mut self.random).await?);
+            if self.held.is_empty() || answers.summary().is_some() || Instant::now() >= deadline {
+                return Ok(answers);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Aborts some transactions before their Prepare arrives, as if their initiators had timed out. Committed ones are

@@ -26,12 +26,12 @@ use crate::nemesis::NemesisError;
 pub(super) struct CoordinatorEnvelope {
     pub(super) about: MessageSituation,
     pub(super) transaction: Option<Tx>,
-    pub(super) message: ToCoordinator,
+    pub(super) message: CoordinatorMessageKind,
 }
 
 /// The kinds of messages for coordinators.
 #[derive(Clone)]
-pub(super) enum ToCoordinator {
+pub(super) enum CoordinatorMessageKind {
     Submit(v1::SubmitRequest),
     Commit(v1::CommitTransactionRequest),
     Abort(v1::AbortTransactionRequest),
@@ -40,7 +40,7 @@ pub(super) enum ToCoordinator {
     Register(v1::RegisterRequest),
 }
 
-impl ToCoordinator {
+impl CoordinatorMessageKind {
     fn method(&self) -> &'static str {
         match self {
             Self::Submit(_) => "Submit",
@@ -199,8 +199,11 @@ pub(super) fn about(
         };
         let mut other = submit.clone();
         other.branches[0].operation = bytes::Bytes::from_static(b"\x0a\x02\x0a\x00");
-        add(DeliveryKind::Again, ToCoordinator::Submit(submit));
-        add(DeliveryKind::WithAnotherRequest, ToCoordinator::Submit(other));
+        add(DeliveryKind::Again, CoordinatorMessageKind::Submit(submit));
+        add(
+            DeliveryKind::WithAnotherRequest,
+            CoordinatorMessageKind::Submit(other),
+        );
     }
     let members = members_of(prepare);
     let is_interactive = prepare.request_hash == RequestHash::of_members(&members).as_bytes()[..];
@@ -214,7 +217,7 @@ pub(super) fn about(
         participants: members_to_wire(&members),
         voting_timeout_ms: 0,
     };
-    add(delivery, ToCoordinator::Commit(commit));
+    add(delivery, CoordinatorMessageKind::Commit(commit));
     let delivery = match ended {
         KnownOutcome::Committed => DeliveryKind::Contradicting,
         KnownOutcome::Aborted | KnownOutcome::Open => DeliveryKind::Again,
@@ -224,9 +227,9 @@ pub(super) fn about(
         transaction: kept.transaction.to_string(),
         participants: members_to_wire(&members),
     };
-    add(delivery, ToCoordinator::Abort(abort));
+    add(delivery, CoordinatorMessageKind::Abort(abort));
     let inquire = |request_hash| {
-        ToCoordinator::Inquire(v1::InquireRequest {
+        CoordinatorMessageKind::Inquire(v1::InquireRequest {
             cluster: CLUSTER.to_owned(),
             participant: prepare.participant.clone(),
             inquiries: vec![v1::Inquiry {
@@ -265,7 +268,7 @@ pub(super) async fn earlier_registrations(cluster: &Cluster) -> Vec<CoordinatorE
         envelopes.push(CoordinatorEnvelope {
             about: MessageSituation::nothing(DeliveryKind::FromAnOldLife),
             transaction: None,
-            message: ToCoordinator::Register(register),
+            message: CoordinatorMessageKind::Register(register),
         });
     }
     envelopes

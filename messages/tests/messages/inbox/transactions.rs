@@ -22,12 +22,12 @@ use crate::servers::TIMEOUT;
 
 /// The operation of the consumer's own service.
 #[derive(Deserialize, Serialize)]
-struct Ship {
+struct Shipment {
     order: String,
     mark: Mark,
 }
 
-async fn ship(sql: &mut Sql, ship: Ship) -> Result<Vote, BoxError> {
+async fn ship(sql: &mut Sql, ship: Shipment) -> Result<Vote, BoxError> {
     if !Inbox::new("shipping").once(sql, &ship.mark).await? {
         return Ok(Vote::no(HANDLED));
     }
@@ -124,7 +124,7 @@ pub(super) async fn serve(options: ParticipantOptions, postgres: Postgres) {
 
 /// The branches that handle a message.
 fn branches(message: &Message, item: &str) -> Vec<(ParticipantId, Operation)> {
-    let ship = Ship {
+    let ship = Shipment {
         order: message.id.clone(),
         mark: message.into(),
     };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::watch;
-use unanimo_core::participant::{Admission, MAX_AHEAD, Raise, Watermark};
+use unanimo_core::participant::{Admission, MAX_AHEAD, RaiseResult, Watermark};
 use unanimo_core::{BranchInput, ParticipantId, TransactionId};
 use unanimo_proto::BadContext;
 use unanimo_proto::transport::Clock;
@@ -40,12 +40,12 @@ impl SharedWatermark {
 
     /// Applies the watermark of a coordinator's message. A lower watermark comes from a late message, and is ignored.
     pub(super) fn raise(&self, received: Option<TransactionId>) {
-        let (now, mut raise) = (self.clock.now(), Raise::Late);
+        let (now, mut raise) = (self.clock.now(), RaiseResult::Late);
         self.highest.send_if_modified(|highest| {
             raise = highest.raise(received, now);
-            raise == Raise::Raised
+            raise == RaiseResult::Raised
         });
-        if let (Raise::Implausible, Some(watermark)) = (raise, received) {
+        if let (RaiseResult::Implausible, Some(watermark)) = (raise, received) {
             self.ignore(watermark);
         }
     }

@@ -4,14 +4,14 @@ use std::pin::pin;
 
 use futures::poll;
 use unanimo_core::table::{Addresses, Registration, Witness};
-use unanimo_proto::Registering;
+use unanimo_proto::RegisterMessage;
 
 use super::upgrade::{at_the_first_level, driver_with, stop};
 use crate::config::LimitsConfig;
 use crate::driver::DriverError;
 
-fn registering(participant: &str) -> Registering {
-    Registering {
+fn registering(participant: &str) -> RegisterMessage {
+    RegisterMessage {
         participant: participant.parse().unwrap(),
         registration: Registration {
             addresses: Addresses::One("127.0.0.1:9".to_owned()),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tokio::time::timeout;
-use unanimo_journal::{Lose, Options, RealDisk, SimulatedDisk};
+use unanimo_journal::{Options, RealDisk, SimulatedDisk, UnsyncedLoss};
 use unanimo_proto::transport::TcpConnector;
 use unanimo_table::{Batch, MemoryTable, Table as _};
 
@@ -69,7 +69,7 @@ async fn a_failed_write_of_log_or_table_stops_the_replica() {
         replica.propose(vec![decide(1, 1, 1)]).await.unwrap();
         assert!(replica.failed().borrow().is_none());
         match part {
-            "log" => log.fail_nth_sync(1, Lose::Nothing),
+            "log" => log.fail_nth_sync(1, UnsyncedLoss::Nothing),
             _ => table.fail_next_apply(),
         }
         let proposed = replica.propose(vec![decide(2, 1, 1)]).await;

@@ -13,7 +13,7 @@ use unanimo_core::table::{
 };
 use unanimo_core::{AbortReason, Decision, Members, Timestamp, TransactionId};
 use unanimo_journal::SimulatedDisk;
-use unanimo_proto::Registering;
+use unanimo_proto::RegisterMessage;
 use unanimo_proto::transport::{Clock as _, SystemClock, TcpConnector};
 use unanimo_table::MemoryTable;
 
@@ -163,7 +163,7 @@ async fn a_node_added_while_the_level_rises_has_to_support_it() {
 async fn a_participant_has_several_addresses_only_once_the_upgrade_is_finished() {
     let replica = at_the_first_level(5000).await;
     let driver = driver_of(&replica).await;
-    let registering = Registering {
+    let registering = RegisterMessage {
         participant: "orders".parse().unwrap(),
         registration: Registration {
             addresses: Addresses::Shared(["a:1".to_owned(), "b:1".to_owned()].into()),

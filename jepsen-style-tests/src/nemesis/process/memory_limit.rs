@@ -4,6 +4,10 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use nix::errno::Errno;
 
 /// The memory controller of cgroups v1.
 const CGROUP_V1: &str = "/sys/fs/cgroup/memory";
@@ -11,6 +15,9 @@ const CGROUP_V1: &str = "/sys/fs/cgroup/memory";
 const CGROUP_V2: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"];
 /// Prefix of a group's name, followed by the id of the process that created it.
 const PREFIX: &str = "jepsen-";
+/// Timeout until the threads of a killed process have left its group.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Limits further memory of a process, through a control group in which its earlier allocations do not count. Dropping it
 /// removes the limit.
@@ -144,6 +151,20 @@ impl MemoryLimit {
             return Ok(());
         }
         self.lifted = true;
+        let deadline = Instant::now() + EXIT_TIMEOUT;
+        loop {
+            let removed = self.remove_group();
+            // The kernel does not move a process that is exiting, and its group stays busy until the last thread has ended.
+            let code = removed.as_ref().err().and_then(io::Error::raw_os_error);
+            let is_exiting = matches!(code.map(Errno::from_raw), Some(Errno::EBUSY | Errno::ESRCH));
+            if !is_exiting || Instant::now() >= deadline {
+                return removed;
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    fn remove_group(&self) -> io::Result<()> {
         if !fs::read_to_string(self.group.join("cgroup.procs"))?.is_empty() {
             self.move_to(&self.before)?;
         }
@@ -178,6 +199,35 @@ impl Drop for MemoryLimit {
     fn drop(&mut self) {
         if let Err(error) = self.lift() {
             tracing::warn!(%error, group = %self.group.display(), "cannot remove a memory limit");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read as _;
+    use std::process::{Command, Stdio};
+
+    use super::*;
+
+    #[test]
+    fn the_limit_of_an_exiting_process_is_lifted() {
+        assert_eq!(unavailable(), None);
+        for _ in 0..10 {
+            // Blocks on the pipe with a large buffer. The kernel needs some milliseconds to free it at the exit.
+            let mut command = Command::new("dd");
+            command
+                .args(["if=/dev/zero", "bs=64M", "count=1"])
+                .stdout(Stdio::piped());
+            let mut process = command.spawn().unwrap();
+            process.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+            let mut limit = MemoryLimit::impose(process.id(), 1 << 30).unwrap();
+            process.kill().unwrap();
+            thread::yield_now();
+            let lifted = limit.lift();
+            process.wait().unwrap();
+            lifted.unwrap();
+            assert!(!limit.group.exists());
         }
     }
 }

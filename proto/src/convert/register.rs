@@ -11,14 +11,14 @@ const ADDRESS_BYTES: usize = 256;
 
 /// A parsed `Register`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Registering {
+pub struct RegisterMessage {
     /// The name to register under.
     pub participant: ParticipantId,
     /// Its addresses, and how far its journal reaches.
     pub registration: Registration,
 }
 
-impl Registering {
+impl RegisterMessage {
     /// Converts the message for the wire.
     pub fn to_wire(&self, cluster: &ClusterId) -> v1::RegisterRequest {
         let (address, shared_addresses) = addresses_to_wire(&self.registration.addresses);
@@ -33,7 +33,7 @@ impl Registering {
     }
 }
 
-impl TryFrom<v1::RegisterRequest> for Registering {
+impl TryFrom<v1::RegisterRequest> for RegisterMessage {
     type Error = MalformedMessage;
 
     fn try_from(message: v1::RegisterRequest) -> Result<Self, MalformedMessage> {

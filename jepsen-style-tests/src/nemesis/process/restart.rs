@@ -7,8 +7,8 @@ use futures::future::BoxFuture;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 
-use super::{Fault, HEALTHY_TIMEOUT, NemesisError};
 use crate::cluster::Cluster;
+use crate::nemesis::{Fault, HEALTHY_TIMEOUT, NemesisError};
 
 pub(super) struct RollingRestart {
     evidence: Vec<String>,

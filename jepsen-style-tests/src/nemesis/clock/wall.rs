@@ -11,9 +11,9 @@ use rand::seq::IndexedRandom as _;
 use tokio::task::JoinHandle;
 
 use super::fake_clock::{ClockError, FakeClock, unavailable};
-use super::target::Target;
-use super::{Fault, HEALTHY_TIMEOUT, NemesisError};
 use crate::cluster::{Cluster, Member};
+use crate::nemesis::target::Target;
+use crate::nemesis::{Fault, HEALTHY_TIMEOUT, NemesisError};
 
 /// Maximum attempts to read a process's clock. A slow reply bounds the offset too loosely to prove the fault.
 const READINGS: u32 = 100;

@@ -11,9 +11,9 @@ use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep};
 
 use super::memory_limit::{MemoryLimit, unavailable};
-use super::target::{Target, process_of};
-use super::{Fault, HEALTHY_TIMEOUT, NemesisError};
 use crate::cluster::{Cluster, Member};
+use crate::nemesis::target::{Target, process_of};
+use crate::nemesis::{Fault, HEALTHY_TIMEOUT, NemesisError};
 
 const POLL_EVERY: Duration = Duration::from_millis(20);
 

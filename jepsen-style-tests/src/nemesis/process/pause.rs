@@ -8,10 +8,10 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep};
 
-use super::process::state_of;
-use super::target::{Target, names};
-use super::{Fault, HEALTHY_TIMEOUT, NemesisError};
+use super::procfs::state_of;
 use crate::cluster::{Cluster, Member};
+use crate::nemesis::target::{Target, names};
+use crate::nemesis::{Fault, HEALTHY_TIMEOUT, NemesisError};
 
 const POLL_EVERY: Duration = Duration::from_millis(5);
 

@@ -12,9 +12,9 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
-use super::target::{Target, names};
-use super::{Fault, HEALTHY_TIMEOUT, NemesisError};
 use crate::cluster::{Cluster, Member};
+use crate::nemesis::target::{Target, names};
+use crate::nemesis::{Fault, HEALTHY_TIMEOUT, NemesisError};
 
 pub(super) struct MonotonicOffset {
     moved: Vec<Member>,

@@ -11,10 +11,10 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use tokio::time::timeout;
 
-use super::process::{file_limit, open_files};
-use super::target::{Target, process_of};
-use super::{Fault, HEALTHY_TIMEOUT, NemesisError};
+use super::procfs::{file_limit, open_files};
 use crate::cluster::{Cluster, Member};
+use crate::nemesis::target::{Target, process_of};
+use crate::nemesis::{Fault, HEALTHY_TIMEOUT, NemesisError};
 
 /// The message of EMFILE.
 const REASON: &str = "Too many open files";

@@ -1,0 +1,30 @@
+//! Faults of processes: signals, and limits on their resources.
+
+mod file_descriptors;
+mod kill;
+mod memory;
+mod memory_limit;
+mod pause;
+mod procfs;
+mod restart;
+
+use super::Fault;
+
+pub(super) fn kills() -> Vec<Box<dyn Fault>> {
+    kill::all()
+}
+
+/// Kills, pauses and the rolling restart.
+pub(super) fn signals() -> Vec<Box<dyn Fault>> {
+    let mut faults = kills();
+    faults.extend(pause::all());
+    faults.push(Box::new(restart::RollingRestart::new()));
+    faults
+}
+
+pub(super) fn limits() -> Vec<Box<dyn Fault>> {
+    vec![
+        Box::new(file_descriptors::FileDescriptors::new()),
+        Box::new(memory::Memory::new()),
+    ]
+}
