@@ -34,6 +34,8 @@ impl Checker for LostPromises {
             by_hand.extend(transactions_in(evidence));
             if evidence.contains("accepted") {
                 findings.violate("loss_accepted", evidence, None);
+            } else if !evidence.contains("had set") {
+                findings.violate("loss_not_settled", evidence, None);
             }
         }
         let mut reported = BTreeSet::new();
@@ -92,6 +94,15 @@ mod tests {
         lost(&mut made, tx(7));
         lost(&mut made, tx(8));
         made.assert(&LostPromises, &["promise_lost"]);
+    }
+
+    #[test]
+    fn a_reported_loss_that_cannot_be_settled_is_found() {
+        for how in ["refuses to settle", "refuses the Commit of the settled"] {
+            let mut made = rolled_back(tx(7), how);
+            lost(&mut made, tx(7));
+            made.assert(&LostPromises, &["loss_not_settled"]);
+        }
     }
 
     #[test]

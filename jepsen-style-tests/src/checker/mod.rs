@@ -11,7 +11,7 @@
 //! | `restore`, `stale`, `copy`, `wiped` | It started a process with an old or empty data folder. | The evidence must say `refused`. |
 //! | `flip`, `truncate`, `corrupt`, `damage` | It damaged files. | The evidence must say `refused` or `served`. |
 //! | `error` | It made a disk call fail. | The evidence must say `exited on its own`. |
-//! | `rollback` | It rolled back prepared transactions by hand. | Only the promises that the evidence names may be lost. |
+//! | `rollback` | It rolled back prepared transactions by hand. | The evidence must say `had set`, and name the lost promises. |
 //!
 //! Evidence without the required words leaves the verdict unknown. It is a violation if the evidence of late messages, data folders,
 //! damaged files or disk calls says `accepted`, or if that of damaged files says `does not name the file`. While a participant runs with

@@ -269,7 +269,7 @@ fn everything() -> SyntheticRun {
     made.fault("restore-participant", 7_200, 7_300, Some("refused"));
     made.fault("bit-flip", 7_400, 7_500, Some("refused"));
     made.fault("fsync-error", 7_600, 7_700, Some("it exited on its own"));
-    let lost = format!("set aside: {}", tx(900));
+    let lost = format!("p1 had set {} aside", tx(900));
     made.fault("database-rollback", 7_800, 7_900, Some(&lost));
     made.evidence.lost_promises.push(LogLine {
         member: "p1".to_owned(),

@@ -94,7 +94,7 @@ impl Fault for ManualRollback {
                     Ok(()) => break,
                     Err(error) if Instant::now() > deadline => {
                         return Ok(Some(format!(
-                            "{member} has not reported the loss of {transaction}: {error}"
+                            "{member} refuses to settle the lost {transaction}: {error}"
                         )));
                     }
                     Err(_) => sleep(POLL_EVERY).await,
