@@ -197,7 +197,7 @@ impl Storage {
     pub(super) async fn checkpoint(&self) {
         let table = Arc::clone(&self.table);
         if let Ok(Err(error)) = blocking::run(self.background, move || table.checkpoint()).await {
-            tracing::warn!(%error, "no checkpoint at shutdown; the next start applies more of the log");
+            tracing::warn!(%error, "checkpoint at shutdown failed; the next start replays more log entries");
         }
     }
 }

@@ -62,7 +62,7 @@ pub(crate) struct ReplicaOptions {
     pub(crate) keep_entries: u64,
     /// Cache for the newest entries of the log. Older ones are read from disk. Default 64 MiB.
     pub(crate) cached_log_bytes: usize,
-    /// Timeout of a proposal, after which its outcome is unknown. Default 5000.
+    /// Timeout of a proposal or a read barrier. The outcome of a proposal that times out may be unknown. Default 5000.
     pub(crate) propose_timeout_ms: u64,
     /// Whether a node with an empty log answers other nodes before [`admit`](super::Replica::admit). If not, the node can first find out
     /// whether it is new, or has lost its data and must not vote. Default true.

@@ -54,15 +54,15 @@ pub(in crate::raft) const AUDIT: (&[u8], &[u8]) = (b"s", b"t");
 /// Decided transactions that lack acknowledgements.
 pub(in crate::raft) const UNENDED: (&[u8], &[u8]) = (b"u", b"v");
 
-/// The most bytes that a registration with one address, an idempotency key or a revocation takes: their parts are limited.
+/// Maximum size of a registration with one address, an idempotency key or a revocation; their fields are bounded.
 pub(in crate::raft) const SMALL_BYTES: usize = 512;
-/// The most bytes that each shared address adds to a registration.
+/// Maximum size that each shared address adds to a registration.
 const ADDRESS_BYTES: usize = 260;
-/// The most bytes of a registration.
+/// Maximum size of a registration.
 pub(in crate::raft) const REGISTRATION_BYTES: usize = SMALL_BYTES + Addresses::LIMIT * ADDRESS_BYTES;
 /// Separates an idempotency key from its client. Keys are printable.
 const BEFORE_CLIENT: u8 = 0;
-/// The most bytes of a change with a short key, such as a transaction id, and a small or empty value.
+/// Maximum size of a change with a short key, such as a transaction id, and a small or empty value.
 pub(in crate::raft) const KEY_BYTES: usize = 64;
 
 /// Why the table cannot be read. Stops the replica (R10).

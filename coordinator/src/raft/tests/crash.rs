@@ -113,17 +113,17 @@ async fn run(disk: &SimulatedDisk, script: &[Step], after_step: &[usize], wait: 
     let durable = Arc::new(AtomicUsize::new(0));
     let mut waiting = Vec::new();
     for (step, after) in script.iter().zip(after_step) {
-        let (sender, noted) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let done = match step {
             Step::Vote(term) => log.save_vote(&Vote::new(*term, *term)).await,
             Step::Append(term, indexes) => {
                 let entries: Vec<Entry> = indexes.clone().map(|index| step_entry(*term, index)).collect();
                 let (callback, answer) = flushed();
                 let appended = log.append(entries, callback).await;
-                waiting.push(note(answer, Arc::clone(&durable), *after, sender));
+                waiting.push(record_durable(answer, Arc::clone(&durable), *after, sender));
                 if wait && appended.is_ok() {
                     waiting.pop().unwrap().await;
-                    noted.await.unwrap()
+                    receiver.await.unwrap()
                 } else {
                     appended
                 }
@@ -150,7 +150,7 @@ async fn run(disk: &SimulatedDisk, script: &[Step], after_step: &[usize], wait: 
 }
 
 /// Records a state as durable once its append is confirmed.
-async fn note(
+async fn record_durable(
     answer: impl Future<Output = std::io::Result<()>>,
     durable: Arc<AtomicUsize>,
     state: usize,
@@ -334,7 +334,7 @@ async fn a_vote_a_truncation_and_a_purge_wait_while_the_journal_is_full() {
         let mut appending = Box::pin(filling.append((0..100).map(|index| step_entry(1, index)), callback));
         assert!(futures::poll!(&mut appending).is_pending());
         drop(appending);
-        let there = contents(&mut log).await.entries.len() as u64;
+        let appended = contents(&mut log).await.entries.len() as u64;
         for _ in 0..100 {
             // Skipped once the queue is full.
             log.save_committed(Some(log_id(1, 0))).await.unwrap();
@@ -342,7 +342,7 @@ async fn a_vote_a_truncation_and_a_purge_wait_while_the_journal_is_full() {
         let mut waiting: std::pin::Pin<Box<dyn Future<Output = std::io::Result<()>> + Send>> = match what {
             "vote" => Box::pin(async { log.save_vote(&Vote::new(300, 1)).await }),
             "truncation" => Box::pin(log.truncate_after(Some(log_id(1, 0)))),
-            _ => Box::pin(log.purge(log_id(1, there - 1))),
+            _ => Box::pin(log.purge(log_id(1, appended - 1))),
         };
         assert!(futures::poll!(&mut waiting).is_pending(), "{what}");
         let writer = RunningWriter::start(writer, DiskExecutor::Tasks).unwrap();

@@ -82,7 +82,7 @@ pub(super) fn bind(number: u64, of: u64) -> Command {
     bind_as(0, number, of)
 }
 
-/// Binds key `number` to transaction `of` for a client. Client 0 calls in plain text.
+/// Binds key `number` to transaction `of` for a client. Client 0 is a plaintext caller without a name.
 pub(super) fn bind_as(client: u64, number: u64, of: u64) -> Command {
     let KeySlot { key, client } = slot(number, client);
     let binding = Binding {

@@ -53,7 +53,7 @@ async fn a_snapshot_is_consistent_while_entries_are_applied() {
             })
             .unwrap();
         }
-        let of_snapshot = |(key, _): &&Pair| {
+        let in_snapshot = |(key, _): &&Pair| {
             [b"d", b"h", b"k", b"r"]
                 .iter()
                 .any(|prefix| key.starts_with(*prefix))
@@ -61,10 +61,10 @@ async fn a_snapshot_is_consistent_while_entries_are_applied() {
         let now = contents(&*table);
         assert_eq!(
             seen,
-            exact.iter().filter(of_snapshot).cloned().collect::<Vec<_>>(),
+            exact.iter().filter(in_snapshot).cloned().collect::<Vec<_>>(),
             "seed {seed}"
         );
-        changed += usize::from(seen != now.iter().filter(of_snapshot).cloned().collect::<Vec<_>>());
+        changed += usize::from(seen != now.iter().filter(in_snapshot).cloned().collect::<Vec<_>>());
     }
     assert!(
         changed > 100,

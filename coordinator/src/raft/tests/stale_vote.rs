@@ -48,7 +48,7 @@ async fn a_deposed_leader_sends_nothing_under_its_old_vote() {
     let mut answers = peer.stream_append(stream, option.clone()).await.unwrap();
     assert_eq!(answers.next().await.unwrap().unwrap(), Ok(Some(log_id(1, 5))));
     let sent_before = [("vote", 1), ("snapshot", 1), ("append", 1)];
-    assert_eq!(*other.asked.lock().unwrap(), sent_before);
+    assert_eq!(*other.received.lock().unwrap(), sent_before);
 
     // Another node leads and has advanced the commit position.
     caller.log.save_vote(&Vote::new_committed(2, 2)).await.unwrap();
@@ -64,13 +64,13 @@ async fn a_deposed_leader_sends_nothing_under_its_old_vote() {
         option.clone(),
     );
     assert!(sent.await.is_err());
-    assert_eq!(*other.asked.lock().unwrap(), sent_before);
+    assert_eq!(*other.received.lock().unwrap(), sent_before);
 
     // A pre-vote is for a future vote.
     peer.pre_vote(VoteRequest::new(Vote::new(3, 1), None), option)
         .await
         .unwrap();
-    assert_eq!(other.asked.lock().unwrap().last(), Some(&("pre-vote", 3)));
+    assert_eq!(other.received.lock().unwrap().last(), Some(&("pre-vote", 3)));
 }
 
 /// openraft may read purged entries for replication, and sends any result.
@@ -84,8 +84,8 @@ async fn purged_entries_are_never_skipped_in_replication() {
     durable.await.unwrap();
     caller.log.purge(log_id(1, 9)).await.unwrap();
     let indexes = |entries: &[Entry]| entries.iter().map(|entry| entry.log_id.index).collect::<Vec<_>>();
-    let there = caller.log.limited_get_log_entries(10, 13).await.unwrap();
-    assert_eq!(indexes(&there), [10, 11, 12]);
+    let retained = caller.log.limited_get_log_entries(10, 13).await.unwrap();
+    assert_eq!(indexes(&retained), [10, 11, 12]);
 
     for (start, end) in [(4, 15), (9, 10)] {
         let entries = caller.log.limited_get_log_entries(start, end).await.unwrap();
@@ -100,5 +100,5 @@ async fn purged_entries_are_never_skipped_in_replication() {
         let error = sent.unwrap_err().to_string();
         assert!(error.contains("needs a snapshot"), "{error}");
     }
-    assert!(other.asked.lock().unwrap().is_empty());
+    assert!(other.received.lock().unwrap().is_empty());
 }

@@ -206,7 +206,7 @@ async fn replay_after_a_crash_between_any_two_batches_yields_the_same_table() {
     for seed in 0..20 {
         let log = random_log(&mut SeededRng(seed), 40);
         let table = Arc::new(RecordingTable::default());
-        let mut machine = watched(&table);
+        let mut machine = recording_machine(&table);
         let scans = table.scans.load(Ordering::Relaxed);
         for entry in &log {
             apply(&mut machine, [entry.clone()]).await.unwrap();
@@ -259,7 +259,7 @@ async fn the_largest_accepted_entries_fit_into_one_batch_each() {
         witnesses: BTreeMap::new(),
     };
     let table = Arc::new(RecordingTable::default());
-    let mut machine = watched(&table);
+    let mut machine = recording_machine(&table);
     let accepted = |entry: &[Command], encoded| entry_size::check(entry, encoded, |_| SMALL_BYTES).is_ok();
     let shares = |entry: &[Command], encoded| encoded + KEY_BYTES * entry.len() <= SHARED_BATCH_BYTES;
     let largest = [
@@ -323,7 +323,7 @@ fn fill(commands: impl Iterator<Item = Command>, fits: impl Fn(&[Command], usize
     entry
 }
 
-fn watched(table: &Arc<RecordingTable>) -> StateMachine {
+fn recording_machine(table: &Arc<RecordingTable>) -> StateMachine {
     let dynamic: Arc<dyn Table> = table.clone();
     StateMachine::open(
         dynamic,

@@ -29,12 +29,12 @@ use crate::raft::{NodeId, ReplicaOptions};
 /// Grants every request and records its term.
 #[derive(Clone, Default)]
 pub(super) struct StubNode {
-    pub(super) asked: Arc<Mutex<Vec<(&'static str, u64)>>>,
+    pub(super) received: Arc<Mutex<Vec<(&'static str, u64)>>>,
 }
 
 impl StubNode {
-    fn note(&self, call: &'static str, vote: Option<wire::Vote>) -> Option<wire::Vote> {
-        self.asked.lock().unwrap().push((call, vote.unwrap().term));
+    fn record(&self, call: &'static str, vote: Option<wire::Vote>) -> Option<wire::Vote> {
+        self.received.lock().unwrap().push((call, vote.unwrap().term));
         vote
     }
 }
@@ -50,7 +50,7 @@ impl Raft for StubNode {
         let this = self.clone();
         let replies = request.into_inner().map(move |request| {
             let request = request?;
-            this.note("append", request.vote);
+            this.record("append", request.vote);
             let id = request.entries.last().and_then(|last| last.id);
             let matched = wire::append_reply::Matched { id };
             let result = Some(wire::append_reply::Result::Matched(matched));
@@ -60,7 +60,7 @@ impl Raft for StubNode {
     }
 
     async fn vote(&self, request: Request<wire::VoteRequest>) -> Result<Response<wire::VoteReply>, Status> {
-        let vote = self.note("vote", request.into_inner().vote);
+        let vote = self.record("vote", request.into_inner().vote);
         Ok(Response::new(wire::VoteReply {
             vote,
             granted: true,
@@ -72,7 +72,7 @@ impl Raft for StubNode {
         &self,
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteReply>, Status> {
-        let vote = self.note("pre-vote", request.into_inner().vote);
+        let vote = self.record("pre-vote", request.into_inner().vote);
         Ok(Response::new(wire::VoteReply {
             vote,
             granted: true,
@@ -88,7 +88,7 @@ impl Raft for StubNode {
         let mut vote = None;
         while let Some(piece) = pieces.message().await? {
             if let Some(wire::snapshot_piece::Piece::Header(header)) = piece.piece {
-                vote = self.note("snapshot", header.vote);
+                vote = self.record("snapshot", header.vote);
             }
         }
         Ok(Response::new(wire::SnapshotReply { vote }))

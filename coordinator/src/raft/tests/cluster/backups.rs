@@ -2,13 +2,13 @@
 
 use futures::TryStreamExt as _;
 
-use super::upgrade::{at_the_first_level, driver_of, stop};
+use super::upgrade::{start_at_first_level, start_driver, stop};
 
 /// Concurrent backups are limited, because each keeps a snapshot on the disk, even if its receiver hangs.
 #[tokio::test]
 async fn concurrent_backups_are_limited() {
-    let replica = at_the_first_level(5000).await;
-    let driver = driver_of(&replica).await;
+    let replica = start_at_first_level(5000).await;
+    let driver = start_driver(&replica).await;
     driver.finish_upgrade().await.unwrap();
     let taken = [driver.backup().await.unwrap(), driver.backup().await.unwrap()];
     let refused = driver.backup().await.map(drop).unwrap_err().to_string();

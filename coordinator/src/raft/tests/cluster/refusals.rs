@@ -157,14 +157,14 @@ async fn a_new_node_answers_no_messages_before_it_is_admitted() {
     let refused = client.vote(request).await.unwrap_err();
     assert_eq!(reason_of(&refused), Some(ErrorReason::Recovering));
     assert!(!cluster.nodes[&2].replica.is_formed());
-    let noted = Arc::new(AtomicBool::new(false));
-    let note = Arc::clone(&noted);
+    let marker_written = Arc::new(AtomicBool::new(false));
+    let written = Arc::clone(&marker_written);
     cluster.nodes[&2].replica.admit(move || {
-        note.store(true, Ordering::Release);
+        written.store(true, Ordering::Release);
         Ok(())
     });
     timeout(DEADLINE, adding).await.unwrap().unwrap().unwrap();
-    assert!(noted.load(Ordering::Acquire));
+    assert!(marker_written.load(Ordering::Acquire));
     cluster.assert_same().await;
     cluster.stop(2).await;
     // After a restart, a node of a cluster needs no admission.

@@ -6,11 +6,11 @@ use futures::poll;
 use unanimo_core::table::{Addresses, Registration, Witness};
 use unanimo_proto::RegisterMessage;
 
-use super::upgrade::{at_the_first_level, driver_with, stop};
+use super::upgrade::{start_at_first_level, start_driver_with, stop};
 use crate::config::LimitsConfig;
 use crate::driver::DriverError;
 
-fn registering(participant: &str) -> RegisterMessage {
+fn register_message(participant: &str) -> RegisterMessage {
     RegisterMessage {
         participant: participant.parse().unwrap(),
         registration: Registration {
@@ -22,24 +22,24 @@ fn registering(participant: &str) -> RegisterMessage {
 
 #[tokio::test]
 async fn a_cancelled_registration_counts_against_the_limit() {
-    let replica = at_the_first_level(60_000).await;
+    let replica = start_at_first_level(60_000).await;
     let limits = LimitsConfig {
         participants: 2,
         ..LimitsConfig::default()
     };
-    let driver = driver_with(&replica, limits).await;
-    driver.register(registering("known"), None).await.unwrap();
-    let mut cancelled = Box::pin(driver.register(registering("cancelled"), None));
+    let driver = start_driver_with(&replica, limits).await;
+    driver.register(register_message("known"), None).await.unwrap();
+    let mut cancelled = Box::pin(driver.register(register_message("cancelled"), None));
     assert!(poll!(&mut cancelled).is_pending());
     // `cancelled` first proposes a command, then counts the participants. This later registration is applied after that command.
-    driver.register(registering("known"), None).await.unwrap();
-    let held_back = replica.shared.proposal_lock.write().await;
+    driver.register(register_message("known"), None).await.unwrap();
+    let proposal_guard = replica.shared.proposal_lock.write().await;
     // `cancelled` counts the participants, and proposes its registration.
     assert!(poll!(&mut cancelled).is_pending());
     drop(cancelled);
-    let mut late = pin!(driver.register(registering("late"), None));
+    let mut late = pin!(driver.register(register_message("late"), None));
     assert!(poll!(&mut late).is_pending());
-    drop(held_back);
+    drop(proposal_guard);
     let refused = late.await.unwrap_err();
     assert!(
         matches!(refused, DriverError::TooManyParticipants { .. }),

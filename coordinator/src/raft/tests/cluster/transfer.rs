@@ -68,22 +68,24 @@ async fn a_leader_keeps_leading_if_the_successor_does_not_take_over() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transfer_to_itself_or_to_a_node_that_cannot_lead_changes_nothing() {
     let mut cluster = pair_led_by_node_1(None).await;
-    let alone = cluster.nodes[&1].replica.clone();
-    let term = alone.status().term;
+    let leader = cluster.nodes[&1].replica.clone();
+    let term = leader.status().term;
     {
         // A transfer to the leader itself does not wait for pending proposals.
-        let _in_flight = alone.shared.proposal_lock.read().await;
-        alone.transfer_leader(NodeId(1)).await.unwrap();
+        let _in_flight = leader.shared.proposal_lock.read().await;
+        leader.transfer_leader(NodeId(1)).await.unwrap();
     }
     decide_with_retry(&cluster.nodes[&1], 1).await;
-    let stranger = alone.transfer_leader(NodeId(9)).await;
+    let stranger = leader.transfer_leader(NodeId(9)).await;
     assert!(
         matches!(stranger, Err(MembershipError::NoMember { node: NodeId(9) })),
         "{stranger:?}"
     );
     // A transfer to a dead node. Without node 2 there is no quorum, but the leader still leads once node 2 is back.
     cluster.stop(2).await;
-    let dead = timeout(DEADLINE, alone.transfer_leader(NodeId(2))).await.unwrap();
+    let dead = timeout(DEADLINE, leader.transfer_leader(NodeId(2)))
+        .await
+        .unwrap();
     // An open connection may have accepted the request before the node stopped.
     assert!(
         matches!(
@@ -95,8 +97,8 @@ async fn a_transfer_to_itself_or_to_a_node_that_cannot_lead_changes_nothing() {
     );
     cluster.start(2).await;
     decide_with_retry(&cluster.nodes[&1], 2).await;
-    assert_eq!(alone.status().term, term);
-    drop(alone);
+    assert_eq!(leader.status().term, term);
+    drop(leader);
     cluster.stop_all().await;
 }
 

@@ -29,7 +29,7 @@ use crate::raft::{MembershipError, NodeId, ProposeError, Replica};
 const NOWHERE: &str = "127.0.0.1:1";
 
 /// A single node at the first level, as after an upgrade from an earlier version.
-pub(super) async fn at_the_first_level(propose_timeout_ms: u64) -> Replica {
+pub(super) async fn start_at_first_level(propose_timeout_ms: u64) -> Replica {
     let (log, table, snapshots) = (SimulatedDisk::new(), MemoryTable::new(), SimulatedDisk::new());
     let (mut options, parts) = single_node_parts(&log, &table, &snapshots);
     options.propose_timeout_ms = propose_timeout_ms;
@@ -42,11 +42,11 @@ pub(super) async fn at_the_first_level(propose_timeout_ms: u64) -> Replica {
     replica
 }
 
-pub(super) async fn driver_of(replica: &Replica) -> Driver {
-    driver_with(replica, LimitsConfig::default()).await
+pub(super) async fn start_driver(replica: &Replica) -> Driver {
+    start_driver_with(replica, LimitsConfig::default()).await
 }
 
-pub(super) async fn driver_with(replica: &Replica, limits: LimitsConfig) -> Driver {
+pub(super) async fn start_driver_with(replica: &Replica, limits: LimitsConfig) -> Driver {
     let driver = Driver::start(
         cluster_id(),
         (LiveLimits::new(limits), RetentionConfig::default()),
@@ -87,7 +87,7 @@ async fn a_new_cluster_with_a_silent_member_accepts_transactions() {
     let (log, table, snapshots) = (SimulatedDisk::new(), MemoryTable::new(), SimulatedDisk::new());
     let replica = start_single_node(&log, &table, &snapshots).await;
     list_silent_node(&replica).await;
-    let driver = driver_of(&replica).await;
+    let driver = start_driver(&replica).await;
     let transaction = TransactionId::new(SystemClock.now(), 1);
     let aborted = timeout(DEADLINE, async {
         loop {
@@ -106,8 +106,8 @@ async fn a_new_cluster_with_a_silent_member_accepts_transactions() {
 
 #[tokio::test]
 async fn an_upgrade_checks_the_node_that_is_being_added() {
-    let replica = at_the_first_level(5000).await;
-    let driver = driver_of(&replica).await;
+    let replica = start_at_first_level(5000).await;
+    let driver = start_driver(&replica).await;
     let changing = replica.shared.membership_lock.lock().await;
     let mut finishing = pin!(driver.finish_upgrade());
     assert!(poll!(&mut finishing).is_pending());
@@ -121,9 +121,9 @@ async fn an_upgrade_checks_the_node_that_is_being_added() {
 
 #[tokio::test]
 async fn membership_changes_wait_for_the_outcome_of_a_level_change() {
-    let replica = at_the_first_level(50).await;
-    let driver = driver_of(&replica).await;
-    let held_back = replica.shared.proposal_lock.write().await;
+    let replica = start_at_first_level(50).await;
+    let driver = start_driver(&replica).await;
+    let proposal_guard = replica.shared.proposal_lock.write().await;
     let mut finishing = pin!(driver.finish_upgrade());
     assert!(poll!(&mut finishing).is_pending());
     // The level change takes longer than the timeout of proposals.
@@ -133,14 +133,14 @@ async fn membership_changes_wait_for_the_outcome_of_a_level_change() {
     }
     assert!(poll!(&mut finishing).is_pending());
     assert!(replica.shared.membership_lock.try_lock().is_err());
-    drop(held_back);
+    drop(proposal_guard);
     assert_eq!(finishing.await.unwrap(), Level::HIGHEST);
     stop(&driver, &replica).await;
 }
 
 #[tokio::test]
 async fn a_node_added_while_the_level_rises_has_to_support_it() {
-    let replica = at_the_first_level(5000).await;
+    let replica = start_at_first_level(5000).await;
     let changing = replica.shared.membership_lock.lock().await;
     let mut adding = pin!(replica.add_node(NodeId(4), NOWHERE, Level::FIRST));
     assert!(poll!(&mut adding).is_pending());
@@ -161,8 +161,8 @@ async fn a_node_added_while_the_level_rises_has_to_support_it() {
 
 #[tokio::test]
 async fn a_participant_has_several_addresses_only_once_the_upgrade_is_finished() {
-    let replica = at_the_first_level(5000).await;
-    let driver = driver_of(&replica).await;
+    let replica = start_at_first_level(5000).await;
+    let driver = start_driver(&replica).await;
     let registering = RegisterMessage {
         participant: "orders".parse().unwrap(),
         registration: Registration {
