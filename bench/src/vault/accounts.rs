@@ -37,7 +37,7 @@ struct Account {
     /// Sum of debits held for prepared transactions.
     promised: u64,
     /// Sum of credits in the balance that are not on disk.
-    arriving: u64,
+    unsynced_credits: u64,
 }
 
 /// A change that the account does not allow.
@@ -49,12 +49,12 @@ pub(super) enum Refusal {
         /// The account that was requested and not found.
         account: u32,
     },
-    /// The balance without holds is too small.
+    /// The available balance is too small.
     #[error("insufficient funds: account {account} has {available} available, {needed} is needed")]
     InsufficientFunds {
         /// The account that was to be debited.
         account: u32,
-        /// The balance without holds.
+        /// The balance without holds and unsynced credits.
         available: u64,
         /// The requested amount.
         needed: u64,
@@ -70,7 +70,7 @@ impl Refusal {
 
 impl Account {
     fn check(&self, change: Change) -> Result<(), Refusal> {
-        let available = self.balance.saturating_sub(self.promised + self.arriving);
+        let available = self.balance.saturating_sub(self.promised + self.unsynced_credits);
         let needed = change.debited();
         if available < needed {
             return Err(Refusal::InsufficientFunds {
@@ -83,13 +83,13 @@ impl Account {
     }
 
     /// Applies a change that was checked or prepared, and not applied before.
-    fn carry_out(&mut self, id: TransactionId, change: Change) -> Result<(), VaultError> {
+    fn apply(&mut self, id: TransactionId, change: Change) -> Result<(), VaultError> {
         let changed = self.balance.checked_add_signed(change.amount);
         let changed = changed.ok_or_else(|| VaultError::Damaged {
             what: format!("{change:?} of {id} was prepared and cannot be applied: the account is {self:?}"),
         })?;
         self.balance = changed;
-        self.arriving += change.credited();
+        self.unsynced_credits += change.credited();
         Ok(())
     }
 }
@@ -163,11 +163,7 @@ impl Accounts {
     }
 
     /// Applies a prepared change unless it was applied before, and releases its holds.
-    pub(super) fn keep_promise(
-        &mut self,
-        transaction: TransactionId,
-        change: Change,
-    ) -> Result<(), VaultError> {
+    pub(super) fn commit(&mut self, transaction: TransactionId, change: Change) -> Result<(), VaultError> {
         let is_held = self.promises.remove(&transaction).is_some();
         // A change with holds has not been applied.
         let is_new = is_held || !self.has(transaction)?;
@@ -177,7 +173,7 @@ impl Accounts {
             account.promised -= change.debited();
         }
         if is_new {
-            account.carry_out(transaction, change)?;
+            account.apply(transaction, change)?;
         }
         self.unsynced.push(AppliedChange {
             id: transaction,
@@ -235,7 +231,7 @@ impl Accounts {
         if let Err(refusal) = account.check(change) {
             return Ok(Err(refusal));
         }
-        account.carry_out(id, change)?;
+        account.apply(id, change)?;
         self.write(&[(id, change)])?;
         made(true)
     }
@@ -244,7 +240,7 @@ impl Accounts {
     pub(super) fn settle(&mut self, made: &[AppliedChange]) {
         for made in made.iter().filter(|made| made.is_new) {
             if let Some(account) = self.accounts.get_mut(&made.change.account) {
-                account.arriving -= made.change.credited();
+                account.unsynced_credits -= made.change.credited();
             }
         }
     }
@@ -304,7 +300,7 @@ mod tests {
         assert_eq!(accounts.promise(transaction(1), change(-70)).unwrap(), Ok(()));
         assert!(accounts.promise(transaction(2), change(-70)).unwrap().is_err());
         // The credit of another 50 is not on disk yet.
-        accounts.keep_promise(transaction(3), change(50)).unwrap();
+        accounts.commit(transaction(3), change(50)).unwrap();
         let arrived = accounts.take_unsynced().unwrap();
         assert!(accounts.promise(transaction(2), change(-70)).unwrap().is_err());
         accounts.settle(&arrived);
@@ -321,7 +317,7 @@ mod tests {
             assert_eq!(accounts.promise(transaction(1), change(-70)).unwrap(), Ok(()));
         }
         for is_new in [true, false] {
-            accounts.keep_promise(transaction(1), change(-70)).unwrap();
+            accounts.commit(transaction(1), change(-70)).unwrap();
             let (id, change) = (transaction(1), change(-70));
             assert_eq!(
                 accounts.take_unsynced().unwrap(),
@@ -362,14 +358,14 @@ mod tests {
         let table = MemoryTable::new();
         let mut accounts = Accounts::new(Books::new(Arc::new(table.clone())));
         accounts.open(2, 100).unwrap();
-        accounts.keep_promise(transaction(1), change(-70)).unwrap();
+        accounts.commit(transaction(1), change(-70)).unwrap();
         // The balance that this change writes includes the change of transaction 1.
         accounts.change(transaction(2), change(-10)).unwrap().unwrap();
         table.checkpoint().unwrap();
         table.crash(1);
         let mut again = Accounts::new(accounts.books.clone());
         for (id, amount) in [(1, -70), (2, -10)] {
-            again.keep_promise(transaction(id), change(amount)).unwrap();
+            again.commit(transaction(id), change(amount)).unwrap();
         }
         again.write_unsynced().unwrap();
         assert_eq!(again.books.balance(1).unwrap(), Some(20));

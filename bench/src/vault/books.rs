@@ -92,21 +92,21 @@ impl Books {
     /// Sums over all accounts. The caller must block concurrent writes.
     pub(super) fn totals(&self) -> Result<Totals, VaultError> {
         let mut totals = Totals::default();
-        self.each_under(ACCOUNTS, |value| {
+        self.scan_prefix(ACCOUNTS, |value| {
             totals.balance += read_balance(value)?;
             Ok(())
         })?;
-        self.each_under(CHANGES, |_| {
+        self.scan_prefix(CHANGES, |_| {
             totals.changes += 1;
             Ok(())
         })?;
         Ok(totals)
     }
 
-    fn each_under(
+    fn scan_prefix(
         &self,
         prefix: u8,
-        mut take: impl FnMut(&[u8]) -> Result<(), VaultError>,
+        mut visit: impl FnMut(&[u8]) -> Result<(), VaultError>,
     ) -> Result<(), VaultError> {
         let mut from = vec![prefix];
         loop {
@@ -117,7 +117,7 @@ impl Books {
             // The smallest key above the last one.
             from = [last.as_slice(), &[0]].concat();
             for (_, value) in &page {
-                take(value)?;
+                visit(value)?;
             }
         }
     }

@@ -126,7 +126,7 @@ impl DurableRecords {
     fn add(&self, callback: Callback, result: Result<(), JournalFailure>) {
         let failed = result.is_err();
         self.lock().push((callback, result));
-        // After a failed write no record becomes durable, so no further callback comes.
+        // After a failed write no record becomes durable, so `on_durable` does not wake the callback task.
         if failed {
             self.more.notify_one();
         }

@@ -24,7 +24,7 @@ impl ResourceManager for Vault {
     }
 
     async fn commit(&self, transaction: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {
-        self.accounts().keep_promise(transaction, read_redo(&redo)?)?;
+        self.accounts().commit(transaction, read_redo(&redo)?)?;
         Ok(Durable::AfterSync)
     }
 

@@ -65,8 +65,8 @@ impl vault_server::Vault for Vault {
     ) -> Result<Response<wire::GetTotalsReply>, Status> {
         let vault = self.clone();
         // Reading millions of changes blocks for longer than the keepalive timeout.
-        let adding_up = tokio::task::spawn_blocking(move || vault.totals());
-        let totals = adding_up
+        let summing = tokio::task::spawn_blocking(move || vault.totals());
+        let totals = summing
             .await
             .map_err(|ended| Status::internal(ended.to_string()))??;
         Ok(Response::new(wire::GetTotalsReply {

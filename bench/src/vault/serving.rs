@@ -35,7 +35,7 @@ pub struct VaultConfig {
     pub coordinators: Vec<String>,
     /// Its data folder, which has to be new.
     pub data: PathBuf,
-    /// The folder with its certificate. None for plain text.
+    /// The folder with its certificate. None for plaintext.
     pub certificates: Option<PathBuf>,
     /// The database server with its accounts. None if they are in the data folder.
     pub database: Option<DatabaseUrl>,
@@ -51,7 +51,7 @@ pub enum ServingError {
     Listen {
         /// The listen address, as configured.
         address: String,
-        /// Why the operating system refused to listen there.
+        /// The error of the bind.
         source: std::io::Error,
     },
     /// The data folder cannot be used, or a thread cannot be started.
@@ -109,7 +109,7 @@ pub async fn serve(config: VaultConfig) -> Result<(), ServingError> {
         let mut options = ParticipantOptions::without_folder(cluster, name, listen, coordinators);
         options.in_flight = IN_FLIGHT;
         let vault = PostgresVault::connect(url, &options, config.pools).await?;
-        let participant = Participant::start(config.secured(options)?, vault.postgres.clone()).await?;
+        let participant = Participant::start(config.start_options(options)?, vault.postgres.clone()).await?;
         return serve_with(listener, participant, vault, syncs).await;
     }
     let folder = config.participant_folder();
@@ -117,12 +117,12 @@ pub async fn serve(config: VaultConfig) -> Result<(), ServingError> {
     let parts = participant_parts(&config, &syncs)?;
     if let Some(DatabaseUrl::MariaDb(url)) = &config.database {
         let vault = MariaDbVault::connect(url, &options, config.pools).await?;
-        let options = config.secured(options)?;
+        let options = config.start_options(options)?;
         let participant = Participant::start_with(options, parts, vault.accounts.clone()).await?;
         return serve_with(listener, participant, vault, syncs).await;
     }
     let vault = open_vault(&config, &syncs)?;
-    let participant = Participant::start_with(config.secured(options)?, parts, vault.clone()).await?;
+    let participant = Participant::start_with(config.start_options(options)?, parts, vault.clone()).await?;
     serve_with(listener, participant, vault, syncs).await
 }
 
@@ -131,8 +131,8 @@ fn participant_parts(config: &VaultConfig, syncs: &Syncs) -> Result<Parts, Servi
     let folder = config.participant_folder();
     let branches = open_table(syncs, folder.join("branches"), "packed branch")?;
     let (branches, writer) = WriteBackTable::new(Arc::new(PackedTable::new(branches)));
-    drop(writer.spawn().map_err(|source| config.unusable(source))?);
-    let journal = RealDisk::open(folder.join("journal")).map_err(|source| config.unusable(source))?;
+    drop(writer.spawn().map_err(|source| config.data_error(source))?);
+    let journal = RealDisk::open(folder.join("journal")).map_err(|source| config.data_error(source))?;
     Ok(Parts {
         disk: syncs.count_disk(Arc::new(journal)),
         table: Arc::new(branches),
@@ -145,17 +145,17 @@ fn participant_parts(config: &VaultConfig, syncs: &Syncs) -> Result<Parts, Servi
 }
 
 fn open_vault(config: &VaultConfig, syncs: &Syncs) -> Result<Vault, ServingError> {
-    let beneath = open_table(syncs, config.data.join("accounts"), "packed accounts")?;
+    let sled = open_table(syncs, config.data.join("accounts"), "packed accounts")?;
     // No background writer, because each of its small batches would rewrite whole blocks for a few accounts. By the next checkpoint most
     // accounts have changed.
-    let (accounts, _) = WriteBackTable::new(Arc::new(PackedTable::new(beneath)));
+    let (accounts, _) = WriteBackTable::new(Arc::new(PackedTable::new(sled)));
     let accounts: Arc<dyn Table> = Arc::new(accounts);
     let (checkpointer, writer) = Checkpointer::new(Arc::clone(&accounts));
     // The thread ends with the last handle on the checkpointer.
-    drop(writer.spawn().map_err(|source| config.unusable(source))?);
-    let changes = RealDisk::open(config.data.join("changes")).map_err(|source| config.unusable(source))?;
+    drop(writer.spawn().map_err(|source| config.data_error(source))?);
+    let changes = RealDisk::open(config.data.join("changes")).map_err(|source| config.data_error(source))?;
     let (vault, writer) = Vault::open(syncs.count_disk(Arc::new(changes)), accounts, checkpointer)?;
-    drop(writer.spawn().map_err(|source| config.unusable(source))?);
+    drop(writer.spawn().map_err(|source| config.data_error(source))?);
     drop(tokio::spawn(vault.journal.clone().run_callbacks()));
     Ok(vault)
 }
@@ -186,14 +186,14 @@ impl VaultConfig {
     }
 
     /// Adds the bank's TLS certificate to the options, if it has one.
-    fn secured(&self, options: ParticipantOptions) -> Result<StartOptions, CredentialsError> {
+    fn start_options(&self, options: ParticipantOptions) -> Result<StartOptions, CredentialsError> {
         Ok(match &self.certificates {
             Some(folder) => options.with_credentials(Credentials::open(folder)?),
             None => options.into(),
         })
     }
 
-    fn unusable(&self, source: std::io::Error) -> ServingError {
+    fn data_error(&self, source: std::io::Error) -> ServingError {
         ServingError::Data {
             path: self.data.clone(),
             source,
