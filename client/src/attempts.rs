@@ -62,15 +62,13 @@ impl Attempts {
             let called = call(connection.client.clone(), within(request.clone(), until));
             async move {
                 let answered = timeout_at(until, called).await;
-                answered.unwrap_or_else(|_| {
-                    Err(Status::deadline_exceeded("no answer within the attempt timeout"))
-                })
+                answered.unwrap_or_else(|_| Err(Status::deadline_exceeded("attempt timed out")))
             }
         };
         self.retry(timeout, attempt).await
     }
 
-    /// Retries, starting at the node that answered last. The loop ends with an answer, a permanent refusal, or the timeout, or once
+    /// Retries, starting at the preferred node. The loop ends with an answer, a permanent refusal, or the timeout, or once
     /// no node accepts connections from this client. An attempt must end by the instant that it is given. Dropping the future is
     /// safe: the cluster finishes what it has started.
     pub(crate) async fn retry<A, F: Future<Output = Result<A, Status>>>(
@@ -94,7 +92,7 @@ impl Attempts {
         let mut tls_failed = BTreeSet::new();
         let mut refusals = 0;
         loop {
-            let (place, node) = self.nodes.preferred();
+            let (index, node) = self.nodes.preferred();
             let until = deadline.min(Instant::now() + self.options.attempt_timeout.min(MAX_TIMEOUT));
             let answered = match node.connection() {
                 Ok(connection) => attempt(connection, until).await,
@@ -102,8 +100,8 @@ impl Attempts {
             };
             let error = match answered {
                 Ok(answer) => {
-                    self.nodes.note_foreign(place, false);
-                    self.nodes.note_answered(place);
+                    self.nodes.note_foreign(index, false);
+                    self.nodes.note_answered(index);
                     node.note_accepted();
                     return Ok(answer);
                 }
@@ -112,7 +110,7 @@ impl Attempts {
             let reason = unanimo_proto::reason_of(&error);
             if let Some(reason) = reason {
                 self.nodes
-                    .note_foreign(place, reason == ErrorReason::WrongCluster);
+                    .note_foreign(index, reason == ErrorReason::WrongCluster);
             }
             let last_error = format!("{}: {}", node.address(), describe(&error));
             tracing::debug!(error = last_error, "attempt failed");
@@ -124,9 +122,9 @@ impl Attempts {
                 waited,
             };
             if certificate_refused(&error) || is_tls_required(&error) {
-                tls_failed.insert(place);
+                tls_failed.insert(index);
                 refusals += 1;
-                if self.nodes.avoid_refused(place) {
+                if self.nodes.avoid_refused(index) {
                     tracing::warn!(
                         coordinator = node.address(),
                         error = describe(&error),
@@ -137,7 +135,7 @@ impl Attempts {
                 tls_failed.clear();
                 refusals = 0;
                 if reason.is_some() {
-                    self.nodes.note_answered(place);
+                    self.nodes.note_answered(index);
                 }
             }
             let all_refuse = match self.nodes.count() {
@@ -150,7 +148,7 @@ impl Attempts {
                 // Perhaps only this node is misconfigured, so the next call goes to another one.
                 let is_forbidden = error.code() == Code::PermissionDenied;
                 if reason == ErrorReason::WrongCluster || (is_forbidden && node.note_forbidden()) {
-                    self.nodes.avoid(place);
+                    self.nodes.avoid(index);
                 }
                 return Err(refused(reason, may_have_started));
             }
@@ -166,7 +164,7 @@ impl Attempts {
                 return Err(no_answer(ErrorReason::NoLeader));
             }
             if !matches!(reason, Some(ErrorReason::Overloaded)) {
-                self.nodes.avoid(place);
+                self.nodes.avoid(index);
             }
             if all_refuse {
                 return Err(no_answer(ErrorReason::BadState));
@@ -272,8 +270,8 @@ pub(crate) fn qualify(earlier: EarlierCall, message: String) -> String {
 }
 
 impl From<RetryFailure> for CallError {
-    fn from(unanswered: RetryFailure) -> Self {
-        match unanswered {
+    fn from(failure: RetryFailure) -> Self {
+        match failure {
             RetryFailure::Refused { reason, message, .. } => Self::Refused { reason, message },
             RetryFailure::NoAnswer {
                 waited, last_error, ..

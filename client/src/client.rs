@@ -40,23 +40,23 @@ pub struct Client {
     options: Arc<ClientOptions>,
     attempts: Attempts,
     /// Whether the warning about a shortened voting phase has been logged.
-    warned_of_limit: Arc<AtomicBool>,
+    voting_limit_logged: Arc<AtomicBool>,
 }
 
 impl Client {
-    /// A client over TCP, in plain text, with default options. It connects at its first use in each tokio runtime, so it may be
+    /// A client over TCP, in plaintext, with default options. It connects at its first use in each tokio runtime, so it may be
     /// created outside of a runtime and outlive one.
     pub fn connect(
         cluster: ClusterId,
         coordinators: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<Self, ClientError> {
         let options = ClientOptions::new(cluster, coordinators);
-        let beyond = |address: &String| {
+        let is_remote = |address: &String| {
             address
                 .parse()
                 .is_ok_and(|address: Address| !address.is_loopback())
         };
-        if let Some(coordinator) = options.coordinators.iter().find(|address| beyond(address)) {
+        if let Some(coordinator) = options.coordinators.iter().find(|address| is_remote(address)) {
             static WARNED: Once = Once::new();
             WARNED.call_once(|| tracing::warn!(
                 coordinator,
@@ -93,7 +93,7 @@ impl Client {
 
     /// Restricts the client to the cluster with this identity, which `unanimo status` shows. A cluster whose nodes all lost their
     /// data forms anew under its old name, and would run retried requests twice; with an identity it refuses them, with
-    /// [`ErrorReason::WrongCluster`].
+    /// [`ErrorReason::WrongCluster`]. The identity also applies to the client's clones.
     #[must_use]
     pub fn with_identity(self, identity: ClusterIdentity) -> Self {
         self.attempts.nodes.identity().set(Some(identity));
@@ -116,7 +116,7 @@ impl Client {
         Ok(Self {
             options,
             attempts,
-            warned_of_limit: Arc::default(),
+            voting_limit_logged: Arc::default(),
         })
     }
 
@@ -236,14 +236,14 @@ impl Client {
         };
         let answered = self.attempts.retry(timeout, call).await;
         if mutants::is_on(Mutant::M21)
-            && let Err(unanswered) = &answered
-            && unanswered.call_end(earlier) == CallEnd::Aborted
+            && let Err(failure) = &answered
+            && failure.call_end(earlier) == CallEnd::Aborted
         {
             return Ok((transaction, Decision::Abort(AbortReason::Requested)));
         }
-        answered.map_err(|unanswered| {
-            let end = unanswered.call_end(earlier);
-            match unanswered.of_transaction(earlier) {
+        answered.map_err(|failure| {
+            let end = failure.call_end(earlier);
+            match failure.of_transaction(earlier) {
                 RetryFailure::Refused { message, .. } if end == CallEnd::Expired => {
                     SubmitError::Expired { transaction, message }
                 }
@@ -329,7 +329,7 @@ impl Client {
         };
         let span = begin_span(COMMIT, Some(transaction));
         let answered = span.scope(self.attempts.retry(timeout, call)).await;
-        answered.map_err(|unanswered| match unanswered.of_transaction(earlier) {
+        answered.map_err(|failure| match failure.of_transaction(earlier) {
             RetryFailure::Refused {
                 reason: ErrorReason::Expired,
                 message,
@@ -482,7 +482,7 @@ impl Client {
     /// Logs once if the cluster grants a shorter voting phase than requested.
     fn note_granted(&self, granted_ms: u32) {
         let asked_ms = self.voting_timeout_ms();
-        if (1..asked_ms).contains(&granted_ms) && !self.warned_of_limit.swap(true, Ordering::Relaxed) {
+        if (1..asked_ms).contains(&granted_ms) && !self.voting_limit_logged.swap(true, Ordering::Relaxed) {
             let cluster = &self.options.cluster;
             tracing::warn!(%cluster, asked_ms, granted_ms, "voting phase shortened: the cluster's limit is below ClientOptions::voting_timeout");
         }

@@ -178,7 +178,7 @@ pub enum CallError {
         /// The explanation as text.
         message: String,
     },
-    /// No coordinator answered within the timeout.
+    /// The call timed out, no coordinator accepted this client's connections, or the call was made outside a tokio runtime.
     #[error("no coordinator answered within {waited:?}; the last error was: {last_error}")]
     NoAnswer {
         /// The duration of the call.

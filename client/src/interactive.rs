@@ -247,7 +247,7 @@ impl SharedTransaction {
                 if let Some(time) = hold_of(headers) {
                     progress.note_hold(self.transaction, &report.participant, (called, time));
                 }
-                progress.take(report)
+                progress.note_report(report)
             }
             Err(problem) => Some(Doom::Unreported { problem }),
         };
@@ -307,7 +307,7 @@ impl Progress {
         self.doom(doom);
     }
 
-    fn take(&mut self, report: BranchReport) -> Option<Doom> {
+    fn note_report(&mut self, report: BranchReport) -> Option<Doom> {
         let BranchReport {
             participant,
             generation,

@@ -156,7 +156,7 @@ impl Connection {
     ) -> Result<v1::SubmitReply, Status> {
         match self.call(|| Call::Submit(request.clone()), until).await? {
             Answer::Submitted(reply) => Ok(reply),
-            _ => Err(answer_to_another_call()),
+            _ => Err(mismatched_reply()),
         }
     }
 
@@ -168,7 +168,7 @@ impl Connection {
     ) -> Result<v1::CommitTransactionReply, Status> {
         match self.call(|| Call::Commit(request.clone()), until).await? {
             Answer::Committed(reply) => Ok(reply),
-            _ => Err(answer_to_another_call()),
+            _ => Err(mismatched_reply()),
         }
     }
 
@@ -206,6 +206,6 @@ pub(crate) fn within<M>(message: M, until: Instant) -> Request<M> {
 }
 
 /// The error for a reply that belongs to another call. It leaves the outcome unknown.
-fn answer_to_another_call() -> Status {
+fn mismatched_reply() -> Status {
     Status::internal("malformed reply: it belongs to another call")
 }

@@ -75,7 +75,7 @@ impl ScriptedCoordinator {
         (this, address)
     }
 
-    /// Serves plain text at a new address. With credentials it also accepts TLS.
+    /// Serves plaintext at a new address. With credentials it also accepts TLS.
     async fn serve(&self, credentials: Option<Credentials>) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -978,7 +978,7 @@ async fn several_nodes_may_be_behind_one_address() {
 }
 
 #[tokio::test]
-async fn plain_text_is_refused_only_if_no_node_accepts_it() {
+async fn plaintext_is_refused_only_if_no_node_accepts_it() {
     let refuse = || Answer::Fail(tls_required("TLS only"));
     let (strict, first) = ScriptedCoordinator::start([refuse(), refuse()]).await;
     let (other, second) = ScriptedCoordinator::start([Answer::Decide(Decision::Commit), refuse()]).await;
