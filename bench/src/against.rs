@@ -74,15 +74,15 @@ pub struct ComparisonResult {
 /// A build could not be measured.
 #[derive(Debug, Error)]
 pub enum CompareError {
-    /// The program cannot be executed.
+    /// The program cannot be executed, or its data folder cannot be created.
     #[error("cannot run {}: {source}", program.display())]
     Run {
         /// Path of the build's executable.
         program: PathBuf,
-        /// Why the operating system could not run it.
+        /// The error that the operating system reported.
         source: io::Error,
     },
-    /// The program exited without figures.
+    /// The program exited with a failure status.
     #[error("{} printed no figures ({status}): {stderr}", program.display())]
     Failed {
         /// Path of the build's executable.

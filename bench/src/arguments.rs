@@ -32,17 +32,17 @@ pub(crate) struct Arguments {
     /// Measure only the most important points, within two minutes.
     #[arg(long, conflicts_with_all = ["single", "retained"])]
     pub(crate) quick: bool,
-    /// Number of turns at each point, instead of 5.
+    /// Number of turns at each point, instead of 5. With a database and without --quick, three times as many are run.
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["single", "retained"])]
     #[arg(value_parser = clap::value_parser!(u8).range(1..))]
     pub(crate) turns: Option<u8>,
     /// Measure instead the cost of retaining this many decisions.
     #[arg(long, value_name = "DECISIONS", conflicts_with = "single")]
     pub(crate) retained: Option<u64>,
-    /// Measure one way of payment only, for profiling.
-    #[arg(long, value_name = "WAY")]
+    /// Measure one payment mode only, for profiling.
+    #[arg(long, value_name = "MODE")]
     only: Option<PaymentMode>,
-    /// A/B comparison: measure one way (transactions, unless --only names another) alternately with this build and the given
+    /// A/B comparison: measure one mode (transactions, unless --only names another) alternately with this build and the given
     /// one.
     #[arg(long, value_name = "BINARY")]
     pub(crate) against: Option<PathBuf>,

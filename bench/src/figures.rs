@@ -1,4 +1,4 @@
-//! Statistics over slices of time: throughput, latency and resource usage of one way of payment.
+//! Statistics over slices of time: throughput, latency and resource usage of one payment mode.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ impl Slice {
     }
 }
 
-/// Results of one way of payment at one point. Rates and latencies are medians over the slices.
+/// Results of one payment mode at one point. Rates and latencies are medians over the slices.
 #[derive(Clone, Debug, Serialize)]
 pub struct Figures {
     /// Committed payments.

@@ -30,7 +30,7 @@ pub struct Floor {
 
 impl Floor {
     /// The lower bound of a transaction's latency, in microseconds: a forced write on each side, and three sequential calls.
-    pub(crate) fn of_a_transaction(self) -> f64 {
+    pub(crate) fn transaction_us(self) -> f64 {
         2.0 * self.fdatasync + 3.0 * self.echo
     }
 }

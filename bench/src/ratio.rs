@@ -9,7 +9,7 @@ use crate::figures::median;
 /// Distribution of a ratio over all turns.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Ratio {
-    /// Half of the turns have at most this ratio.
+    /// The median over the turns.
     pub median: f64,
     /// The lower quartile.
     pub lower_quartile: f64,

@@ -74,10 +74,10 @@ async fn restart(stage: &mut Stage<'_>) -> Result<Duration, Problem> {
     let role = Role::Coordinator(follower);
     stage.world.kill(role)?;
     let started = Instant::now();
-    stage.world.start_again(role)?;
+    stage.world.restart(role)?;
     stage
         .observer
-        .until_applied(follower, leader.applied_index)
+        .wait_until_applied(follower, leader.applied_index)
         .await?;
     Ok(started.elapsed())
 }

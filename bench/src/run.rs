@@ -58,10 +58,10 @@ pub enum RunError {
     Stage(#[from] StageError),
     /// Payments were acknowledged without a forced write.
     #[error(
-        "{way:?} forced {syncs:.2} writes for each single payment, at least 1 is needed; the disk does not sync, so there are no figures"
+        "{way:?} requested {syncs:.2} forced writes per payment at 1 in flight, expected at least 1; payments are not durable, so no figures"
     )]
     TooFewForced {
-        /// The way of payment.
+        /// The payment mode.
         way: PaymentMode,
         /// Forced writes for each payment.
         syncs: f64,

@@ -11,7 +11,7 @@ use crate::{Figures, Pace, PaymentMode, Place, Size};
 /// A single point.
 #[derive(Clone, Copy, Debug)]
 pub struct SinglePoint {
-    /// The way of payment.
+    /// The payment mode.
     pub way: PaymentMode,
     /// Payments in flight.
     pub in_flight: usize,

@@ -17,7 +17,7 @@ use crate::run::Plan;
 use crate::system::cpu_steal::ProcessorTime;
 use crate::{Figures, Pace, PaymentMode, Place, Point, PointResult};
 
-/// The results: the figures of each way, and the ratios.
+/// The results: the figures of each mode, and the ratios.
 #[derive(Clone, Debug)]
 pub struct SqlComparison {
     /// Results of the points.
@@ -112,7 +112,7 @@ pub async fn measure(
     })
 }
 
-/// The slices of each way at a point, turn by turn.
+/// The slices of each mode at a point, turn by turn.
 struct MeasuredPoint {
     point: Point,
     slices: BTreeMap<PaymentMode, Vec<Slice>>,
@@ -133,7 +133,7 @@ impl MeasuredPoint {
                     let slice = stage.slice(way, pace, lasting).await?;
                     slices.entry(way).or_default().push(slice);
                 }
-                // The order alternates, so that a machine that slows down favours no way.
+                // The order alternates, so that a machine that slows down favours no mode.
                 ways.reverse();
             }
             Ok(slices)
@@ -144,7 +144,7 @@ impl MeasuredPoint {
         })
     }
 
-    /// The ratio of transactions to another way, over all turns.
+    /// The ratio of transactions to another mode, over all turns.
     fn ratio_to(&self, other: PaymentMode, of: impl Fn(&Slice) -> f64) -> Ratio {
         let turns = self.slices[&PaymentMode::Unanimo]
             .iter()

@@ -87,7 +87,7 @@ fn ratio(of: Option<f64>, to: Option<f64>) -> Option<f64> {
     Some(of? / to?)
 }
 
-/// The figures of a way with this number in flight and no hot account.
+/// The figures of a mode at this number in flight and of members, with three coordinators and no hot account.
 pub(crate) fn find(
     measured: &[PointResult],
     way: PaymentMode,

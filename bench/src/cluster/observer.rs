@@ -33,7 +33,7 @@ pub(crate) struct Observer {
     members: usize,
 }
 
-/// A process does not answer, or a condition timed out.
+/// A process cannot be observed, or a wait timed out.
 #[derive(Debug, Error)]
 pub(crate) enum ObserverError {
     /// An address is invalid.
@@ -82,7 +82,7 @@ impl Observer {
         let leading = statuses.filter_map(async |status| {
             status.filter(|status| status.role() == get_status_reply::Role::Leader && status.ready)
         });
-        // The first reply is enough: a killed node would cost a timeout.
+        // Returns at the first ready leader: waiting for a killed node could cost a timeout.
         std::pin::pin!(leading).next().await
     }
 
@@ -92,8 +92,8 @@ impl Observer {
     }
 
     /// Waits for a leader that accepts transactions and knows all banks.
-    pub(crate) async fn until_ready(&self) -> Result<GetStatusReply, ObserverError> {
-        let what = "the coordinators have a leader and all banks register";
+    pub(crate) async fn wait_until_ready(&self) -> Result<GetStatusReply, ObserverError> {
+        let what = "the coordinators have a leader and all banks are registered";
         let ready = |leader: &GetStatusReply| leader.participants.len() == self.members;
         self.until(what, ready).await
     }
@@ -106,7 +106,7 @@ impl Observer {
     }
 
     /// Waits until this node has applied the log up to this index.
-    pub(crate) async fn until_applied(&self, node: u16, index: u64) -> Result<(), ObserverError> {
+    pub(crate) async fn wait_until_applied(&self, node: u16, index: u64) -> Result<(), ObserverError> {
         let node = &self.coordinators[usize::from(node) - 1];
         let started = Instant::now();
         while started.elapsed() < WAIT_TIMEOUT {

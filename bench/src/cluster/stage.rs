@@ -25,11 +25,11 @@ const ACCOUNTS: u32 = 10_000;
 /// Balance of each account: more than any run can withdraw.
 const OPENING_BALANCE: u64 = 1_000_000_000;
 /// A forced write faster than this, in microseconds, has not reached a disk.
-const LEAST_FDATASYNC_US: f64 = 5.0;
+const MIN_FDATASYNC_US: f64 = 5.0;
 /// Warm-up at the start of each slice, which is not measured.
 const WARM_UP: Duration = Duration::from_millis(250);
 /// A slice without any payment is repeated with twice the duration, until the duration reaches this limit.
-const LONGEST_SLICE: Duration = Duration::from_secs(60);
+const MAX_SLICE: Duration = Duration::from_secs(60);
 
 /// A running cluster with funded accounts.
 pub(crate) struct Stage<'a> {
@@ -123,7 +123,7 @@ pub(crate) async fn on_stage<T>(
 impl<'a> Stage<'a> {
     async fn prepare(world: &'a mut World, hot: bool) -> Result<Self, Problem> {
         let fdatasync_us = time_fdatasync(world.folder()).await?;
-        if fdatasync_us < LEAST_FDATASYNC_US {
+        if fdatasync_us < MIN_FDATASYNC_US {
             return Err(Problem::FsyncTooFast { fdatasync_us });
         }
         let [load, operator] = match world.callers() {
@@ -131,7 +131,7 @@ impl<'a> Stage<'a> {
             None => [TcpConnector::shared(), TcpConnector::shared()],
         };
         let observer = Observer::new(world.addresses(), operator.as_ref())?;
-        observer.until_ready().await?;
+        observer.wait_until_ready().await?;
         let options = ClientOptions::new(CLUSTER.parse()?, world.addresses().coordinators());
         let payer = Payer {
             client: Client::new(options, load.as_ref())?,
@@ -167,7 +167,7 @@ impl<'a> Stage<'a> {
             let from = Instant::now() + WARM_UP;
             let until = from + lasting;
             let calls = pace.pay(&self.payer, way, until).await?;
-            self.note(&calls);
+            self.count_for_audit(&calls);
             let (per_second, latencies) = (calls.per_second(from, until), calls.latencies(from, until));
             if per_second > 0.0 && !latencies.is_empty() {
                 return Ok(Slice {
@@ -178,15 +178,14 @@ impl<'a> Stage<'a> {
                     used: self.observer.counters(self.world).await?.since(&before),
                 });
             }
-            if lasting >= LONGEST_SLICE {
+            if lasting >= MAX_SLICE {
                 return Err(Problem::NoPayments { lasting });
             }
             lasting *= 2;
         }
     }
 
-    /// Counts these payments for the audit.
-    pub(crate) fn note(&mut self, calls: &Calls) {
+    pub(crate) fn count_for_audit(&mut self, calls: &Calls) {
         self.made += calls.made.len() as u64;
     }
 

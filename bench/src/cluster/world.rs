@@ -120,7 +120,7 @@ pub(crate) struct World {
     folder: TempDir,
 }
 
-/// The processes could not be started.
+/// The cluster could not be set up, or a process could not be started or killed.
 #[derive(Debug, Error)]
 pub(crate) enum WorldError {
     /// The data folder cannot be created.
@@ -216,7 +216,7 @@ impl World {
     }
 
     /// Restarts a killed process with its data.
-    pub(crate) fn start_again(&mut self, role: Role) -> Result<(), WorldError> {
+    pub(crate) fn restart(&mut self, role: Role) -> Result<(), WorldError> {
         Ok(self.processes.start(role)?)
     }
 

@@ -16,7 +16,7 @@ pub struct AloneTurn {
     pub transaction: f64,
 }
 
-/// Measures some turns on a separate cluster.
+/// Measures the floor and then single transactions in each turn, on a new cluster.
 pub(crate) async fn measure(place: &Place, turns: Turns) -> Result<Vec<AloneTurn>, StageError> {
     on_stage(place, Size::USUAL, false, async |stage| {
         let mut alone = Vec::new();
@@ -47,7 +47,7 @@ pub(crate) fn over_floor(turns: &[AloneTurn]) -> f64 {
     median(
         turns
             .iter()
-            .map(|turn| turn.transaction / turn.floor.of_a_transaction()),
+            .map(|turn| turn.transaction / turn.floor.transaction_us()),
     )
 }
 

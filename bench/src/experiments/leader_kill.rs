@@ -75,7 +75,7 @@ pub(crate) async fn measure(place: &Place, kills: u32) -> Result<LeaderKills, St
             calls.map_err(Problem::from)
         };
         let (mut calls, outages) = tokio::try_join!(load, kill_leaders(stage, started, kills))?;
-        stage.note(&calls);
+        stage.count_for_audit(&calls);
         calls.made.sort_by_key(|call| call.ended);
         // A kill's interval ends at the next kill.
         let ends = outages
@@ -109,7 +109,7 @@ async fn kill_leaders(stage: &mut Stage<'_>, started: Instant, kills: u32) -> Re
             at,
             over: Instant::now(),
         });
-        stage.world.start_again(role)?;
+        stage.world.restart(role)?;
     }
     Ok(outages)
 }

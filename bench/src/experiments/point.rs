@@ -1,4 +1,4 @@
-//! One point: ways of payment under the same load, measured alternately.
+//! One point: payment modes under the same load, measured alternately.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,7 +20,7 @@ pub struct Point {
     pub size: Size,
     /// Whether every payment debits the same (hot) account at the first bank.
     pub hot: bool,
-    /// The compared ways of payment.
+    /// The compared payment modes.
     #[serde(skip)]
     pub ways: Vec<PaymentMode>,
 }
@@ -30,7 +30,7 @@ pub struct Point {
 pub struct Turns {
     /// Number of turns: figures are medians over them.
     pub count: usize,
-    /// Time for each way in each turn.
+    /// Time for each mode in each turn.
     pub lasting: Duration,
 }
 
@@ -39,7 +39,7 @@ pub struct Turns {
 pub struct PointResult {
     /// The settings that were measured.
     pub point: Point,
-    /// The figures of each way.
+    /// The figures of each mode.
     pub ways: BTreeMap<PaymentMode, Figures>,
 }
 

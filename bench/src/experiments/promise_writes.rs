@@ -21,7 +21,7 @@ const PROMISES: u32 = 500;
 /// Timeout for the backend of a closed connection to exit.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The address of a participant that no coordinator calls.
-const NOWHERE: &str = "127.0.0.1:9";
+const UNUSED_ADDRESS: &str = "127.0.0.1:9";
 
 /// Forced writes of the server for each promise.
 pub(crate) async fn count_promise_writes(place: &Place) -> Result<f64, BoxError> {
@@ -39,8 +39,12 @@ async fn count_on_postgres(url: &str) -> Result<i64, BoxError> {
     let (client, connection) = connect(url, NoTls).await?;
     // The client reports errors of the connection. The task ends when the client is dropped.
     tokio::spawn(connection);
-    let mut options =
-        ParticipantOptions::without_folder(CLUSTER.parse()?, "bank".parse()?, NOWHERE, [NOWHERE]);
+    let mut options = ParticipantOptions::without_folder(
+        CLUSTER.parse()?,
+        "bank".parse()?,
+        UNUSED_ADDRESS,
+        [UNUSED_ADDRESS],
+    );
     options.in_flight = PROMISES as usize;
     // Creates the tables first, so that their forced writes are not counted.
     let bank = PostgresVault::connect(url, &options, PoolSizes::default()).await?;
@@ -53,7 +57,7 @@ async fn count_on_postgres(url: &str) -> Result<i64, BoxError> {
     let journal = bank
         .shared_journal()
         .ok_or("the bank has no journal in its database")?;
-    let standing = journal.attend(NOWHERE).await?;
+    let standing = journal.attend(UNUSED_ADDRESS).await?;
     journal.confirm(standing.witness.generation, None).await?;
     for (transaction, change) in changes() {
         prepare(&bank, transaction, change).await?;
@@ -69,7 +73,13 @@ async fn count_on_postgres(url: &str) -> Result<i64, BoxError> {
 
 async fn count_on_mariadb(url: &str) -> Result<i64, BoxError> {
     // The options name a data folder, but no participant is started there.
-    let options = ParticipantOptions::new(CLUSTER.parse()?, "bank".parse()?, NOWHERE, [NOWHERE], "data");
+    let options = ParticipantOptions::new(
+        CLUSTER.parse()?,
+        "bank".parse()?,
+        UNUSED_ADDRESS,
+        [UNUSED_ADDRESS],
+        "data",
+    );
     let bank = MariaDbVault::connect(url, &options, PoolSizes::default()).await?;
     bank.open_accounts(PROMISES, 1).await?;
     let mut sql = Conn::from_url(url).await?;

@@ -16,7 +16,7 @@ pub struct TlsCost {
     pub ratio_tls_latency_1: Ratio,
 }
 
-/// Measures some turns on two clusters.
+/// Alternates between a TLS cluster and a plaintext cluster, with 1 and then 256 in flight.
 pub(crate) async fn measure(place: &Place, turns: Turns) -> Result<TlsCost, StageError> {
     let [secured, open] = [true, false].map(|tls| Place { tls, ..place.clone() });
     on_stage(&secured, Size::USUAL, false, async |with_tls| {

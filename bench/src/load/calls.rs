@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::PaymentResult;
 
 /// Upper limit of recorded latencies, in microseconds.
-const LONGEST_US: u64 = 120_000_000;
+const MAX_LATENCY_US: u64 = 120_000_000;
 
 /// One committed payment.
 #[derive(Clone, Copy, Debug)]
@@ -29,8 +29,7 @@ pub(crate) struct Calls {
 }
 
 impl Calls {
-    /// Records a payment.
-    pub(super) fn take(&mut self, paid: PaymentResult, call: Call) {
+    pub(super) fn record(&mut self, paid: PaymentResult, call: Call) {
         match paid {
             PaymentResult::Made => self.made.push(call),
             PaymentResult::Refused => self.refused += 1,
@@ -68,7 +67,7 @@ impl Calls {
 
 /// A histogram for latencies in microseconds, with three significant digits.
 pub(crate) fn empty_histogram() -> Histogram<u64> {
-    match Histogram::new_with_bounds(1, LONGEST_US, 3) {
+    match Histogram::new_with_bounds(1, MAX_LATENCY_US, 3) {
         Ok(histogram) => histogram,
         Err(error) => unreachable!("the bounds are constants: {error}"),
     }
@@ -89,9 +88,9 @@ mod tests {
         let mut calls = Calls::default();
         for (began, ended) in [(0, 90), (90, 110), (110, 180), (180, 900)] {
             let (began, ended) = (at(began), at(ended));
-            calls.take(PaymentResult::Made, Call { began, ended });
+            calls.record(PaymentResult::Made, Call { began, ended });
         }
-        calls.take(
+        calls.record(
             PaymentResult::Refused,
             Call {
                 began: at(110),

@@ -55,7 +55,7 @@ async fn closed_loop(
             while began < until {
                 let paid = payer.pay(way).await?;
                 let ended = Instant::now();
-                calls.take(paid, Call { began, ended });
+                calls.record(paid, Call { began, ended });
                 began = ended;
             }
             Ok(calls)
@@ -84,7 +84,7 @@ async fn open_loop(
             let mut calls = Calls::default();
             let paid = payer.pay(way).await?;
             let ended = Instant::now();
-            calls.take(paid, Call { began: due, ended });
+            calls.record(paid, Call { began: due, ended });
             Ok(calls)
         });
     }

@@ -1,4 +1,4 @@
-//! One payment, in each of the compared ways.
+//! One payment, in each of the compared modes.
 
 use std::time::Duration;
 

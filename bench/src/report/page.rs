@@ -60,7 +60,7 @@ fn in_flight(point: &Point) -> Option<f64> {
     }
 }
 
-/// One line for each way of payment.
+/// One line for each payment mode.
 fn lines(along: &SortedPoints<'_>, place: impl Fn(f64, &Figures) -> (f64, f64)) -> Vec<Series> {
     let line = |way: PaymentMode| {
         let figures = along

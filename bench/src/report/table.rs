@@ -9,7 +9,7 @@ use crate::{
     AloneTurn, Figures, LeaderKills, MembersTurn, PaymentMode, Point, PointResult, Results, Summary,
 };
 
-/// One line of `--json`: the figures of one way at one point.
+/// One line of `--json`: the figures of one mode at one point.
 #[derive(Serialize)]
 struct Line<'a> {
     #[serde(flatten)]
@@ -80,7 +80,7 @@ impl fmt::Display for Results {
     }
 }
 
-/// Writes the figures of each way at each point.
+/// Writes the figures of each mode at each point.
 pub(crate) fn write_points(f: &mut fmt::Formatter<'_>, measured: &[PointResult]) -> fmt::Result {
     writeln!(
         f,
