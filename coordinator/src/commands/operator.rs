@@ -23,7 +23,7 @@ use crate::raft::SNAPSHOT_TIMEOUT;
 /// Timeout of a command. Long enough for membership changes, which wait until a new node has caught up.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of queries about a cluster: a node may have been paused since it returned its status.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Calls one node on behalf of an operator.
 pub struct Operator {
@@ -37,7 +37,7 @@ pub enum OperatorError {
     /// The address is malformed.
     #[error(transparent)]
     BadAddress(#[from] BadAddress),
-    /// The certificate cannot be used.
+    /// The operator's certificate cannot be used.
     #[error(transparent)]
     Certificates(#[from] CredentialsError),
     /// The certificate to revoke cannot be read.
@@ -138,15 +138,15 @@ impl Operator {
         OperatorError::Unsupported { address }
     }
 
-    async fn in_time<A>(
+    async fn with_query_timeout<A>(
         &self,
         answer: impl Future<Output = Result<A, OperatorError>>,
     ) -> Result<A, OperatorError> {
-        let answer = tokio::time::timeout(ANSWER_TIMEOUT, answer).await;
+        let answer = tokio::time::timeout(QUERY_TIMEOUT, answer).await;
         answer.unwrap_or_else(|_| {
             Err(OperatorError::Refused {
                 address: self.address.clone(),
-                message: format!("no answer within {ANSWER_TIMEOUT:?}"),
+                message: format!("no answer within {QUERY_TIMEOUT:?}"),
             })
         })
     }
@@ -189,7 +189,10 @@ impl Operator {
 
     /// The participants as this node knows them.
     pub(super) async fn participants(&self) -> Result<Vec<v1::ParticipantStatus>, OperatorError> {
-        Ok(self.in_time(self.status_with_participants()).await?.participants)
+        Ok(self
+            .with_query_timeout(self.status_with_participants())
+            .await?
+            .participants)
     }
 
     /// The status of the node with all participants.
@@ -213,7 +216,7 @@ impl Operator {
         &self,
         request: v1::GetTransactionsRequest,
     ) -> Result<v1::GetTransactionsReply, OperatorError> {
-        self.in_time(self.call(async |mut node| node.get_transactions(request).await))
+        self.with_query_timeout(self.call(async |mut node| node.get_transactions(request).await))
             .await
     }
 

@@ -320,7 +320,7 @@ fn a_file_has_precedence_over_the_environment_of_another_node() {
 }
 
 #[test]
-fn a_node_with_certificates_accepts_plain_text_only_if_tls_is_merely_offered() {
+fn a_node_with_certificates_accepts_plaintext_only_if_tls_is_optional() {
     for (setting, accepts) in [("", false), ("offered", true), ("required", false)] {
         let text = match setting {
             "" => SAMPLE.to_owned(),

@@ -43,12 +43,12 @@ impl Driver {
         if shared.replica.settings().is_none() {
             return Err(BackupRefusal::NoIdentity);
         }
-        let place = Arc::clone(&self.requests.backups.0).try_acquire_owned();
-        let place = place.map_err(|_| BackupRefusal::TooMany { limit: MAX_BACKUPS })?;
+        let permit = Arc::clone(&self.requests.backups.0).try_acquire_owned();
+        let permit = permit.map_err(|_| BackupRefusal::TooMany { limit: MAX_BACKUPS })?;
         let pieces = shared.replica.backup().await.map_err(DriverError::from)?;
         let pieces = pieces.map(move |piece| {
             // The closure owns the permit until the stream is dropped.
-            let _ = &place;
+            let _ = &permit;
             piece
         });
         Ok(pieces.boxed())

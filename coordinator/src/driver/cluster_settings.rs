@@ -47,7 +47,7 @@ pub(crate) enum SettingError {
     /// The leader refused, or does not know the result.
     #[error(transparent)]
     Driver(#[from] DriverError),
-    /// The task that raises the level has failed or not finished in time, so the level may have changed.
+    /// The task that raises the level failed or timed out, so the level may have changed.
     #[error(transparent)]
     Membership(#[from] MembershipError),
     /// Some members do not reply.
@@ -117,7 +117,7 @@ pub(crate) enum SettingError {
 /// The status of a member.
 struct Member {
     node: NodeId,
-    speaks: Level,
+    highest_level: Level,
     window: Duration,
 }
 
@@ -139,14 +139,14 @@ impl DriverState {
         let status = self.replica.status();
         let ours = Member {
             node: status.node,
-            speaks: Level::HIGHEST,
+            highest_level: Level::HIGHEST,
             window: self.time.configured_window(),
         };
         let others = status.nodes.iter().filter(|node| node.node != status.node);
         let asked = others.map(async |other| match self.peers.status(&other.address).await {
             Some(reply) if reply.node == other.node.0 => Ok(Member {
                 node: other.node,
-                speaks: Level(reply.highest_level),
+                highest_level: Level(reply.highest_level),
                 window: Duration::from_millis(reply.configured_window_ms),
             }),
             Some(_) | None => Err(format!("{} at {} does not answer", other.node, other.address)),
@@ -212,11 +212,11 @@ impl DriverState {
 
     /// Proposes the first settings, if all members support them.
     pub(super) async fn try_begin_settings(self: &Arc<Self>) -> Result<(), SettingError> {
-        let spoken_by_all = |members: &[Member]| {
-            let lowest = members.iter().map(|member| member.speaks).min();
+        let supported_by_all = |members: &[Member]| {
+            let lowest = members.iter().map(|member| member.highest_level).min();
             Ok(lowest.unwrap_or_default())
         };
-        self.raise(spoken_by_all).await.map(drop)
+        self.raise(supported_by_all).await.map(drop)
     }
 
     /// Proposes the first settings of a new cluster before it takes transactions. If a member does not reply in time, the retention task
@@ -260,9 +260,11 @@ impl DriverState {
 
 /// The highest level of this version, if every member supports it.
 fn highest(members: &[Member]) -> Result<Level, SettingError> {
-    let behind = members.iter().filter(|member| member.speaks < Level::HIGHEST);
+    let behind = members
+        .iter()
+        .filter(|member| member.highest_level < Level::HIGHEST);
     let behind: Vec<String> = behind
-        .map(|member| format!("{} speaks up to level {}", member.node, member.speaks))
+        .map(|member| format!("{} speaks up to level {}", member.node, member.highest_level))
         .collect();
     match behind.is_empty() {
         true => Ok(Level::HIGHEST),
@@ -336,7 +338,7 @@ impl Driver {
         if !shared.replica.is_registered(&participant)? {
             return Err(DriverError::UnknownParticipant { participant }.into());
         }
-        if let Some(transaction) = shared.open_at(&participant).await? {
+        if let Some(transaction) = shared.find_unacknowledged(&participant).await? {
             return Err(SettingError::UnacknowledgedDecision {
                 participant,
                 transaction,
@@ -354,7 +356,10 @@ impl Driver {
 
 impl DriverState {
     /// A transaction whose decision this participant has yet to acknowledge.
-    async fn open_at(&self, participant: &ParticipantId) -> Result<Option<TransactionId>, DriverError> {
+    async fn find_unacknowledged(
+        &self,
+        participant: &ParticipantId,
+    ) -> Result<Option<TransactionId>, DriverError> {
         const PAGE: usize = 256;
         let mut after = None;
         loop {

@@ -11,7 +11,7 @@ use crate::raft::ProposeError;
 /// Error of a call to the driver. `service/status.rs` maps it to a status code.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum DriverError {
-    /// This node is not the leader, or not yet ready; nothing was started.
+    /// This node is not the leader, is not yet ready, or has no recent confirmation from a majority; nothing was started.
     #[error("this node does not lead the cluster")]
     NotLeader,
     /// This node is stopping; nothing was started.

@@ -43,7 +43,7 @@ pub enum BackupError {
         /// The I/O error behind the failure.
         source: io::Error,
     },
-    /// The node did not send all of the backup.
+    /// The stream failed or timed out, or a signal ended the command.
     #[error("the backup is not complete, and nothing was kept of it: {0}; repeat the command")]
     Interrupted(String),
     /// A configuration file cannot be used.
@@ -66,7 +66,7 @@ pub enum BackupError {
          name, and give its participants new names and empty folders"
     )]
     NoIdentity,
-    /// The node was a member of the lost cluster.
+    /// The new node's id was used in the lost cluster.
     #[error(
         "the lost cluster has had a node {node}, and ids are never used again: use {free} or a higher one in the configuration, with a \
          certificate of its own"

@@ -26,13 +26,13 @@ use crate::raft::{BackupContents, FirstNode, Survivor, SurvivorParts};
 /// Maximum number of attempts to remove a file or folder.
 const MAX_REMOVAL_ATTEMPTS: u32 = 100;
 const REMOVAL_INTERVAL: Duration = Duration::from_millis(20);
-/// The folder in which the log of a survivor is applied.
+/// The temporary folder in which the log of a survivor is applied.
 const SCRATCH: &str = "recovering";
 /// A node of the lost cluster that does not answer within this time counts as stopped.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of calls to a node before it counts as stopped. After a lost packet or during a stall, a single call fails long before
-/// [`ANSWER_TIMEOUT`].
-const ATTEMPTS: usize = 5;
+/// [`PROBE_TIMEOUT`].
+const MAX_PROBE_ATTEMPTS: usize = 5;
 
 /// Creates a cluster from a backup. Returns a report.
 pub(super) async fn restore(file: &Path, config: &Path) -> Result<String, BackupError> {
@@ -129,7 +129,7 @@ async fn running_members(contents: &BackupContents, connector: &dyn Connector) -
     let asked = contents.nodes.iter().map(async |(node, address)| {
         let operator = Operator::over(connector, address).ok()?;
         let asking = async {
-            for _ in 0..ATTEMPTS {
+            for _ in 0..MAX_PROBE_ATTEMPTS {
                 if let Some(answer) = operator.probe().await {
                     return Some(answer);
                 }
@@ -137,7 +137,7 @@ async fn running_members(contents: &BackupContents, connector: &dyn Connector) -
             None
         };
         let member = format!("node {} at {address}", node.0);
-        match timeout(ANSWER_TIMEOUT, asking).await.ok()?? {
+        match timeout(PROBE_TIMEOUT, asking).await.ok()?? {
             Ok(status) => (Some(&status.identity) == lost.as_ref()).then_some(member),
             Err(error) => Some(format!("{member} with the error {error:?}")),
         }
