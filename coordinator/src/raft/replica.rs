@@ -151,10 +151,10 @@ impl Replica {
         self.shared.used_before || self.shared.storage.log().is_used()
     }
 
-    /// Lets a new node answer other nodes, once the bootstrap has ruled out lost data. `note` runs before the first answer and records
-    /// durably, outside of the log, that the node has answered. No effect on a node that was part of a cluster.
-    pub(crate) fn admit(&self, note: impl FnOnce() -> std::io::Result<()> + Send + 'static) {
-        self.shared.rejoin_guard.admit(Box::new(note));
+    /// Lets a new node answer other nodes, once the bootstrap has ruled out lost data. `write_marker` runs before the first vote or
+    /// acknowledgement and records it durably, outside of the log. No effect on a node that was part of a cluster.
+    pub(crate) fn admit(&self, write_marker: impl FnOnce() -> std::io::Result<()> + Send + 'static) {
+        self.shared.rejoin_guard.admit(Box::new(write_marker));
     }
 
     /// Applies commands in one entry, in order, and returns the result of each.

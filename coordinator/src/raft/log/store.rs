@@ -150,7 +150,7 @@ impl LogStore {
         let take = |slot: &Mutex<Option<_>>| slot.lock().unwrap_or_else(PoisonError::into_inner).take();
         let appended = self.shared.journal.append(record, move |result| {
             if let Some(callback) = take(&taken) {
-                callback.io_completed(result.map_err(failed));
+                callback.io_completed(result.map_err(to_io_error));
             }
         });
         if appended.is_err() {
@@ -176,7 +176,7 @@ impl LogStore {
 
     async fn until_durable(answer: oneshot::Receiver<Result<(), JournalFailure>>) -> io::Result<()> {
         match answer.await {
-            Ok(result) => result.map_err(failed),
+            Ok(result) => result.map_err(to_io_error),
             Err(oneshot::Canceled) => Err(io::Error::other("the writer of the raft log has stopped")),
         }
     }
@@ -202,8 +202,8 @@ fn start_error(error: OpenError) -> StartError {
     }
 }
 
-fn failed(failed: JournalFailure) -> io::Error {
-    io::Error::new(failed.kind(), failed)
+fn to_io_error(failure: JournalFailure) -> io::Error {
+    io::Error::new(failure.kind(), failure)
 }
 
 /// The bounds as a half-open range.

@@ -285,8 +285,8 @@ impl Replica {
         let heartbeat = self.shared.raft.trigger().heartbeat().await;
         heartbeat.map_err(|fatal| MembershipError::Failed(fatal.to_string()))?;
         let answered = |metrics: &Metrics| {
-            let heard = metrics.heartbeat.iter().flatten();
-            let answered = heard.filter(|(_, at)| at.as_ref().is_some_and(|at| **at >= since));
+            let heartbeats = metrics.heartbeat.iter().flatten();
+            let answered = heartbeats.filter(|(_, at)| at.as_ref().is_some_and(|at| **at >= since));
             answered
                 .map(|(node, _)| *node)
                 .chain([metrics.id])

@@ -44,13 +44,13 @@ pub(crate) enum MembershipError {
     #[error("node {node} does not vote, so it cannot lead; `unanimo add-node` makes it a voter")]
     NotAVoter { node: NodeId },
     /// The node did not answer. Nothing was changed.
-    #[error("node {node} does not answer this leader; check its process and network, then try again")]
+    #[error("node {node} is unreachable from the leader; check its process and network, then try again")]
     Silent { node: NodeId },
     /// The node cannot lead yet. This node keeps leading.
     #[error("node {node} lacks {entries} entries of the log; try again when it has caught up")]
     Lagging { node: NodeId, entries: u64 },
-    /// Pending proposals were not committed in time, so the successor may lack them. This node keeps leading.
-    #[error("a majority did not confirm pending proposals in time; this node keeps leading, try again")]
+    /// No quorum confirmed the read barrier before a change, or the pending proposals before a transfer. Nothing was changed.
+    #[error("timed out waiting for a quorum; nothing was changed, try again")]
     Unconfirmed,
     /// The successor did not become leader within the timeout. This node or another one leads.
     #[error("node {node} has not become leader within {timeout:?}; `unanimo status` shows the leader")]

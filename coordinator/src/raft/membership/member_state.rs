@@ -59,7 +59,7 @@ impl Replica {
     /// Whether the log proves that a removed node never was a voter.
     ///
     /// The id of a removed voter is not reused, because the node may have voted, or confirmed entries that count as committed. A learner
-    /// has done neither. A learner always joins under an unused id, so it suffices that the log lists the node as a learner and never as a
+    /// has done neither. A voter's id never returns as a learner, so it suffices that the log lists the node as a learner and never as a
     /// voter.
     async fn was_only_learner(&self, node: NodeId) -> Result<bool, MembershipError> {
         let mut log = self.shared.storage.log().clone();

@@ -29,7 +29,7 @@ pub(super) enum ConnectionState {
     Connecting,
     Answering,
     /// The connection has worked before, but a later call has no reply yet.
-    Silent {
+    AwaitingReply {
         since: Instant,
     },
 }
@@ -38,7 +38,7 @@ impl Connection {
     /// To be called before each call, because openraft may cancel it.
     pub(super) fn note_call(&mut self) {
         if matches!(self.state, ConnectionState::Answering) {
-            self.state = ConnectionState::Silent {
+            self.state = ConnectionState::AwaitingReply {
                 since: Instant::now(),
             };
         }
@@ -51,7 +51,7 @@ impl Connection {
 
     /// Whether the connection has stopped answering, and should be replaced.
     pub(super) fn is_dead(&self, timeout: Duration) -> bool {
-        matches!(self.state, ConnectionState::Silent { since } if since.elapsed() >= timeout)
+        matches!(self.state, ConnectionState::AwaitingReply { since } if since.elapsed() >= timeout)
     }
 }
 

@@ -179,7 +179,7 @@ fn rpc_error(status: &Status) -> RpcError {
     not_sent(reason)
 }
 
-/// The error for a request that was not sent. openraft backs off, then decides anew what to send.
+/// The error for a request that was not sent, or whose call failed. openraft backs off, then decides anew what to send.
 pub(super) fn not_sent(reason: String) -> RpcError {
     RPCError::Unreachable(Unreachable::from_string(reason))
 }

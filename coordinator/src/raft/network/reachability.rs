@@ -54,7 +54,7 @@ impl Reachability {
         let after = outage.failing_since.elapsed();
         match self.calls {
             CallKind::Replication => tracing::info!(%node, address, ?after, "follower reachable again"),
-            CallKind::Votes => tracing::info!(%node, address, ?after, "voter answers again"),
+            CallKind::Votes => tracing::info!(%node, address, ?after, "voter reachable again"),
         }
         Some(Event::Reachable { after })
     }

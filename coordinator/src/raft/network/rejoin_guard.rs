@@ -40,7 +40,7 @@ impl RejoinGuard {
         }
     }
 
-    /// Lets the node answer. `write_marker` runs before the first answer.
+    /// Lets the node answer. `write_marker` runs before the first vote or acknowledgement.
     pub(in crate::raft) fn admit(&self, write_marker: WriteMarker) {
         if !self.admitted.load(Ordering::Acquire) {
             *self.write_marker.lock().unwrap_or_else(PoisonError::into_inner) = Some(write_marker);
@@ -82,7 +82,7 @@ impl RejoinGuard {
         let Some(write) = write else { return };
         let written = blocking::run(self.background, write).await;
         if let Err(error) = written.and_then(|written| written) {
-            // R10. The node stays without a marker, so it answers no call either.
+            // R10. The node stays without a marker, so it sends no vote or acknowledgement.
             self.failure
                 .report(format!("cannot write the membership marker: {error}"));
         } else {

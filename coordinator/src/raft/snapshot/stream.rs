@@ -67,7 +67,7 @@ async fn next(mut sending: Progress) -> Option<(wire::SnapshotPiece, Progress)> 
     }
 }
 
-/// The next bytes of the file; none at its end.
+/// The next bytes of the file; empty at its end.
 pub(in crate::raft) fn read_piece(snapshot: &SnapshotFile, offset: u64) -> std::io::Result<Vec<u8>> {
     let left = snapshot.file().length()?.saturating_sub(offset);
     let mut data = vec![0; usize::try_from(left.min(PIECE_BYTES)).map_err(std::io::Error::other)?];
