@@ -242,7 +242,7 @@ async fn execute(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints a result with escapes for control characters, so that texts of services cannot control the terminal. A closed pipe is no error:
+/// Prints a result with escapes for control characters, so that text from services cannot control the terminal. A closed pipe is ignored:
 /// the reader, such as `head`, has seen enough.
 fn print(text: &str) -> io::Result<()> {
     let mut output = io::stdout().lock();

@@ -26,7 +26,7 @@ pub(crate) struct NodeGauges {
     /// None before the first watermark.
     pub(crate) watermark_age: Option<Duration>,
     /// Time since cluster time last advanced.
-    pub(crate) cluster_time_still: Duration,
+    pub(crate) cluster_time_age: Duration,
     pub(crate) disk_available_bytes: u64,
     pub(crate) disk_size_bytes: u64,
 }
@@ -47,7 +47,7 @@ impl NodeGauges {
         gauge!(UNAPPLIED).set(self.unapplied as f64);
         gauge!(RETENTION).set(self.retention.as_secs_f64());
         gauge!(WATERMARK_AGE).set(self.watermark_age.unwrap_or_default().as_secs_f64());
-        gauge!(CLUSTER_TIME_STILL).set(self.cluster_time_still.as_secs_f64());
+        gauge!(CLUSTER_TIME_STILL).set(self.cluster_time_age.as_secs_f64());
         gauge!(DISK_AVAILABLE).set(self.disk_available_bytes as f64);
         gauge!(DISK_SIZE).set(self.disk_size_bytes as f64);
     }

@@ -53,10 +53,10 @@ pub(crate) fn update_process() {
         gauge!(CPU).set(taken.as_secs_f64());
     }
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    if let Some(kibibytes) = number(&status, "VmRSS:") {
+    if let Some(kibibytes) = status_field(&status, "VmRSS:") {
         gauge!(MEMORY).set((kibibytes * 1024) as f64);
     }
-    if let Some(threads) = number(&status, "Threads:") {
+    if let Some(threads) = status_field(&status, "Threads:") {
         gauge!(THREADS).set(threads as f64);
     }
     if let Ok(files) = fs::read_dir("/proc/self/fd") {
@@ -73,7 +73,7 @@ fn duration(time: TimeVal) -> Duration {
 }
 
 /// The number in the line of the status that begins with `name`.
-fn number(status: &str, name: &str) -> Option<u64> {
+fn status_field(status: &str, name: &str) -> Option<u64> {
     let line = status.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_whitespace().next()?.parse().ok()
 }

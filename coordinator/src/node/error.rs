@@ -10,7 +10,7 @@ use crate::cluster::BootstrapError;
 use crate::config::{NodeCertificateError, other_certificate, unusable_certificate};
 use crate::raft::StartError;
 
-/// Why a node could not start or had to stop. Each message says what to do.
+/// Why a node could not start or had to stop.
 #[derive(Debug, Error)]
 pub enum RunError {
     /// The listening address cannot be bound.

@@ -50,7 +50,7 @@ pub async fn run(
     run_boxed(config, None, Box::pin(shutdown)).await
 }
 
-/// Like [`run`], with the configuration of this file, whose limits are reloaded when it changes.
+/// Like [`run`], and reloads the limits whenever `file` changes.
 pub async fn run_from(
     file: PathBuf,
     config: Config,
@@ -83,12 +83,12 @@ fn run_boxed(
             None => None,
         };
         let parts = Parts::real(&config)?;
-        warn_of_plain_text(&config);
+        warn_about_plain_text(&config);
         let acceptor = Acceptor::new(listener).with_plain_text(config.tls.plain_text());
         let incoming = Box::new(acceptor.incoming_with(parts.credentials.clone()));
         let limits = LiveLimits::new(config.limits);
         if let Some(Err(error)) = file.map(|file| limits.follow(file)) {
-            tracing::warn!(%error, "changed limits need a restart, because the configuration file is not watched");
+            tracing::warn!(%error, "cannot watch the configuration file; changes of the limits require a restart");
         }
         run_node((config, limits), parts, incoming, readiness, shutdown).await
     })
@@ -209,7 +209,7 @@ impl Node {
     }
 }
 
-fn warn_of_plain_text(config: &Config) {
+fn warn_about_plain_text(config: &Config) {
     if !config.accepts_plain_text() {
         return;
     }

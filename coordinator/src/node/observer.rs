@@ -66,7 +66,7 @@ pub(super) async fn observe(
 /// The gauges of the other nodes.
 #[derive(Default)]
 struct Peers {
-    /// Since when this node leads.
+    /// When this node became the leader.
     leads_since: Option<Instant>,
     /// The nodes with gauges.
     known: BTreeSet<NodeId>,
@@ -80,12 +80,12 @@ impl Peers {
         for other in others {
             let (lag, silent) = match self.leads_since {
                 Some(since) => {
-                    let heard = other.since_heard_ms.map(Duration::from_millis);
+                    let since_reply = other.since_heard_ms.map(Duration::from_millis);
                     let last_log = status.last_log.unwrap_or_default();
                     (
                         last_log.saturating_sub(other.matched.unwrap_or_default()),
                         // A node that was down from the beginning has never answered this leader.
-                        heard.unwrap_or_else(|| since.elapsed()),
+                        since_reply.unwrap_or_else(|| since.elapsed()),
                     )
                 }
                 None => (0, Duration::ZERO),
@@ -100,7 +100,7 @@ impl Peers {
     }
 }
 
-/// The last cluster time, and since when this node knows it. None before the first one.
+/// The last cluster time, and when this node first saw it. None before the first one.
 #[derive(Default)]
 struct LastClusterTime(Option<(Timestamp, Instant)>);
 
@@ -126,7 +126,7 @@ fn gauges(
     cluster_time: &mut LastClusterTime,
 ) -> NodeGauges {
     let (load, ages) = (driver.load(), driver.ages());
-    let room = disk.latest();
+    let space = disk.latest();
     let last_log = status.last_log.unwrap_or_default();
     // A table that cannot be read stops the node, which logs the reason.
     let horizon = driver.horizon().unwrap_or_default();
@@ -145,8 +145,8 @@ fn gauges(
         unapplied: last_log.saturating_sub(status.applied.unwrap_or_default()),
         retention: driver.window(),
         watermark_age,
-        cluster_time_still: cluster_time.unchanged_for(horizon.time),
-        disk_available_bytes: room.available,
-        disk_size_bytes: room.size,
+        cluster_time_age: cluster_time.unchanged_for(horizon.time),
+        disk_available_bytes: space.available,
+        disk_size_bytes: space.size,
     }
 }

@@ -16,7 +16,7 @@ use crate::commands::{ClusterOperator, ParticipantCache};
 
 /// Time to live of the cached data.
 const CACHE_TTL: Duration = Duration::from_secs(1);
-/// Longer than the timeout for a node that is paused, and shorter than the timeout of the page.
+/// Longer than the timeout of a call to an unresponsive node, and shorter than the browser's request timeout.
 const COLLECT_TIMEOUT: Duration = Duration::from_secs(12);
 
 pub(super) struct Feed {
@@ -53,7 +53,7 @@ impl Feed {
     ///
     /// # Errors
     ///
-    /// No node answers.
+    /// No node answers, or the collection times out.
     pub(super) async fn read(&self) -> Result<Bytes, String> {
         let mut collected = self.collected.lock().await;
         if let Some((at, latest)) = &collected.latest

@@ -62,8 +62,8 @@ impl DiskSpaceReader {
         }
         let disk = Arc::clone(&self.disk);
         let read = move || {
-            let room = (disk.read)();
-            *disk.latest.lock().unwrap_or_else(PoisonError::into_inner) = room;
+            let space = (disk.read)();
+            *disk.latest.lock().unwrap_or_else(PoisonError::into_inner) = space;
             disk.is_being_read.store(false, Ordering::Release);
         };
         match self.background {

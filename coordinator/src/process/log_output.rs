@@ -91,7 +91,7 @@ impl LogOutput {
         self.enqueue(line, Instant::now() + FLUSH_TIMEOUT);
     }
 
-    /// Waits for room in the queue, and drops the entry if there is none until the deadline.
+    /// Waits for room, and drops the entry if the queue is still full at the deadline.
     fn enqueue(&self, mut entry: QueueEntry, deadline: Instant) {
         while let Err(TrySendError::Full(back)) = self.lines.queue.try_send(entry)
             && Instant::now() < deadline

@@ -1,4 +1,4 @@
-//! Blocking work, on a thread of its own or, in simulations, inside the calling task.
+//! Blocking work, on tokio's blocking pool or, in simulations, inside the calling task.
 
 use std::io;
 

@@ -29,18 +29,21 @@ pub(super) fn check(
     encoded: usize,
     registration_bytes: impl Fn(&ParticipantId) -> usize,
 ) -> Result<(), ProposeError> {
-    within(encoded, MAX_APPEND_BYTES)?;
-    within(changed(commands, encoded, registration_bytes), MAX_CHANGED_BYTES)?;
+    check_limit(encoded, MAX_APPEND_BYTES)?;
+    check_limit(
+        changed_bytes(commands, encoded, registration_bytes),
+        MAX_CHANGED_BYTES,
+    )?;
     if encoded <= MAX_COMMAND_BYTES {
         return Ok(());
     }
     let sizes = commands
         .iter()
         .map(|command| encode_commands(std::slice::from_ref(command)).len());
-    within(sizes.max().unwrap_or_default(), MAX_COMMAND_BYTES)
+    check_limit(sizes.max().unwrap_or_default(), MAX_COMMAND_BYTES)
 }
 
-fn within(bytes: usize, limit: usize) -> Result<(), ProposeError> {
+fn check_limit(bytes: usize, limit: usize) -> Result<(), ProposeError> {
     if bytes > limit {
         return Err(ProposeError::TooLarge { bytes, limit });
     }
@@ -48,7 +51,7 @@ fn within(bytes: usize, limit: usize) -> Result<(), ProposeError> {
 }
 
 /// Upper estimate of the bytes that the commands change in the table.
-fn changed(
+fn changed_bytes(
     commands: &[Command],
     encoded: usize,
     registration_bytes: impl Fn(&ParticipantId) -> usize,

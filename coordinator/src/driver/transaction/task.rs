@@ -37,7 +37,7 @@ const LINGER: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::fr
 
 /// An input of a transaction's task.
 enum TaskEvent {
-    /// Calls to members have outcomes.
+    /// Calls to members have completed, or a vote is delayed.
     Outcomes,
     Input(TransactionInput),
     /// There are requests in the inbox.
