@@ -56,12 +56,12 @@ pub(crate) enum AddError {
     #[error("node {node} is not added, and its id stays free: {source}")]
     NodeNotFound { node: NodeId, source: PeerError },
     #[error(
-        "node {node} is not added, and its id stays free: {address} has data of a cluster already. A node joins with an \
+        "node {node} is not added, and its id stays free: {address} already belongs to a cluster. A node joins with an \
          empty folder and an id that was never used"
     )]
     NotNew { node: NodeId, address: String },
     #[error(
-        "node {node} is not added, and its id stays free: {address} answers, but has not heard from this cluster's leader \
+        "node {node} is not added, and its id stays free: {address} answers, but this cluster's leader has not confirmed to it \
          that it is new. Start it with `join = true` and the nodes of this cluster as peers; its log says what it waits for"
     )]
     NotReady { node: NodeId, address: String },

@@ -46,7 +46,7 @@ pub enum PeerError {
     Foreign {
         /// The address that was called.
         address: String,
-        /// The node's reason.
+        /// The node's refusal, or the mismatch of the cluster identities.
         reason: String,
     },
     /// Another node of this cluster answers.
@@ -78,7 +78,7 @@ impl PeerNode {
         })
     }
 
-    /// The status of this node.
+    /// Requests the peer's status, and checks its cluster name and node id.
     pub(super) async fn status(&self, cluster: &ClusterId) -> Result<Answer, PeerError> {
         let request = GetStatusRequest {
             cluster: cluster.to_string(),

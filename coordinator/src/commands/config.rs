@@ -133,7 +133,7 @@ fn check_host(host: impl ToSocketAddrs) -> Result<(), String> {
     match TcpListener::bind(host) {
         Ok(_) => Ok(()),
         Err(error) => Err(format!(
-            "cannot listen there: {error}; use an address of this machine, or 0.0.0.0 for all"
+            "cannot bind to this address: {error}; use an address of this machine, or 0.0.0.0 for all"
         )),
     }
 }

@@ -132,7 +132,7 @@ impl Authority {
     /// Makes a certificate that is valid for `days` days, or until the authority expires.
     pub(super) fn issue(&self, role: Role, days: u16) -> Result<IssuedCertificate, CertError> {
         let principal = Principal::new(self.cluster.clone(), role)?;
-        let mut params = own_params(&principal)?;
+        let mut params = leaf_params(&principal)?;
         set_validity(
             &mut params,
             self.expires.min(SystemTime::now() + DAY * u32::from(days)),
@@ -157,7 +157,7 @@ fn authority_params(cluster: &ClusterId) -> CertificateParams {
     params
 }
 
-fn own_params(principal: &Principal) -> Result<CertificateParams, CertError> {
+fn leaf_params(principal: &Principal) -> Result<CertificateParams, CertError> {
     let (cluster, role) = (principal.cluster(), principal.role());
     let mut params = CertificateParams::default();
     params.distinguished_name = subject(cluster, &common_name(role));

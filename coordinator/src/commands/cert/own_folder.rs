@@ -28,7 +28,7 @@ impl OwnFolder {
         &self.0
     }
 
-    /// Checks that the folder is free, or has an older certificate of the same role that may be replaced. Returns the new role.
+    /// Checks that the folder is free, or has an older certificate of the same role that may be replaced. Returns the role to certify.
     pub(super) fn check(&self, role: Role, replace: bool) -> Result<Role, CertError> {
         if !exists(&self.0)? {
             return Ok(role);

@@ -48,8 +48,8 @@ fn needs_operator(known: &v1::TransactionStatus, member: &v1::MemberStatus) -> O
         Some(_) => false,
     };
     if is_set_aside {
-        let said = member.branch.as_ref().map(|branch| &branch.last_error);
-        let error = said
+        let reported = member.branch.as_ref().map(|branch| &branch.last_error);
+        let error = reported
             .filter(|error| !error.is_empty())
             .unwrap_or(&member.last_error);
         return Some(Diagnosis::new(
@@ -69,7 +69,7 @@ fn needs_operator(known: &v1::TransactionStatus, member: &v1::MemberStatus) -> O
     (member.error_reason == "VIOLATION").then(|| {
         Diagnosis::new(
             "decision_refused",
-            format!("{name} knows another decision: {}", member.last_error),
+            format!("{name} refuses the decision as a protocol violation: {}", member.last_error),
             "find out what was restored before you restart anything: see docs/operations/runbook.md, \"Alarms\"",
         )
     })

@@ -15,14 +15,14 @@ pub(super) enum NoLeader {
         voters: usize,
     },
     /// This machine reaches no majority, for example because it uses a forwarded port, but a reachable node hears from this leader.
-    OutOfReach {
+    Unreachable {
         leader: u64,
     },
     /// The other nodes name this leader, which does not answer this machine.
     Silent {
         leader: u64,
         /// Whether one of the other nodes still hears from the leader.
-        is_heard: bool,
+        is_live: bool,
     },
     Electing,
 }
@@ -46,30 +46,30 @@ impl NoLeader {
             nodes.any(|node| node.id == *leader && node.answer.is_err())
         };
         let hearing = view.answering().filter(|(_, status)| status.hears_leader);
-        let heard = hearing.map(|(_, status)| status.leader).find(is_silent);
+        let live = hearing.map(|(_, status)| status.leader).find(is_silent);
         if answering * 2 <= voters {
-            return Some(match heard {
-                Some(leader) => Self::OutOfReach { leader },
+            return Some(match live {
+                Some(leader) => Self::Unreachable { leader },
                 None => Self::NoMajority { answering, voters },
             });
         }
         let named = || view.answering().map(|(_, status)| status.leader).find(is_silent);
-        Some(match heard.or_else(named) {
+        Some(match live.or_else(named) {
             Some(leader) => Self::Silent {
                 leader,
-                is_heard: heard.is_some(),
+                is_live: live.is_some(),
             },
             None => Self::Electing,
         })
     }
 
     /// The leader, if a node hears from it, although this machine gets no answer.
-    pub(super) fn heard_leader(self) -> Option<u64> {
+    pub(super) fn live_leader(self) -> Option<u64> {
         match self {
-            Self::OutOfReach { leader }
+            Self::Unreachable { leader }
             | Self::Silent {
                 leader,
-                is_heard: true,
+                is_live: true,
             } => Some(leader),
             Self::NotFormed | Self::NoMajority { .. } | Self::Silent { .. } | Self::Electing => None,
         }
@@ -80,7 +80,7 @@ impl NoLeader {
         match self {
             Self::NotFormed => "not_formed",
             Self::NoMajority { .. } => "no_quorum",
-            Self::OutOfReach { .. } => "leader_unreachable",
+            Self::Unreachable { .. } => "leader_unreachable",
             Self::Silent { .. } => "leader_silent",
             Self::Electing => "electing",
         }
@@ -96,7 +96,7 @@ impl NoLeader {
                 "start the nodes that do not answer, or repair their network, and delete nothing. If they are lost for good, see \
                  docs/operations/runbook.md, \"Lost majority\""
             }
-            Self::OutOfReach { .. } => "if this lasts, run the command on a machine that reaches all nodes",
+            Self::Unreachable { .. } => "if this lasts, run the command on a machine that reaches all nodes",
             Self::Silent { .. } => {
                 "the other nodes elect a new leader within seconds. If not, run the command on a machine that reaches all nodes. Restart \
                  the process if it is paused or hangs"
@@ -116,7 +116,7 @@ impl fmt::Display for NoLeader {
                 let answering = counts::answering(*answering, *voters, "voter");
                 write!(f, "no node leads: {answering}, which is no majority")
             }
-            Self::OutOfReach { leader } => {
+            Self::Unreachable { leader } => {
                 write!(f, "node {leader} leads, and this machine does not reach it")
             }
             Self::Silent { leader, .. } => write!(f, "node {leader} leads, and does not answer"),

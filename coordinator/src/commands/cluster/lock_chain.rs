@@ -8,7 +8,7 @@ use super::diagnosis::Diagnosis;
 use super::transactions::is_awaited;
 use super::view::ClusterView;
 
-/// Maximum length of a chain. Each transaction costs a call to every node.
+/// Maximum number of waits that are followed. Each transaction costs a call to every node.
 const LONGEST_CHAIN: usize = 8;
 
 impl ClusterOperator {

@@ -54,8 +54,8 @@ impl ClusterOperator {
     pub async fn leader(&self) -> Result<Operator, OperatorError> {
         let view = self.view().await?;
         let leader = view.leader().ok_or_else(|| {
-            let heard = NoLeader::of(&view).and_then(NoLeader::heard_leader);
-            heard.map_or(OperatorError::NoLeader, OperatorError::LeaderOutOfReach)
+            let live = NoLeader::of(&view).and_then(NoLeader::live_leader);
+            live.map_or(OperatorError::NoLeader, OperatorError::LeaderOutOfReach)
         })?;
         self.at(&leader.address)
     }

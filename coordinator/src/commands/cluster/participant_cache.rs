@@ -19,7 +19,7 @@ pub(crate) struct ParticipantCache {
 }
 
 impl ParticipantCache {
-    /// The cached participants. Calls `read` to refresh an expired cache.
+    /// The cached participants. Awaits `read` only if the cache has expired.
     pub(super) async fn get(
         &mut self,
         read: impl Future<Output = Result<Vec<v1::ParticipantStatus>, OperatorError>>,

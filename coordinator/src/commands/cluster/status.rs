@@ -39,7 +39,7 @@ pub enum ClusterCondition {
 pub struct ClusterStatus {
     pub(super) view: ClusterView,
     pub(super) participants: Vec<v1::ParticipantStatus>,
-    /// None without a leader, or if its version does not list waiting transactions.
+    /// None without a leader, if the call failed, or if the leader's version does not list waiting transactions.
     pub(super) waiting: Option<LongWaits>,
     /// Errors that leave this status incomplete.
     pub(super) gaps: Vec<String>,
@@ -157,7 +157,7 @@ impl ClusterStatus {
         match NoLeader::of(&self.view) {
             None if self.problems().is_empty() => ClusterCondition::Healthy,
             None => ClusterCondition::Degraded,
-            Some(why) if why.heard_leader().is_some() => ClusterCondition::Degraded,
+            Some(why) if why.live_leader().is_some() => ClusterCondition::Degraded,
             Some(_) => ClusterCondition::Unavailable,
         }
     }

@@ -276,12 +276,12 @@ mod tests {
             hears_leader,
             ..Default::default()
         };
-        for (is_heard, condition) in [
+        for (is_live, condition) in [
             (true, ClusterCondition::Degraded),
             (false, ClusterCondition::Unavailable),
         ] {
             // Node 1 does not know that node 3 has replaced it.
-            let mut status = cluster([node(1, 1, true), node(2, 3, is_heard), node(3, 3, true)]);
+            let mut status = cluster([node(1, 1, true), node(2, 3, is_live), node(3, 3, true)]);
             status.view.nodes[2].answer = Err("refused".to_owned());
             assert_eq!(status.condition(), condition, "{}", status.text());
         }

@@ -132,18 +132,18 @@ impl ClusterOperator {
 /// Keeps the more informative of two reports. In order of priority: it has a decision, it comes from the node that runs the transaction, it
 /// has more Yes votes. On a tie the first report stays.
 pub(super) fn merge(found: &mut BTreeMap<String, v1::TransactionStatus>, next: v1::TransactionStatus) {
-    let tells = |known: &v1::TransactionStatus| {
+    let rank = |known: &v1::TransactionStatus| {
         let is_active = matches!(known.state(), State::Voting | State::Deciding);
         let promised = known.members.iter().filter(|member| has_promised(member));
         (known.outcome.is_some(), is_active, promised.count())
     };
     match found.get(&next.transaction) {
-        Some(known) if tells(known) >= tells(&next) => {}
+        Some(known) if rank(known) >= rank(&next) => {}
         _ => drop(found.insert(next.transaction.clone(), next)),
     }
 }
 
-/// Reads pages of a leader, or of another node, until the limit is reached.
+/// Reads pages from one node until the list ends, the limit is reached, or [`READ_TIMEOUT`] has passed.
 pub(super) async fn read(
     node: &Operator,
     query: &TransactionQuery,
@@ -221,7 +221,7 @@ impl TransactionList {
             Extent::Complete => {}
             Extent::Limited => text.push_str("there may be more: see --limit\n"),
             Extent::TimedOut => text.push_str(
-                "there may be more, which the node did not list in time: select fewer with --participant, --older-than or --since\n",
+                "there may be more, because the listing timed out: select fewer with --participant, --older-than or --since\n",
             ),
         }
         if !self.has_leader {
@@ -346,7 +346,7 @@ pub(super) fn member_state(member: &v1::MemberStatus) -> String {
     }
 }
 
-/// Rounds for people: to a tenth of a second below ten seconds, and to a second above.
+/// Rounds down for display: to tenths of a second (at least one) below ten seconds, and to seconds above.
 pub(super) fn rounded(ms: u64) -> Duration {
     match ms {
         0..10_000 => Duration::from_millis(ms.max(100) / 100 * 100),
@@ -363,7 +363,7 @@ mod tests {
         for (extent, exit_code, line) in [
             (Extent::Complete, 0, "none\n"),
             (Extent::Limited, 3, "there may be more: see --limit\n"),
-            (Extent::TimedOut, 3, "did not list in time"),
+            (Extent::TimedOut, 3, "the listing timed out"),
         ] {
             let list = TransactionList {
                 transactions: Vec::new(),

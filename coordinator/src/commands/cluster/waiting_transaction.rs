@@ -59,7 +59,7 @@ pub(super) fn diagnose(
     match state {
         State::Deciding => Diagnosis::new(
             "recording",
-            "all votes have arrived, and a majority of the nodes has yet to record the decision",
+            "voting has ended, and a majority of the nodes has yet to record the decision",
             "wait a moment. If it lasts, look at the disks and the network of the nodes",
         ),
         State::InDoubt => Diagnosis::new(
