@@ -82,12 +82,12 @@ async fn lead(
                 continue;
             }
         }
-        let returned = shared.participants.windows.sweep_due();
+        let sweep_due = shared.participants.windows.sweep_due();
         drop(shared);
         // Cancel safe: `changed` only marks the value as seen, and `Notify` keeps a notification that is not taken.
         tokio::select! {
             changed = leadership.changed() => if changed.is_err() { return },
-            () = returned.notified() => {
+            () = sweep_due.notified() => {
                 sweep.skip_pauses();
                 next_page = Instant::now();
             }

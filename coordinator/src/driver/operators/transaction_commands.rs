@@ -21,7 +21,7 @@ pub(crate) enum SettleError {
         "no decision of transaction {0} is recorded, so no branch can be settled: `unanimo why {0}` shows its state; nothing was done"
     )]
     Undecided(TransactionId),
-    #[error("participant {participant} is no member of transaction {transaction}; nothing was done")]
+    #[error("participant {participant} is not a member of transaction {transaction}; nothing was done")]
     NotAMember {
         transaction: TransactionId,
         participant: ParticipantId,

@@ -71,7 +71,7 @@ impl Participants {
         self.identity.set(settings.map(|settings| settings.identity));
     }
 
-    /// None if this node has not called the participant since it became leader.
+    /// None if no call to the participant has ended since this node became leader.
     pub(crate) fn health(&self, participant: &ParticipantId) -> Option<HealthReport> {
         self.health.report(participant)
     }
@@ -95,7 +95,9 @@ impl Participants {
     pub(crate) fn have_not_voted(&self, transaction: TransactionId, missing: &Members, waited: Duration) {
         for participant in missing {
             if let Ok(connection) = self.connection(participant, transaction) {
-                connection.health().has_not_voted(connection.address(), waited);
+                connection
+                    .health()
+                    .record_missing_vote(connection.address(), waited);
             }
         }
     }
@@ -138,7 +140,7 @@ impl Participants {
         }
         let connection = self.connection(participant, messages.transaction)?;
         let span = messages.call_span(participant, call);
-        let request = || self.in_cluster(messages.build(participant, call), &span);
+        let request = || self.wrap_message(messages.build(participant, call), &span);
         let answer = connection.call(request).await;
         self.read_reply(participant, &connection, call, answer)
             .inspect_err(|error| span.fail(error.code().description()))
@@ -230,7 +232,7 @@ impl Participants {
     }
 
     /// Adds the cluster's name and the trace context of the call.
-    pub(super) fn in_cluster(&self, message: ParticipantMessage, span: &Span) -> ParticipantCall {
+    pub(super) fn wrap_message(&self, message: ParticipantMessage, span: &Span) -> ParticipantCall {
         ParticipantCall {
             cluster: self.cluster.clone(),
             message,

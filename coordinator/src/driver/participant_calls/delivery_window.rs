@@ -76,7 +76,7 @@ struct WindowState {
     /// Number of deliveries that wait for a permit.
     waiting: usize,
     /// A delivery was left to the sweep.
-    some_left: bool,
+    left_to_sweep: bool,
 }
 
 struct ProbeSchedule {
@@ -153,7 +153,7 @@ impl DeliveryWindow {
             {
                 let mut state = self.state();
                 if state.outage.is_some() && state.waiting > MAX_WAITING {
-                    state.some_left = true;
+                    state.left_to_sweep = true;
                     return None;
                 }
             }
@@ -195,13 +195,13 @@ impl DeliveryWindow {
     }
 
     pub(super) fn leave_to_sweep(&self) {
-        self.state().some_left = true;
+        self.state().left_to_sweep = true;
     }
 
     fn is_full(&self) -> bool {
         let mut state = self.state();
         let full = state.outage.is_some() && state.waiting >= MAX_WAITING;
-        state.some_left |= full;
+        state.left_to_sweep |= full;
         full
     }
 
@@ -219,10 +219,10 @@ impl Permit {
         if state.outage.take().is_none() {
             return;
         }
-        let some_left = std::mem::take(&mut state.some_left);
+        let left_to_sweep = std::mem::take(&mut state.left_to_sweep);
         drop(state);
         self.window.reachable.notify_waiters();
-        if some_left {
+        if left_to_sweep {
             self.window.sweep_due.notify_one();
         }
     }

@@ -80,7 +80,7 @@ impl FanOut {
             return self.retry(participant, call, None);
         };
         let span = self.messages.call_span(&participant, &call);
-        let message = participants.in_cluster(self.messages.build(&participant, &call), &span);
+        let message = participants.wrap_message(self.messages.build(&participant, &call), &span);
         // Added first, because the reply may come before `send` returns.
         let sent = SentCall::new(span, participant, call, permit, Arc::clone(&connection));
         let number = self.replies.add(sent);

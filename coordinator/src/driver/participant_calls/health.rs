@@ -23,7 +23,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 const ERROR_CHARACTERS: usize = 500;
 /// How long a participant counts as failing after a missed vote, if it then acknowledges decisions and misses no other vote. Too short to
 /// fire an alert, and long enough that a participant that misses every vote does not seem to recover in between.
-const MISSED_VOTE: Duration = Duration::from_secs(10);
+const MISSED_VOTE_TTL: Duration = Duration::from_secs(10);
 /// If requests for a vote failed for less than this, the vote counts as missed, because the transaction may have been aborted before the
 /// next attempt. After longer failures, only a vote shows that the participant works.
 const BRIEF_ERRORS: Duration = Duration::from_secs(2);
@@ -31,7 +31,7 @@ const BRIEF_ERRORS: Duration = Duration::from_secs(2);
 /// Why a participant counts as failing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
-    /// No connection, no reply in time, or `UNAVAILABLE`.
+    /// No connection, a timeout, or `UNAVAILABLE`.
     Unavailable,
     /// Replies with another error.
     Errors,
@@ -144,7 +144,7 @@ impl HealthRegistry {
         health.report()
     }
 
-    /// Marks participants as healthy [`MISSED_VOTE`] after a missed vote, if they acknowledge decisions and miss no other vote. To be
+    /// Marks participants as healthy [`MISSED_VOTE_TTL`] after a missed vote, if they acknowledge decisions and miss no other vote. To be
     /// called every second.
     pub(super) fn forgive_missed_votes(&self) {
         for health in self.lock().known.values() {
@@ -244,7 +244,7 @@ impl ParticipantHealth {
     }
 
     /// Records the time between a vote request and the vote.
-    pub(super) fn voted_after(&self, time: Duration) {
+    pub(super) fn record_vote_latency(&self, time: Duration) {
         self.gauges.voted(time);
     }
 
@@ -265,11 +265,11 @@ impl ParticipantHealth {
             }
             HealthState::Unknown | HealthState::Failing { .. } => {}
         }
-        self.answers(&mut record);
+        self.mark_answering(&mut record);
     }
 
     /// Marks the participant as answering, and logs the recovery if its failure was logged.
-    fn answers(&self, record: &mut HealthRecord) {
+    fn mark_answering(&self, record: &mut HealthRecord) {
         let since = record.since;
         if record.warned_at.iter().flatten().any(|at| *at >= since) {
             let (participant, failed_for) = (&self.participant, since.elapsed());
@@ -292,8 +292,8 @@ impl ParticipantHealth {
             return;
         };
         let is_missed = failure == Failure::NoVote || at - record.since < BRIEF_ERRORS;
-        if is_missed && at.elapsed() >= MISSED_VOTE && self.overdue_votes.load(Ordering::Relaxed) == 0 {
-            self.answers(&mut record);
+        if is_missed && at.elapsed() >= MISSED_VOTE_TTL && self.overdue_votes.load(Ordering::Relaxed) == 0 {
+            self.mark_answering(&mut record);
         }
     }
 
@@ -303,7 +303,7 @@ impl ParticipantHealth {
 
     /// Records that a transaction has waited this long for the participant's vote. An earlier call failure stays recorded, because it
     /// explains the missing vote.
-    pub(super) fn has_not_voted(&self, address: &str, waited: Duration) {
+    pub(super) fn record_missing_vote(&self, address: &str, waited: Duration) {
         let calls_fail =
             matches!(self.lock().state, HealthState::Failing { failure, .. } if failure != Failure::NoVote);
         if !calls_fail {
@@ -434,7 +434,7 @@ mod tests {
             health.succeeded(Reply::Acknowledgement);
             assert_eq!(failure(), None, "{error}");
         }
-        health.has_not_voted(ADDRESS, Duration::from_secs(1));
+        health.record_missing_vote(ADDRESS, Duration::from_secs(1));
         assert_eq!(failure(), Some(Failure::NoVote));
         registry.clear();
         health.failed(Reply::Vote, ADDRESS, &Status::unavailable("late"));
@@ -444,7 +444,11 @@ mod tests {
     #[test]
     fn a_task_that_outlives_the_leadership_records_no_failure() {
         let (registry, _, name) = health();
-        let miss = || registry.of(&name).has_not_voted(ADDRESS, Duration::from_secs(2));
+        let miss = || {
+            registry
+                .of(&name)
+                .record_missing_vote(ADDRESS, Duration::from_secs(2))
+        };
         registry.clear();
         miss();
         assert_eq!(registry.report(&name), None);
@@ -460,9 +464,9 @@ mod tests {
             registry.forgive_missed_votes();
             registry.report(&name).unwrap().failure == Some(Failure::NoVote)
         };
-        let miss = || health.has_not_voted(ADDRESS, Duration::from_secs(1));
+        let miss = || health.record_missing_vote(ADDRESS, Duration::from_secs(1));
         miss();
-        tokio::time::advance(MISSED_VOTE * 10).await;
+        tokio::time::advance(MISSED_VOTE_TTL * 10).await;
         assert!(is_failing(), "no reply since the missed vote");
         health.add_overdue_vote();
         health.succeeded(Reply::Acknowledgement);
@@ -473,7 +477,7 @@ mod tests {
         for _ in 0..10 {
             miss();
             health.succeeded(Reply::Acknowledgement);
-            tokio::time::advance(MISSED_VOTE * 9 / 10).await;
+            tokio::time::advance(MISSED_VOTE_TTL * 9 / 10).await;
             assert!(is_failing());
         }
         health.succeeded(Reply::Vote);
@@ -494,7 +498,7 @@ mod tests {
             // Another member has voted No, and this one acknowledges the abort.
             health.succeeded(Reply::Acknowledgement);
             assert!(is_failing());
-            tokio::time::advance(MISSED_VOTE).await;
+            tokio::time::advance(MISSED_VOTE_TTL).await;
             assert_eq!(is_failing(), is_lasting, "{lasted:?}");
         }
     }
@@ -504,7 +508,7 @@ mod tests {
         let (registry, health, name) = health();
         health.failed(Reply::Vote, ADDRESS, &Status::unknown("out of memory"));
         tokio::time::advance(Duration::from_secs(7)).await;
-        health.has_not_voted(ADDRESS, Duration::from_secs(1));
+        health.record_missing_vote(ADDRESS, Duration::from_secs(1));
         let report = registry.report(&name).unwrap();
         assert_eq!(report.since, Duration::from_secs(7));
         assert_eq!(report.last_error, "Unknown: out of memory");

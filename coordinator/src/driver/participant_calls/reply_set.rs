@@ -75,7 +75,7 @@ impl SentCall {
             answer => match participants.read_reply(&participant, &connection, &call, answer) {
                 Ok(input) => {
                     if matches!(call, MemberCall::Prepare { .. }) {
-                        connection.health().voted_after(sent.elapsed());
+                        connection.health().record_vote_latency(sent.elapsed());
                     }
                     if let Some(permit) = permit {
                         permit.replied();

@@ -19,7 +19,7 @@ impl Participants {
     ) -> Result<TransactionInput, Status> {
         loop {
             let connection = self.connection(participant, messages.transaction)?;
-            let message = self.in_cluster(messages.build(participant, call), &messages.span);
+            let message = self.wrap_message(messages.build(participant, call), &messages.span);
             let answer = connection.settle(message).await;
             match self.read_reply(participant, &connection, call, answer) {
                 Err(error) if can_fail_over(&error) => {}

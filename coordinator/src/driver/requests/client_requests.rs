@@ -70,7 +70,7 @@ impl Driver {
             (running.answer.clone(), running.request_hash)
         });
         let (answer, request_hash) = active?;
-        Some(self.answered(transaction, request_hash, answer).await)
+        Some(self.wait_for_decision(transaction, request_hash, answer).await)
     }
 
     async fn decide_abort(&self, proposal: Proposal, term: u64) -> Result<Decision, DriverError> {
@@ -128,7 +128,7 @@ impl Driver {
                     (request_hash, answer, Some(repeated))
                 }
             };
-            let result = self.answered(transaction, request_hash, answer).await;
+            let result = self.wait_for_decision(transaction, request_hash, answer).await;
             if request_hash == asked {
                 return result;
             }
@@ -141,7 +141,7 @@ impl Driver {
         }
     }
 
-    async fn answered(
+    async fn wait_for_decision(
         &self,
         transaction: TransactionId,
         asked: RequestHash,

@@ -60,7 +60,7 @@ impl PeerNodes {
             .map(|node| self.clock(node.node, &node.address));
         let (others, voters) = (others.collect(), voters.count());
         let timeout = if is_first { STRAGGLER_TIMEOUT } else { TIMEOUT };
-        let others = replies(others, voters, timeout).await;
+        let others = collect_clocks(others, voters, timeout).await;
         WallClocks { own, others, voters }
     }
 
@@ -75,7 +75,7 @@ impl PeerNodes {
         (clock != Timestamp::default()).then_some(clock)
     }
 
-    /// The status of the node at this address, if it replies in time.
+    /// The status of the node at this address. None after an error or a timeout.
     pub(in crate::driver) async fn status(&self, address: &str) -> Option<GetStatusReply> {
         let channel = self.connector.channel(address).ok()?;
         let request = GetStatusRequest {
@@ -113,7 +113,7 @@ impl PeerNodes {
 }
 
 /// Collects the clocks of the other nodes. Once a majority is reached, counting this node, each further reply has the timeout `further`.
-async fn replies(
+async fn collect_clocks(
     mut others: FuturesUnordered<impl Future<Output = Option<Timestamp>>>,
     voters: usize,
     further: Duration,
@@ -154,12 +154,12 @@ mod tests {
         };
         let others = [ready(Some(at(2))).boxed(), soon().boxed(), pending().boxed()];
         let begun = Instant::now();
-        let clocks = replies(others.into_iter().collect(), 4, STRAGGLER_TIMEOUT).await;
+        let clocks = collect_clocks(others.into_iter().collect(), 4, STRAGGLER_TIMEOUT).await;
         assert_eq!(clocks, [at(2), at(3)]);
         assert!(begun.elapsed() < TIMEOUT);
         let others = [sleep(TIMEOUT).map(|()| None).boxed(), ready(None).boxed()];
         assert_eq!(
-            replies(others.into_iter().collect(), 3, STRAGGLER_TIMEOUT).await,
+            collect_clocks(others.into_iter().collect(), 3, STRAGGLER_TIMEOUT).await,
             []
         );
     }

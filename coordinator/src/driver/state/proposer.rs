@@ -65,8 +65,8 @@ impl Proposer {
     pub(in crate::driver) fn start(replica: Replica, tasks: &DriverTasks) -> Self {
         let (queue, pending) = mpsc::channel(QUEUE);
         // When this task ends, it drops the queue, and all callers get `Unknown`.
-        let grouping = tasks.until_cancelled(group(replica.clone(), pending));
-        tasks.spawn(replica.watched("the proposer task", grouping));
+        let batcher = tasks.until_cancelled(run_batcher(replica.clone(), pending));
+        tasks.spawn(replica.watched("the proposer task", batcher));
         Self { queue }
     }
 
@@ -120,7 +120,7 @@ impl Proposer {
     }
 }
 
-async fn group(replica: Replica, mut pending: mpsc::Receiver<QueuedCommand>) {
+async fn run_batcher(replica: Replica, mut pending: mpsc::Receiver<QueuedCommand>) {
     let slots = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT));
     let mut entry: Vec<QueuedCommand> = Vec::with_capacity(COMMANDS_PER_ENTRY);
     while collect(&mut pending, &mut entry).await {
@@ -190,7 +190,7 @@ async fn collect(pending: &mut mpsc::Receiver<QueuedCommand>, entry: &mut Vec<Qu
 /// Proposes a batch. Splits a batch that is too large for an entry, so that only a command that is too large by itself is refused.
 async fn propose<F: Future<Output = Result<Vec<CommandResult>, ProposeError>>>(
     entry: Vec<QueuedCommand>,
-    applied_by: impl Fn(Arc<Vec<Command>>) -> F,
+    propose_entry: impl Fn(Arc<Vec<Command>>) -> F,
 ) {
     let whole: (Vec<_>, Vec<_>) = entry
         .into_iter()
@@ -199,7 +199,7 @@ async fn propose<F: Future<Output = Result<Vec<CommandResult>, ProposeError>>>(
     let mut groups = vec![whole];
     while let Some((commands, mut waiting)) = groups.pop() {
         let commands = Arc::new(commands);
-        match applied_by(commands.clone()).await {
+        match propose_entry(commands.clone()).await {
             Ok(applied) => {
                 assert_eq!(applied.len(), waiting.len(), "one result per command");
                 for (waiting, applied) in waiting.into_iter().zip(applied) {
@@ -313,7 +313,7 @@ mod tests {
     #[tokio::test]
     async fn a_command_that_is_too_large_is_refused_alone() {
         let large = acknowledge(5, "large");
-        let applied_by = |commands: Arc<Vec<Command>>| {
+        let propose_entry = |commands: Arc<Vec<Command>>| {
             std::future::ready(if commands.len() > 3 || commands.contains(&large) {
                 Err(ProposeError::TooLarge { bytes: 9, limit: 8 })
             } else {
@@ -326,7 +326,7 @@ mod tests {
                 QueuedCommand::new(command, Duration::ZERO)
             })
             .unzip();
-        propose(entry, applied_by).await;
+        propose(entry, propose_entry).await;
         for (number, answer) in answers.iter_mut().enumerate() {
             let answer = answer.try_recv().unwrap();
             assert_eq!(answer.is_ok(), number != 5, "{number}: {answer:?}");
