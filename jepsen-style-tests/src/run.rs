@@ -421,11 +421,11 @@ impl FaultInjector {
         let ended_ns = self.now();
         let healed = cluster.take_healed().map(|at| self.since(at));
         let healed_ns = healed.unwrap_or(ended_ns);
-        let evidence = ended.unwrap_or_else(|error| {
+        let effect = ended.unwrap_or_else(|error| {
             self.problems.push(format!("{}: {error}", fault.name()));
             None
         });
-        let seen = evidence.is_some();
+        let seen = effect.is_some();
         self.injected.push(InjectedFault {
             fault: fault.name().to_owned(),
             begun_ns,
@@ -433,7 +433,8 @@ impl FaultInjector {
             healed_ns: Some(healed_ns),
             ended_ns,
             what,
-            evidence,
+            response: effect.as_ref().and_then(|effect| effect.response),
+            evidence: effect.map(|effect| effect.description),
         });
         self.wait_for_commit(healed_ns).await;
         seen
@@ -491,6 +492,7 @@ mod tests {
             ended_ns: 3,
             what: "something".to_owned(),
             evidence: evidence.map(str::to_owned),
+            response: None,
         }
     }
 

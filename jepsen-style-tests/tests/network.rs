@@ -1,6 +1,6 @@
 //! The private network on a real machine: rules affect real connections, and nothing is left behind.
 //!
-//! The network needs root. Without root, the tests that need it print the reason and check only that the missing support is reported.
+//! The network needs root. Without root the tests fail, because a skipped test looks like a pass.
 
 // In tests a panic is the report.
 #![allow(clippy::unwrap_used)]
@@ -31,22 +31,8 @@ const TWO: Host = Host::Member(Member::Participant(1));
 /// Serialises the tests: they inspect the threads of this process and resources of the whole machine.
 fn alone() -> MutexGuard<'static, ()> {
     static ALONE: Mutex<()> = Mutex::new(());
+    assert_eq!(network::unavailable(), None);
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Whether this machine supports such a network; prints the reason if not, because a skipped test looks like a pass.
-fn allowed() -> bool {
-    let reason = network::unavailable();
-    if let Some(reason) = &reason {
-        println!("skipped, except for the report of the missing support: {reason}");
-        let all = jepsen_style_tests::nemesis::all();
-        let fault = all
-            .iter()
-            .find(|fault| fault.name() == "partition-leader")
-            .unwrap();
-        assert_eq!(fault.unavailable().as_ref(), Some(reason));
-    }
-    reason.is_none()
 }
 
 /// Two hosts, the second with an echo server.
@@ -106,9 +92,6 @@ fn send_under(network: &Network, rule: Rule) -> (io::Result<Duration>, network::
 #[test]
 fn rules_apply_to_connections_through_the_router() {
     let _alone = alone();
-    if !allowed() {
-        return;
-    }
     let network = two_hosts();
     let (asked, counts) = send_under(&network, Rule::default());
     asked.unwrap();
@@ -203,9 +186,6 @@ fn rules_apply_to_connections_through_the_router() {
 #[test]
 fn an_idle_router_does_not_spin() {
     let _alone = alone();
-    if !allowed() {
-        return;
-    }
     let network = two_hosts();
     ask(&network, TIMEOUT).unwrap();
     // The router sleeps until a delayed packet is due.
@@ -292,12 +272,7 @@ fn nothing_is_left_behind_after_a_success_or_a_panic() {
     let cluster = start(folder.path());
     let there = left_behind(&path);
     // At least the two processes, and a mount and a loop device for each disk.
-    let disks = if allowed() && disks_unavailable().is_none() {
-        2
-    } else {
-        0
-    };
-    assert!(there.len() >= 2 + 2 * disks, "{there:#?}");
+    assert!(there.len() >= 2 + 2 * 2, "{there:#?}");
     drop(cluster);
     wait_for_cleanup(&path);
 
@@ -312,9 +287,7 @@ fn nothing_is_left_behind_after_a_success_or_a_panic() {
 #[test]
 fn a_disk_keeps_its_data_and_can_be_unmounted_and_made_read_only() {
     let _alone = alone();
-    if !allowed() || disks_unavailable().is_some() {
-        return;
-    }
+    assert_eq!(disks_unavailable(), None);
     let folder = tempfile::tempdir().unwrap();
     let mut cluster = start(folder.path());
     let member = Member::Participant(1);

@@ -3,6 +3,7 @@
 
 use super::quiet::damages;
 use super::{Case, Checker, Findings};
+use crate::nemesis::Response;
 
 pub(super) struct Corruption;
 
@@ -23,18 +24,14 @@ impl Checker for Corruption {
         let mut findings = Findings::new(self);
         for fault in case.faults.iter().filter(|fault| damages(fault)) {
             findings.count("damages", 1);
-            let said = fault.evidence.as_deref().unwrap_or_default();
-            if said.contains("accepted") {
-                findings.violate("damage_accepted", format!("{}: {said}", fault.what), None);
-            } else if said.contains("refused") {
-                findings.count("refused", 1);
-                if said.contains("does not name the file") {
-                    findings.violate("damage_without_place", format!("{}: {said}", fault.what), None);
+            match fault.response {
+                Some(Response::Served) => findings.count("served", 1),
+                Some(Response::Refused) => findings.count("refused", 1),
+                Some(Response::RefusedWithoutFile) => {
+                    findings.count("refused", 1);
+                    findings.violate("damage_without_place", fault.with_evidence(), None);
                 }
-            } else if said.contains("served") {
-                findings.count("served", 1);
-            } else {
-                findings.miss(format!("the effect of {}: {}", fault.fault, fault.what));
+                _ => findings.miss(format!("the effect of {}: {}", fault.fault, fault.what)),
             }
         }
         if case.evidence.participants.is_empty() || case.evidence.outcomes.is_empty() {
@@ -54,31 +51,19 @@ mod tests {
     fn refused_and_harmless_damage_passes() {
         let mut made = SyntheticRun::with_transfers();
         assert!(!Corruption.applies(&made.case()));
-        made.fault("bit-flip", 0, 1, Some("c1 refused to start: damaged record"));
-        made.fault("truncate", 2, 3, Some("c1 served as before"));
+        made.fault_with_response("bit-flip", 0, Response::Refused, "format not accepted");
+        made.fault_with_response("truncate", 2, Response::Served, "connection refused");
         assert!(Corruption.applies(&made.case()));
         let findings = made.assert(&Corruption, &[]);
-        assert_eq!(findings.counted["damages"], 2);
+        assert_eq!(findings.counted["refused"], 1);
+        assert_eq!(findings.counted["served"], 1);
     }
 
     #[test]
     fn a_refusal_that_names_no_file_is_found() {
         let mut made = SyntheticRun::with_transfers();
-        let said = "c1 refused to start, but does not name the file: something is wrong";
-        made.fault("bit-flip", 0, 1, Some(said));
+        made.fault_with_response("bit-flip", 0, Response::RefusedWithoutFile, "something is wrong");
         made.assert(&Corruption, &["damage_without_place"]);
-    }
-
-    #[test]
-    fn accepted_damage_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.fault(
-            "bit-flip",
-            0,
-            1,
-            Some("accepted: it answers from damaged records"),
-        );
-        made.assert(&Corruption, &["damage_accepted"]);
     }
 
     #[test]

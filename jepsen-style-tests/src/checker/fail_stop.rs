@@ -3,6 +3,7 @@
 
 use super::quiet::fails_calls;
 use super::{Case, Checker, Findings};
+use crate::nemesis::Response;
 
 pub(super) struct FailStop;
 
@@ -23,13 +24,10 @@ impl Checker for FailStop {
         let mut findings = Findings::new(self);
         for fault in case.faults.iter().filter(|fault| fails_calls(fault)) {
             findings.count("errors", 1);
-            let said = fault.evidence.as_deref().unwrap_or_default();
-            if said.contains("accepted") {
-                findings.violate("error_accepted", format!("{}: {said}", fault.what), None);
-            } else if said.contains("exited on its own") {
-                findings.count("ended", 1);
-            } else {
-                findings.miss(format!("the effect of {}: {}", fault.fault, fault.what));
+            match fault.response {
+                Some(Response::Exited) => findings.count("ended", 1),
+                Some(Response::Accepted) => findings.violate("error_accepted", fault.with_evidence(), None),
+                _ => findings.miss(format!("the effect of {}: {}", fault.fault, fault.what)),
             }
         }
         findings
@@ -46,12 +44,7 @@ mod tests {
     fn a_process_that_exits_passes() {
         let mut made = SyntheticRun::with_transfers();
         assert!(!FailStop.applies(&made.case()));
-        made.fault(
-            "fsync-error",
-            0,
-            1,
-            Some("1 calls; process 7 exited on its own, as it must"),
-        );
+        made.fault_with_response("fsync-error", 0, Response::Exited, "the write was not accepted");
         assert!(FailStop.applies(&made.case()));
         assert_eq!(made.assert(&FailStop, &[]).counted["ended"], 1);
     }
@@ -59,12 +52,7 @@ mod tests {
     #[test]
     fn a_process_that_continues_is_found() {
         let mut made = SyntheticRun::with_transfers();
-        made.fault(
-            "fsync-error",
-            0,
-            1,
-            Some("1 calls; accepted: process 7 of c1 continued"),
-        );
+        made.fault_with_response("fsync-error", 0, Response::Accepted, "c1 continued");
         made.assert(&FailStop, &["error_accepted"]);
     }
 

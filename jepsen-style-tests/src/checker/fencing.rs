@@ -7,6 +7,7 @@ use super::answered::ReplyClass;
 use super::quiet::restores;
 use super::{Case, Checker, Findings, needs};
 use crate::late::{DeliveryKind, LateAnswers, Reaction};
+use crate::nemesis::Response;
 
 /// V20 is covered here for the generations only. The effects of a coordinator of an earlier epoch are found by other
 /// checkers: a second decision by `agreement`, a protocol violation by `panics`.
@@ -31,13 +32,12 @@ impl Checker for Fencing {
             }
         }
         for fault in case.faults.iter().filter(|fault| restores(fault)) {
-            let said = fault.evidence.as_deref().unwrap_or_default();
-            if said.contains("accepted") {
-                findings.violate("stale_restore_believed", format!("{}: {said}", fault.what), None);
-            } else if said.contains("refused") {
-                findings.count("restores refused", 1);
-            } else {
-                findings.miss(format!("the effect of {}: {}", fault.fault, fault.what));
+            match fault.response {
+                Some(Response::Refused) => findings.count("restores refused", 1),
+                Some(Response::Accepted) => {
+                    findings.violate("stale_restore_believed", fault.with_evidence(), None)
+                }
+                _ => findings.miss(format!("the effect of {}: {}", fault.fault, fault.what)),
             }
         }
         for answers in &case.evidence.late {
@@ -96,11 +96,11 @@ mod tests {
     fn rising_generations_and_refused_restores_pass() {
         let mut made = SyntheticRun::with_transfers();
         made.participant("p1").starts = vec![1, 2, 5];
-        made.fault(
+        made.fault_with_response(
             "restore-participant",
             0,
-            1,
-            Some("p1 was refused: its data is older"),
+            Response::Refused,
+            "registration not accepted",
         );
         let findings = made.assert(&Fencing, &[]);
         assert_eq!(findings.counted["restores refused"], 1);
@@ -118,21 +118,16 @@ mod tests {
     #[test]
     fn an_accepted_restore_is_found() {
         let mut made = SyntheticRun::with_transfers();
-        made.fault("stale-restore", 0, 1, Some("accepted: it serves"));
+        made.fault_with_response("stale-restore", 0, Response::Accepted, "p1 served");
         made.assert(&Fencing, &["stale_restore_believed"]);
     }
 
     #[test]
     fn an_accepted_empty_folder_is_found() {
         let mut made = SyntheticRun::with_transfers();
-        made.fault(
-            "wiped-coordinator",
-            0,
-            1,
-            Some("c1 was refused: its folder is empty"),
-        );
+        made.fault_with_response("wiped-coordinator", 0, Response::Refused, "the folder is empty");
         made.assert(&Fencing, &[]);
-        made.fault("wiped-participant", 2, 3, Some("accepted: p1 served"));
+        made.fault_with_response("wiped-participant", 2, Response::Accepted, "p1 served");
         made.assert(&Fencing, &["stale_restore_believed"]);
     }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use super::quiet::is_one_of;
 use super::{Case, Checker, Findings};
 use crate::history::Tx;
+use crate::nemesis::Response;
 
 pub(super) struct LostPromises;
 
@@ -32,10 +33,10 @@ impl Checker for LostPromises {
                 continue;
             };
             by_hand.extend(transactions_in(evidence));
-            if evidence.contains("accepted") {
-                findings.violate("loss_accepted", evidence, None);
-            } else if !evidence.contains("had set") {
-                findings.violate("loss_not_settled", evidence, None);
+            match fault.response {
+                Some(Response::Settled) => {}
+                Some(Response::Accepted) => findings.violate("loss_accepted", evidence, None),
+                _ => findings.violate("loss_not_settled", evidence, None),
             }
         }
         let mut reported = BTreeSet::new();
@@ -73,16 +74,16 @@ mod tests {
         });
     }
 
-    fn rolled_back(transaction: Tx, how: &str) -> SyntheticRun {
+    fn rolled_back(transaction: Tx, response: Response) -> SyntheticRun {
         let mut made = SyntheticRun::with_transfers();
-        let evidence = format!("p1 {how} {transaction}.");
-        made.fault("database-rollback", 0, 1, Some(&evidence));
+        let evidence = format!("p1 has lost {transaction}.");
+        made.fault_with_response("database-rollback", 0, response, &evidence);
         made
     }
 
     #[test]
     fn a_manual_rollback_must_be_reported() {
-        let mut made = rolled_back(tx(7), "had set aside");
+        let mut made = rolled_back(tx(7), Response::Settled);
         made.assert(&LostPromises, &["loss_not_reported"]);
         lost(&mut made, tx(7));
         made.assert(&LostPromises, &[]);
@@ -90,7 +91,7 @@ mod tests {
 
     #[test]
     fn any_other_loss_is_found() {
-        let mut made = rolled_back(tx(7), "had set aside");
+        let mut made = rolled_back(tx(7), Response::Settled);
         lost(&mut made, tx(7));
         lost(&mut made, tx(8));
         made.assert(&LostPromises, &["promise_lost"]);
@@ -98,16 +99,14 @@ mod tests {
 
     #[test]
     fn a_reported_loss_that_cannot_be_settled_is_found() {
-        for how in ["refuses to settle", "refuses the Commit of the settled"] {
-            let mut made = rolled_back(tx(7), how);
-            lost(&mut made, tx(7));
-            made.assert(&LostPromises, &["loss_not_settled"]);
-        }
+        let mut made = rolled_back(tx(7), Response::NotSettled);
+        lost(&mut made, tx(7));
+        made.assert(&LostPromises, &["loss_not_settled"]);
     }
 
     #[test]
     fn an_acknowledged_loss_is_found() {
-        let mut made = rolled_back(tx(7), "has accepted the commit of");
+        let mut made = rolled_back(tx(7), Response::Accepted);
         lost(&mut made, tx(7));
         made.assert(&LostPromises, &["loss_accepted"]);
     }

@@ -8,22 +8,19 @@
 //! |---|---|---|
 //! | `clock`, `drift`, `monotonic` | It changed clocks of processes. | Times from those clocks are not compared. |
 //! | `replay`, `late`, `hold` | It delayed or replayed messages. | A process may refuse such messages. |
-//! | `restore`, `stale`, `copy`, `wiped` | It started a process with an old or empty data folder. | The evidence must say `refused`. |
-//! | `flip`, `truncate`, `corrupt`, `damage` | It damaged files. | The evidence must say `refused` or `served`. |
-//! | `error` | It made a disk call fail. | The evidence must say `exited on its own`. |
-//! | `rollback` | It rolled back prepared transactions by hand. | The evidence must say `had set`, and name the lost promises. |
+//! | `restore`, `stale`, `copy`, `wiped` | It started a process with an old or empty data folder. | The response must be `Refused`. |
+//! | `flip`, `truncate`, `corrupt`, `damage` | It damaged files. | The response must be `Refused` or `Served`. |
+//! | `error` | It made a disk call fail. | The response must be `Exited`. |
+//! | `rollback` | It rolled back prepared transactions by hand. | The response must be `Settled`, and the evidence must name the lost promises. |
 //!
-//! Evidence without the required words leaves the verdict unknown. It is a violation if the evidence of late messages, data folders,
-//! damaged files or disk calls says `accepted`, or if that of damaged files says `does not name the file`. While a participant runs with
-//! an old or empty data folder, it may refuse commits whose prepare it has lost.
+//! The [`Response`](crate::nemesis::Response) of the process is part of a fault's evidence. A missing response leaves the verdict unknown,
+//! or after a rollback makes it invalid. While a participant runs with an old or empty data folder, it may refuse commits whose prepare it
+//! has lost.
 //!
 //! A fault's description names the affected processes, such as `c1` or `p2`. A process fault such as `kill`, `pause` or `power` excuses
 //! less time in doubt if it names its processes than if it does not (see `in_doubt`).
 //!
-//! A panic is expected as often as evidence quotes its line after `expected panic: `.
-//!
-//! An operation whose error contains `went away` was cancelled by its client on purpose. One whose error contains `; then it
-//! was refused: ` received a refusal at a later node.
+//! A panic is expected as often as the evidence of faults quotes its line.
 
 mod agreement;
 mod answered;

@@ -6,7 +6,7 @@ use super::quiet::{MS, delays_messages, members_named, moves_wall_clocks, restor
 use super::{Case, Checker, Findings, needs};
 use crate::cluster::Layout;
 use crate::evidence::LogLine;
-use crate::nemesis::InjectedFault;
+use crate::nemesis::{EXPECTED_PANIC, InjectedFault};
 
 /// Time after a fault in which its delayed messages may still be refused, because their senders retry.
 const LATE_MS: u64 = 5_000;
@@ -73,9 +73,8 @@ impl Checker for PanicFreedom {
 fn expected_panics<'a>(case: &Case<'a>) -> BTreeMap<&'a str, u64> {
     let mut expected = BTreeMap::new();
     for said in case.faults.iter().filter_map(|fault| fault.evidence.as_deref()) {
-        for line in said.split("expected panic: ").skip(1) {
-            let line = line.split("; expected panic: ").next().unwrap_or(line);
-            *expected.entry(line.trim_end_matches("; ")).or_default() += 1;
+        for line in said.split(EXPECTED_PANIC).skip(1) {
+            *expected.entry(line).or_default() += 1;
         }
     }
     expected

@@ -128,6 +128,7 @@ mod tests {
             ended_ns,
             what: String::new(),
             evidence: None,
+            response: None,
         }
     }
 

@@ -12,7 +12,7 @@ use crate::evidence::{
 };
 use crate::history::{Action, Answer, Call, Event, History, Kind, Process, Step, Style, Tx};
 use crate::late::{DeliveryKind, KnownOutcome, LateAnswers, Reaction};
-use crate::nemesis::InjectedFault;
+use crate::nemesis::{InjectedFault, Response};
 use crate::store::TOO_LITTLE;
 
 /// Start time of the histories, in Unix milliseconds.
@@ -237,7 +237,14 @@ impl SyntheticRun {
             ended_ns: ended_ms * MS,
             what: name.to_owned(),
             evidence: evidence.map(str::to_owned),
+            response: None,
         });
+    }
+
+    /// Adds a fault of one millisecond, to which the process responded in this way.
+    pub(super) fn fault_with_response(&mut self, name: &str, at_ms: u64, response: Response, evidence: &str) {
+        self.fault(name, at_ms, at_ms + 1, Some(evidence));
+        self.faults.last_mut().unwrap().response = Some(response);
     }
 
     /// Advances the time.

@@ -12,7 +12,7 @@ use crate::evidence::{
     CellEvidence, EffectEvidence, Evidence, LogLine, ParticipantEvidence, PromiseEvidence,
 };
 use crate::history::{Action, Answer, Call, Event, History, Kind, Process, Step, Style, Tx};
-use crate::nemesis::InjectedFault;
+use crate::nemesis::{InjectedFault, Response};
 
 fn any_tx() -> impl Strategy<Value = Tx> {
     (0..6_u64).prop_map(tx)
@@ -192,17 +192,22 @@ fn any_fault() -> impl Strategy<Value = InjectedFault> {
         Just("clock-jump"),
         Just(""),
     ];
-    let said = prop_oneof![Just("refused"), Just("accepted"), Just("served"), Just("")];
-    (name, any_number(), any_number(), option::of(said)).prop_map(|(fault, begun_ns, ended_ns, evidence)| {
-        InjectedFault {
-            fault: fault.to_owned(),
-            begun_ns,
-            in_force_ns: begun_ns.checked_add(1),
-            healed_ns: ended_ns.checked_sub(1),
-            ended_ns,
-            what: fault.to_owned(),
-            evidence: evidence.map(str::to_owned),
-        }
+    let response = prop_oneof![
+        Just(Response::Refused),
+        Just(Response::Accepted),
+        Just(Response::Served),
+        Just(Response::Exited)
+    ];
+    let effect = option::of(option::of(response));
+    (name, any_number(), any_number(), effect).prop_map(|(fault, begun_ns, ended_ns, effect)| InjectedFault {
+        fault: fault.to_owned(),
+        begun_ns,
+        in_force_ns: begun_ns.checked_add(1),
+        healed_ns: ended_ns.checked_sub(1),
+        ended_ns,
+        what: fault.to_owned(),
+        evidence: effect.map(|_| String::new()),
+        response: effect.flatten(),
     })
 }
 
@@ -266,11 +271,11 @@ fn everything() -> SyntheticRun {
     );
     made.fault("kill-leader", 3_000, 7_000, Some("killed"));
     made.fault("replay-commit", 7_000, 7_100, Some("refused"));
-    made.fault("restore-participant", 7_200, 7_300, Some("refused"));
-    made.fault("bit-flip", 7_400, 7_500, Some("refused"));
-    made.fault("fsync-error", 7_600, 7_700, Some("it exited on its own"));
+    made.fault_with_response("restore-participant", 7_200, Response::Refused, "");
+    made.fault_with_response("bit-flip", 7_400, Response::Refused, "");
+    made.fault_with_response("fsync-error", 7_600, Response::Exited, "");
     let lost = format!("p1 had set {} aside", tx(900));
-    made.fault("database-rollback", 7_800, 7_900, Some(&lost));
+    made.fault_with_response("database-rollback", 7_800, Response::Settled, &lost);
     made.evidence.lost_promises.push(LogLine {
         member: "p1".to_owned(),
         line: lost,

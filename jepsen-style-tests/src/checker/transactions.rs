@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::Case;
-use crate::history::{Action, Answer, Call, Event, Kind, Step, Tx};
+use crate::history::{Action, Answer, CLIENT_GONE, Call, Event, Kind, REFUSED_LATER, Step, Tx};
 use crate::store::LOCKED;
 
 /// Every transaction in the history, with its evidence.
@@ -68,7 +68,7 @@ impl<'a> Attempt<'a> {
     /// Whether the client cancelled the operation on purpose.
     pub(super) fn left(&self) -> bool {
         let error = self.completed.and_then(|event| event.error.as_deref());
-        error.is_some_and(|error| error.contains("went away"))
+        error.is_some_and(|error| error.contains(CLIENT_GONE))
     }
 
     /// Whether a store refused it because of another transaction's lock.
@@ -85,7 +85,7 @@ impl<'a> Attempt<'a> {
     /// unknown, but the cluster was reachable.
     pub(super) fn refused_later(&self) -> bool {
         let error = self.completed.and_then(|event| event.error.as_deref());
-        error.is_some_and(|error| error.contains("; then it was refused: "))
+        error.is_some_and(|error| error.contains(REFUSED_LATER))
     }
 
     /// The request, with the values read if it completed.

@@ -10,6 +10,11 @@ use unanimo_client::TransactionId;
 #[serde(try_from = "String", into = "String")]
 pub struct Tx(pub TransactionId);
 
+/// Part of the error of an operation that its client cancelled on purpose. Stored histories contain this text.
+pub(crate) const CLIENT_GONE: &str = "the client went away";
+/// In an error, separates an unknown outcome from the refusal of a retry. Stored histories contain this text.
+pub(crate) const REFUSED_LATER: &str = "; then it was refused: ";
+
 /// One line of a history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {

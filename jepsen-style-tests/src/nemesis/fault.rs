@@ -7,6 +7,7 @@ use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
 
 use super::NemesisError;
+use super::effect::{FaultEffect, Response};
 use crate::cluster::Cluster;
 use crate::late::LateAnswers;
 
@@ -33,6 +34,22 @@ pub struct InjectedFault {
     pub what: String,
     /// The evidence of its effect. Absent without an effect or proof, which fails the run.
     pub evidence: Option<String>,
+    /// How the affected process responded, if the fault requires a particular response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub response: Option<Response>,
+}
+
+impl InjectedFault {
+    /// The description, followed by the evidence.
+    pub(crate) fn with_evidence(&self) -> String {
+        format!("{}: {}", self.what, self.evidence.as_deref().unwrap_or_default())
+    }
+
+    /// Adds the response to a fault that an earlier version has stored.
+    pub(crate) fn migrate(&mut self) {
+        let described = || Response::from_description(&self.fault, self.evidence.as_deref()?);
+        self.response = self.response.or_else(described);
+    }
 }
 
 /// A kind of fault.
@@ -78,6 +95,8 @@ pub trait Fault: Send {
 
     /// Ends the fault completely, and returns the evidence of its effect, or `None`. A fault that
     /// then waits for the cluster has to call [`Cluster::note_healed`] before, when the cause is removed.
-    fn end<'a>(&'a mut self, cluster: &'a mut Cluster)
-    -> BoxFuture<'a, Result<Option<String>, NemesisError>>;
+    fn end<'a>(
+        &'a mut self,
+        cluster: &'a mut Cluster,
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>>;
 }

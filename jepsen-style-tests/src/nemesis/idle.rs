@@ -6,7 +6,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rand::rngs::StdRng;
 
-use super::{Fault, NemesisError};
+use super::{Fault, FaultEffect, NemesisError};
 use crate::cluster::Cluster;
 
 pub(super) struct IdleFault {
@@ -43,7 +43,7 @@ impl Fault for IdleFault {
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,
-    ) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         self.fault.end(cluster)
     }
 }

@@ -9,7 +9,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 
 use super::target::ELECTION;
-use super::{Fault, HEALTHY_TIMEOUT, NemesisError};
+use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
 use crate::cluster::{Cluster, Member};
 
 pub(super) struct Membership {
@@ -71,7 +71,7 @@ impl Fault for Membership {
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,
-    ) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
             let participants: Vec<Member> = (1..=cluster.layout().participants)
                 .map(Member::Participant)
@@ -87,7 +87,7 @@ impl Fault for Membership {
                 cluster.note_healed();
                 cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
             }
-            Ok(self.evidence.take())
+            Ok(self.evidence.take().map(FaultEffect::from))
         }
         .boxed()
     }

@@ -4,6 +4,7 @@ mod clock;
 mod database;
 mod disk;
 mod draw;
+mod effect;
 mod error;
 mod fault;
 mod idle;
@@ -20,6 +21,8 @@ use unanimo_core::mutants::{self, Mutant};
 use self::fault::HEALTHY_TIMEOUT;
 
 pub use draw::draw;
+pub(crate) use effect::EXPECTED_PANIC;
+pub use effect::{FaultEffect, Response};
 pub use error::NemesisError;
 pub use fault::{Fault, InjectedFault};
 

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::{Fault, NemesisError};
+use super::{Fault, FaultEffect, NemesisError};
 use crate::cluster::Cluster;
 use crate::network::{self, Counts, Host, Link, Reordering, Rule};
 
@@ -139,7 +139,7 @@ impl Fault for Packets {
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,
-    ) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
             let Some((links, before)) = self.before.take() else {
                 return Ok(None);
@@ -147,7 +147,7 @@ impl Fault for Packets {
             let network = cluster.network();
             network.set(&links, Rule::default());
             let counts = network.counts(&links) - before;
-            Ok((self.what.count_affected(counts) > 0).then(|| counts.to_string()))
+            Ok((self.what.count_affected(counts) > 0).then(|| counts.to_string().into()))
         }
         .boxed()
     }

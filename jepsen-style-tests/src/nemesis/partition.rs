@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 
 use super::target::ELECTION;
-use super::{Fault, NemesisError};
+use super::{Fault, FaultEffect, NemesisError};
 use crate::cluster::{Cluster, Layout, Member};
 use crate::network::{Counts, Flapping, Host, Link, Rule};
 
@@ -119,7 +119,7 @@ impl Fault for Partition {
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,
-    ) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
             let Some(Cut { links, before }) = self.cut.take() else {
                 return Ok(None);
@@ -127,7 +127,7 @@ impl Fault for Partition {
             let network = cluster.network();
             network.set(&links, Rule::default());
             let happened = network.counts(&links) - before;
-            Ok((happened.cut > 0).then(|| happened.to_string()))
+            Ok((happened.cut > 0).then(|| happened.to_string().into()))
         }
         .boxed()
     }

@@ -8,7 +8,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 
 use super::target::{ELECTION, Target};
-use super::{Fault, HEALTHY_TIMEOUT, NemesisError};
+use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
 use crate::cluster::{Cluster, Member};
 
 pub(super) struct LeaderTransfer {
@@ -56,10 +56,10 @@ impl Fault for LeaderTransfer {
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,
-    ) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
             cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
-            Ok(self.evidence.take())
+            Ok(self.evidence.take().map(FaultEffect::from))
         }
         .boxed()
     }

@@ -15,6 +15,7 @@ use crate::checker::{self, Case};
 use crate::cluster::Member;
 use crate::evidence::Evidence;
 use crate::history::{History, HistoryError};
+use crate::nemesis::InjectedFault;
 
 /// A finished run, read from its folder.
 pub struct StoredRun {
@@ -61,7 +62,9 @@ impl StoredRun {
 
     /// Reads the files of a run.
     pub fn read(folder: &Path) -> Result<Self, ReportError> {
-        Self::new(folder, json(&folder.join("result.json"))?)
+        let mut result: RunResult = json(&folder.join("result.json"))?;
+        result.faults.iter_mut().for_each(InjectedFault::migrate);
+        Self::new(folder, result)
     }
 
     /// Runs the checkers of this build on the stored history. `faults_missing` stays as the run recorded it.

@@ -160,6 +160,7 @@ fn result(layout: Layout) -> RunResult {
         ended_ns: ended_ms * MS,
         what: format!("{fault} of c1 {HOSTILE}"),
         evidence: evidence.map(str::to_owned),
+        response: None,
     };
     let violation = Violation {
         kind: "money_lost".to_owned(),
@@ -381,6 +382,23 @@ fn a_stored_run_can_be_rechecked() {
         serde_json::from_slice(&std::fs::read(folder.path().join("result.json")).unwrap()).unwrap();
     assert!(again.findings.len() > 5);
     assert!(StoredRun::read(&folder.path().join("nothing")).is_err());
+}
+
+#[test]
+fn the_response_to_a_fault_is_recovered_from_a_released_result() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut input = ReportInput::new();
+    let fault = &mut input.result.faults[0];
+    fault.fault = "fsync-error".to_owned();
+    fault.evidence = Some("1 calls; process 7 ended by itself, as it must: exit status: 1".to_owned());
+    input.write(folder.path());
+    let mut stored = StoredRun::read(folder.path()).unwrap();
+    stored.judge();
+    stored.write().unwrap();
+    let again: RunResult =
+        serde_json::from_slice(&std::fs::read(folder.path().join("result.json")).unwrap()).unwrap();
+    let fail_stop = again.findings.iter().find(|found| found.checker == "fail-stop");
+    assert_eq!(fail_stop.unwrap().verdict, Verdict::Valid);
 }
 
 #[test]

@@ -18,7 +18,9 @@ use unanimo_proto::transport::BadAddress;
 
 use super::{ClientCrash, ClientRequest, Request, Work};
 use crate::cluster::{Addresses, CLUSTER, Caller, Cluster, Connections, Member};
-use crate::history::{Action, Answer, Call, PendingCall, Process, Recorder, Step, Style, Tx};
+use crate::history::{
+    Action, Answer, CLIENT_GONE, Call, PendingCall, Process, REFUSED_LATER, Recorder, Step, Style, Tx,
+};
 use crate::wire::{Add, Read, Steps, step};
 
 /// Timeout of a call to a single node, before the client fails over to other nodes or continues. Shorter than the allowed recovery
@@ -259,7 +261,7 @@ impl Executor {
             }
             Err(SubmitFailure::Error(error)) => Outcome::Info(error.to_string()),
             Err(SubmitFailure::RefusedLater { unknown, refused }) => {
-                Outcome::Info(format!("{unknown}; then it was refused: {refused}"))
+                Outcome::Info(format!("{unknown}{REFUSED_LATER}{refused}"))
             }
         }
     }
@@ -376,7 +378,7 @@ pub(super) fn decided(decision: Decision) -> Outcome {
 }
 
 pub(super) fn went_away_unanswered() -> Outcome {
-    Outcome::Info("the client went away without waiting for an answer".to_owned())
+    Outcome::Info(format!("{CLIENT_GONE} without waiting for an answer"))
 }
 
 /// Groups steps by participant, sorted by name.

@@ -54,14 +54,15 @@ async fn run_bank(parent: &Path, is_asked: fn(&str) -> bool, without_folders: bo
 
 async fn run_once(folder: &Path, is_asked: fn(&str) -> bool, without_folders: bool) -> RunResult {
     let mut faults = nemesis::of_databases();
-    faults.retain(|fault| match fault.unavailable() {
-        _ if !is_asked(fault.name()) => false,
-        None => true,
-        Some(reason) => {
-            println!("{} was not tested: {reason}", fault.name());
-            false
-        }
-    });
+    faults.retain(|fault| is_asked(fault.name()));
+    for fault in &faults {
+        assert_eq!(
+            fault.unavailable(),
+            None,
+            "this machine cannot inject {}",
+            fault.name()
+        );
+    }
     let mut workloads = workload::all().into_iter();
     let plan = Plan {
         // A seed with short pauses.

@@ -31,10 +31,7 @@ async fn inject(mut cluster: Cluster, folder: &Path, names: &[&str], seed: u64) 
     for name in names {
         let fault = nemesis::all().into_iter().find(|fault| fault.name() == *name);
         let mut fault: Box<dyn Fault> = fault.unwrap();
-        if let Some(reason) = fault.unavailable() {
-            println!("{name} was not tested: {reason}");
-            continue;
-        }
+        assert_eq!(fault.unavailable(), None, "this machine cannot inject {name}");
         let may_pass_unnoticed = fault.may_pass_unnoticed() || *name == "fsync-error";
         let deadline = Instant::now() + RETRY_TIMEOUT;
         let (what, evidence) = loop {
@@ -48,7 +45,7 @@ async fn inject(mut cluster: Cluster, folder: &Path, names: &[&str], seed: u64) 
                 break (what, evidence);
             }
         };
-        assert!(evidence.is_some(), "{name} did not happen");
+        let effect = evidence.unwrap_or_else(|| panic!("{name} did not happen"));
         injected.push(InjectedFault {
             fault: (*name).to_owned(),
             begun_ns: 0,
@@ -56,7 +53,8 @@ async fn inject(mut cluster: Cluster, folder: &Path, names: &[&str], seed: u64) 
             healed_ns: Some(1),
             ended_ns: 1,
             what,
-            evidence,
+            evidence: Some(effect.description),
+            response: effect.response,
         });
     }
     writing.abort();

@@ -1,7 +1,7 @@
 //! Faults of processes, limits, clocks, membership and disks on a real cluster. Each has to take effect, report evidence, and leave a
 //! healthy cluster. A fault without an effect has to report no evidence.
 //!
-//! An unsupported fault is printed, because a skipped test looks like a pass.
+//! A fault that the machine does not support fails its test, because a skipped test looks like a pass.
 
 // In tests a panic is the report.
 #![allow(clippy::unwrap_used)]
@@ -42,16 +42,9 @@ async fn cluster(folder: &Path) -> Cluster {
 
 fn fault(name: &str) -> Box<dyn Fault> {
     let all = nemesis::all();
-    all.into_iter().find(|fault| fault.name() == name).unwrap()
-}
-
-/// Whether this machine supports the fault.
-fn allowed(fault: &dyn Fault) -> bool {
-    if let Some(reason) = fault.unavailable() {
-        println!("{} was not tested: {reason}", fault.name());
-        return false;
-    }
-    true
+    let fault = all.into_iter().find(|fault| fault.name() == name).unwrap();
+    assert_eq!(fault.unavailable(), None, "this machine cannot inject {name}");
+    fault
 }
 
 /// Injects a fault for its minimum duration, and returns its evidence.
@@ -61,7 +54,7 @@ async fn inject_fault(fault: &mut dyn Fault, cluster: &mut Cluster, random: &mut
     tokio::time::sleep(shortest).await;
     let evidence = fault.end(cluster).await.unwrap();
     println!("{}: {what}: {evidence:?}", fault.name());
-    evidence
+    evidence.map(|effect| effect.description)
 }
 
 /// Injects these faults, and checks that each took effect and left a healthy cluster.
@@ -72,12 +65,10 @@ async fn inject_all(names: &[&str], seed: u64) {
     let mut random = Seed(seed).stream("faults");
     for name in names {
         let mut fault = fault(name);
-        if allowed(fault.as_ref()) {
-            let evidence = inject_fault(fault.as_mut(), &mut cluster, &mut random).await;
-            assert!(evidence.is_some(), "{name} did not happen");
-            cluster.wait_until_healthy(TIMEOUT).await.unwrap();
-            assert!(cluster.ended().is_empty());
-        }
+        let evidence = inject_fault(fault.as_mut(), &mut cluster, &mut random).await;
+        assert!(evidence.is_some(), "{name} did not happen");
+        cluster.wait_until_healthy(TIMEOUT).await.unwrap();
+        assert!(cluster.ended().is_empty());
     }
 }
 
@@ -141,9 +132,6 @@ async fn the_memory_fault_takes_effect() {
     let folder = tempfile::tempdir().unwrap();
     let mut cluster = cluster(folder.path()).await;
     let mut fault = fault("memory");
-    if !allowed(fault.as_ref()) {
-        return;
-    }
     let recorder = Recorder::create(&folder.path().join("history.jsonl")).unwrap();
     let executor = Executor::new(&cluster, recorder.clone(), TIMEOUT).unwrap();
     // Load, because an idle process may need no further memory.
@@ -209,29 +197,25 @@ async fn a_fault_without_an_effect_has_no_evidence() {
     assert_eq!(pause.end(&mut cluster).await.unwrap(), None);
 
     let mut limit = fault("file-descriptors");
-    if allowed(limit.as_ref()) {
-        limit.begin(&mut cluster, &mut random).await.unwrap();
-        for member in LAYOUT.members() {
-            let process = cluster.process(member).unwrap().to_string();
-            let lifted = std::process::Command::new("prlimit")
-                .args(["--pid", &process, "--nofile=1000:"])
-                .status();
-            assert!(lifted.unwrap().success());
-        }
-        assert_eq!(limit.end(&mut cluster).await.unwrap(), None);
+    limit.begin(&mut cluster, &mut random).await.unwrap();
+    for member in LAYOUT.members() {
+        let process = cluster.process(member).unwrap().to_string();
+        let lifted = std::process::Command::new("prlimit")
+            .args(["--pid", &process, "--nofile=1000:"])
+            .status();
+        assert!(lifted.unwrap().success());
     }
+    assert_eq!(limit.end(&mut cluster).await.unwrap(), None);
 
     let mut clock = fault("clock-jump");
-    if allowed(clock.as_ref()) {
-        clock.begin(&mut cluster, &mut random).await.unwrap();
-        for member in LAYOUT.members() {
-            // Another program corrects the clock.
-            let file = cluster.log(member).with_extension("clock");
-            if file.exists() {
-                std::fs::write(&file, "+0\n").unwrap();
-            }
+    clock.begin(&mut cluster, &mut random).await.unwrap();
+    for member in LAYOUT.members() {
+        // Another program corrects the clock.
+        let file = cluster.log(member).with_extension("clock");
+        if file.exists() {
+            std::fs::write(&file, "+0\n").unwrap();
         }
-        assert_eq!(clock.end(&mut cluster).await.unwrap(), None);
     }
+    assert_eq!(clock.end(&mut cluster).await.unwrap(), None);
     cluster.wait_until_healthy(TIMEOUT).await.unwrap();
 }

@@ -14,7 +14,7 @@ use rand::seq::IndexedRandom as _;
 
 use crate::cluster::{Cluster, Member};
 use crate::nemesis::target::{Target, names};
-use crate::nemesis::{Fault, HEALTHY_TIMEOUT, NemesisError};
+use crate::nemesis::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
 
 pub(super) struct MonotonicOffset {
     moved: Vec<Member>,
@@ -108,7 +108,7 @@ impl Fault for MonotonicOffset {
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,
-    ) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
             let members = std::mem::take(&mut self.moved);
             let seen: Option<Vec<String>> = members
@@ -127,7 +127,9 @@ impl Fault for MonotonicOffset {
             }
             cluster.note_healed();
             cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
-            Ok(seen.filter(|seen| !seen.is_empty()).map(|seen| seen.join(", ")))
+            Ok(seen
+                .filter(|seen| !seen.is_empty())
+                .map(|seen| seen.join(", ").into()))
         }
         .boxed()
     }

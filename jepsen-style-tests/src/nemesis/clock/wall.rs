@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use super::fake_clock::{ClockError, FakeClock, unavailable};
 use crate::cluster::{Cluster, Member};
 use crate::nemesis::target::Target;
-use crate::nemesis::{Fault, HEALTHY_TIMEOUT, NemesisError};
+use crate::nemesis::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
 
 /// Maximum attempts to read a process's clock. A slow reply bounds the offset too loosely to prove the fault.
 const READINGS: u32 = 100;
@@ -110,7 +110,7 @@ impl Fault for Clock {
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,
-    ) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
             let Some(moved) = self.moved.take() else {
                 return Ok(None);
@@ -126,7 +126,7 @@ impl Fault for Clock {
                 )));
             }
             cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
-            Ok(seen)
+            Ok(seen.map(FaultEffect::from))
         }
         .boxed()
     }

@@ -14,7 +14,7 @@ use unanimo_core::{ClusterId, ParticipantId, RequestHash};
 use unanimo_proto::v1::CommitRequest;
 use unanimo_proto::v1::participant_client::ParticipantClient;
 
-use super::{Fault, HEALTHY_TIMEOUT, NemesisError};
+use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, Response};
 use crate::cluster::{CLUSTER, Caller, Cluster, Database, Member, Product};
 use crate::history::Tx;
 use crate::nemesis::messages::{channels, late, send_hold};
@@ -73,7 +73,7 @@ impl Fault for ManualRollback {
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,
-    ) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
             let Some((member, transaction)) = self.taken.take() else {
                 return Ok(None);
@@ -85,30 +85,30 @@ impl Fault for ManualRollback {
                 let replies =
                     reply_log::read(&path).map_err(|error| other(format!("{}: {error}", path.display())))?;
                 if replies.committed.contains(&transaction) {
-                    return Ok(Some(format!(
+                    return Ok(Some(Response::Accepted.described_as(format!(
                         "{member} has accepted the commit of the lost {transaction}"
-                    )));
+                    ))));
                 }
                 // Refused until the participant has set the branch aside.
                 match settle(cluster, member, transaction).await? {
                     Ok(()) => break,
                     Err(error) if Instant::now() > deadline => {
-                        return Ok(Some(format!(
+                        return Ok(Some(Response::NotSettled.described_as(format!(
                             "{member} refuses to settle the lost {transaction}: {error}"
-                        )));
+                        ))));
                     }
                     Err(_) => sleep(POLL_EVERY).await,
                 }
             }
             if let Err(error) = repeat_commit(cluster, member, transaction).await? {
-                return Ok(Some(format!(
+                return Ok(Some(Response::NotSettled.described_as(format!(
                     "{member} refuses the Commit of the settled {transaction}: {error}"
-                )));
+                ))));
             }
             cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
-            Ok(Some(format!(
+            Ok(Some(Response::Settled.described_as(format!(
                 "{member} had set {transaction} aside, and acknowledged nothing before an operator settled it"
-            )))
+            ))))
         }
         .boxed()
     }

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::{Fault, HEALTHY_TIMEOUT, NemesisError, one};
+use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, one};
 use crate::cluster::Cluster;
 
 /// Time between two rounds: about the duration of a few transactions.
@@ -50,11 +50,11 @@ impl Fault for ConnectionLoss {
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,
-    ) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
             cluster.note_healed();
             cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
-            Ok((self.ended > 0).then(|| format!("{} connections ended", self.ended)))
+            Ok((self.ended > 0).then(|| format!("{} connections ended", self.ended).into()))
         }
         .boxed()
     }

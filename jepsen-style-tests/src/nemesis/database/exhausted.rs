@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::{Fault, HEALTHY_TIMEOUT, NemesisError, one};
+use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, one};
 use crate::cluster::{Cluster, ForeignConnections, Member};
 
 /// How often the fault ends the participant's connections, so that other programs take their slots.
@@ -51,7 +51,7 @@ impl Fault for ConnectionExhaustion {
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,
-    ) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
             let Some((member, foreign)) = self.taken.take() else {
                 return Ok(None);
@@ -59,8 +59,9 @@ impl Fault for ConnectionExhaustion {
             let (held, refused) = cluster.at_database(member, |_| Ok(foreign.close()))?;
             cluster.note_healed();
             cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
-            Ok((refused > 0)
-                .then(|| format!("other programs had {held} connections, and {refused} more were refused")))
+            Ok((refused > 0).then(|| {
+                format!("other programs had {held} connections, and {refused} more were refused").into()
+            }))
         }
         .boxed()
     }

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::{Fault, HEALTHY_TIMEOUT, NemesisError, one};
+use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, one};
 use crate::cluster::{Cluster, Member};
 use crate::nemesis::disk::{failed, fill, is_full, no_disks, remove};
 
@@ -51,7 +51,7 @@ impl Fault for DatabaseDiskFull {
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,
-    ) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
             let Some((member, filler, bytes)) = self.filled.take() else {
                 return Ok(None);
@@ -70,7 +70,7 @@ impl Fault for DatabaseDiskFull {
                 (true, true) => "the server continued, with a full disk until the end",
                 (true, false) => "the server continued, in space that it had released itself",
             };
-            Ok(Some(format!("{bytes} more bytes filled the disk; {how}")))
+            Ok(Some(format!("{bytes} more bytes filled the disk; {how}").into()))
         }
         .boxed()
     }

@@ -10,7 +10,7 @@ mod user;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
-use super::{Fault, HEALTHY_TIMEOUT, NemesisError};
+use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, Response};
 use crate::cluster::{Cluster, Member};
 
 /// All faults of database servers.

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::{Fault, HEALTHY_TIMEOUT, NemesisError, one};
+use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, one};
 use crate::cluster::{Cluster, Database, Member};
 
 struct ServerOutage {
@@ -66,7 +66,7 @@ impl Fault for ServerOutage {
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,
-    ) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
             let Some((member, before)) = self.down.take() else {
                 return Ok(None);
@@ -76,7 +76,9 @@ impl Fault for ServerOutage {
             cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
             let after = process_of(cluster, member);
             let both = before.zip(after).filter(|(before, after)| before != after);
-            Ok(both.map(|(before, after)| format!("the server was process {before} and is process {after}")))
+            Ok(both.map(|(before, after)| {
+                format!("the server was process {before} and is process {after}").into()
+            }))
         }
         .boxed()
     }

@@ -6,7 +6,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rand::rngs::StdRng;
 
-use super::{Fault, HEALTHY_TIMEOUT, NemesisError, one};
+use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, one};
 use crate::cluster::{Cluster, Member};
 
 #[derive(Default)]
@@ -45,7 +45,7 @@ impl Fault for UserRotation {
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,
-    ) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
             let Some((member, earlier)) = self.rotated.take() else {
                 return Ok(None);
@@ -58,7 +58,7 @@ impl Fault for UserRotation {
             })?;
             let user = cluster.database(member).map(|database| database.user());
             Ok(user.filter(|_| connections > 0).map(|user| {
-                format!("{member} has {connections} connections as {user}; {earlier} is locked out")
+                format!("{member} has {connections} connections as {user}; {earlier} is locked out").into()
             }))
         }
         .boxed()

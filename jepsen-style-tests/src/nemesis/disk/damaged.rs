@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 use super::damage::{Damage, DamageKind};
 use super::saved::{FolderCopy, sync};
 use super::start::{NO_REASON, Start, StartOutcome};
-use super::{Fault, NemesisError, failed, one_process, restore_health};
+use super::{Fault, FaultEffect, NemesisError, Response, failed, one_process, restore_health};
 use crate::cluster::{Cluster, Member};
 
 /// Part of the log message of a participant or a coordinator that rebuilds its damaged table.
@@ -79,25 +79,24 @@ impl Fault for DamagedFile {
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,
-    ) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
             let Some(started) = self.started.take() else {
                 return Ok(None);
             };
-            let said = started.outcome(cluster).await?;
+            let mut effect = started.outcome(cluster).await?;
             restore_health(cluster, Some(started.member)).await?;
             let panics = started.start.expected_panics();
-            Ok(Some(
-                said + &panics.map_err(failed("cannot read the process log"))?,
-            ))
+            effect.description += &panics.map_err(failed("cannot read the process log"))?;
+            Ok(Some(effect))
         }
         .boxed()
     }
 }
 
 impl DamagedProcess {
-    /// The outcome, in the words that checkers recognise. Restores the original files where necessary.
-    async fn outcome(&self, cluster: &mut Cluster) -> Result<String, NemesisError> {
+    /// Waits for the outcome of the start. Restores the original files where necessary.
+    async fn outcome(&self, cluster: &mut Cluster) -> Result<FaultEffect, NemesisError> {
         let member = self.member;
         let outcome = self.start.outcome(cluster).await?;
         let said = self.start.said().map_err(failed("cannot read the process log"))?;
@@ -114,24 +113,24 @@ impl DamagedProcess {
             StartOutcome::Refused {
                 why,
                 after_serving: true,
-            } => Ok(format!(
-                "{member} served, and ended when it found the damage: {why}"
-            )),
+            } => Ok(Response::Served.described_as(format!(
+                "{member} served, and exited when it found the damage: {why}"
+            ))),
             StartOutcome::Refused { why, .. } => {
                 self.saved.put_back().await.map_err(failed(member))?;
-                let named = match self.damage.is_named_in(&why) {
-                    true => "",
-                    false => ", but does not name the file",
+                let (response, named) = match self.damage.is_named_in(&why) {
+                    true => (Response::Refused, ""),
+                    false => (Response::RefusedWithoutFile, ", but does not name the file"),
                 };
-                Ok(format!("{member} refused to start{named}: {why}"))
+                Ok(response.described_as(format!("{member} refused to start{named}: {why}")))
             }
             // Damage that has not been read yet may be found later.
             StartOutcome::Served => {
                 cluster.let_end_some_time(member);
-                Ok(match said.contains(REBUILDING) {
+                Ok(Response::Served.described_as(match said.contains(REBUILDING) {
                     true => format!("{member} served: it has rebuilt the table"),
                     false => format!("{member} served, and its data agrees with the others"),
-                })
+                }))
             }
             StartOutcome::TimedOut => {
                 let last = said.lines().last().unwrap_or("nothing");

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::{Fault, NemesisError, disk_of, failed, no_disks, one_process, restore_health};
+use super::{Fault, FaultEffect, NemesisError, disk_of, failed, no_disks, one_process, restore_health};
 use crate::cluster::{Cluster, Member};
 
 pub(super) struct DiskFull {
@@ -68,7 +68,7 @@ impl Fault for DiskFull {
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,
-    ) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
             let Some(filled) = self.filled.take() else {
                 return Ok(None);
@@ -85,11 +85,14 @@ impl Fault for DiskFull {
                 (None, true) => format!("process {process} continued, with a full disk until the end"),
                 (None, false) => format!("process {process} continued, in space that it had released itself"),
             };
-            Ok(Some(format!(
-                "{} more bytes filled the disk of {member} for {:?}; {how}",
-                filled.bytes,
-                filled.since.elapsed()
-            )))
+            Ok(Some(
+                format!(
+                    "{} more bytes filled the disk of {member} for {:?}; {how}",
+                    filled.bytes,
+                    filled.since.elapsed()
+                )
+                .into(),
+            ))
         }
         .boxed()
     }

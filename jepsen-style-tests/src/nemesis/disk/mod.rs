@@ -1,7 +1,7 @@
 //! Disk faults: lost unsynced data, failed syncs, full disks, damaged files, and old copies.
 //!
 //! A process that finds unusable data has to exit with a reason. The faults then restore the right files and restart it. Their
-//! evidence contains `refused`, `served` or `accepted`, and quotes each expected panic: checkers rely on these words.
+//! evidence has the process's [`Response`], and quotes each expected panic.
 
 mod command;
 mod damage;
@@ -21,7 +21,7 @@ use rand::rngs::StdRng;
 use tokio::time::Instant;
 
 use super::target::{ELECTION, Target, process_of};
-use super::{Fault, HEALTHY_TIMEOUT, NemesisError};
+use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, Response};
 use crate::cluster::{Cluster, ClusterError, Disk, Member, disks_unavailable};
 use crate::network;
 

@@ -12,7 +12,10 @@ use tokio::time::{Instant, sleep};
 
 use super::saved::FolderCopy;
 use super::start::{Start, StartOutcome, TIMEOUT};
-use super::{ELECTION, Fault, HEALTHY_TIMEOUT, NemesisError, Target, failed, one_of, restore_health};
+use super::{
+    ELECTION, Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, Response, Target, failed, one_of,
+    restore_health,
+};
 use crate::cluster::{Cluster, Member};
 use crate::evidence::{ParticipantEvidence, read_journal};
 use crate::network::{Host, Rule};
@@ -34,7 +37,7 @@ const POLL_EVERY: Duration = Duration::from_millis(20);
 /// For a participant, the whole data folder is replaced: the cluster knows of a later start. For a coordinator node, only the
 /// log is: the node's table knows of a later term. (A consistent old copy of log and table cannot be detected; see
 /// `docs/durability.md`.) The node is isolated during the fault, so that an undetected copy causes no further
-/// violations: the fault itself reports `accepted`.
+/// violations: the fault itself reports [`Response::Accepted`].
 struct OldCopy {
     target: Target,
     taken: Option<NodeCopy>,
@@ -101,21 +104,21 @@ impl Fault for OldCopy {
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,
-    ) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
             let Some(taken) = self.taken.take() else {
                 return Ok(None);
             };
-            let said = taken.restart_from_copy(cluster).await;
+            let effect = taken.restart_from_copy(cluster).await;
             restore_health(cluster, None).await?;
-            said
+            effect
         }
         .boxed()
     }
 }
 
 impl NodeCopy {
-    async fn restart_from_copy(&self, cluster: &mut Cluster) -> Result<Option<String>, NemesisError> {
+    async fn restart_from_copy(&self, cluster: &mut Cluster) -> Result<Option<FaultEffect>, NemesisError> {
         let member = self.member;
         let now = self.wait_for_progress(cluster).await?;
         // Gracefully, so that the node's table is complete.
@@ -135,18 +138,17 @@ impl NodeCopy {
             return Ok(None);
         }
         cluster.network().set_all(Host::Member(member), Rule::cut());
-        let said = match Start::of(cluster, member) {
+        let effect = match Start::of(cluster, member) {
             Ok(start) => outcome(cluster, member, &start, Some(&self.old), &newest).await,
             Err(error) => Err(error),
         };
         cluster.network().set_all(Host::Member(member), Rule::default());
-        let (then, now) = (self.then, now);
-        said.map(|said| {
-            Some(format!(
-                "the copied log ends in term {} at entry {} or later, the node's table had entry {} of term {}; {said}",
-                then.term, then.log, now.applied, now.term
-            ))
-        })
+        let (mut effect, then) = (effect?, self.then);
+        effect.description = format!(
+            "the copied log ends in term {} at entry {} or later, the node's table had entry {} of term {}; {}",
+            then.term, then.log, now.applied, now.term, effect.description
+        );
+        Ok(Some(effect))
     }
 
     /// Waits until a coordinator node can detect the copy, which needs later entries and a later term in its table.
@@ -168,15 +170,15 @@ impl NodeCopy {
     }
 }
 
-/// Waits for the outcome of a start with data that the process must refuse, in the words that checkers recognise. Restores the
-/// newest data. `old` is the old copy; None for an empty folder.
+/// Waits for the outcome of a start with data that the process must refuse. Restores the newest data.
+/// `old` is the old copy; None for an empty folder.
 pub(super) async fn outcome(
     cluster: &mut Cluster,
     member: Member,
     start: &Start,
     old: Option<&FolderCopy>,
     newest: &FolderCopy,
-) -> Result<String, NemesisError> {
+) -> Result<FaultEffect, NemesisError> {
     let outcome = start.outcome(cluster).await?;
     cluster.kill(member)?;
     // Read before the newest data replaces it.
@@ -185,25 +187,28 @@ pub(super) async fn outcome(
         Member::Coordinator(_) => Ok(None),
     };
     newest.put_back().await.map_err(failed(member))?;
-    let said = match (
+    let (response, description) = match (
         outcome,
         written.map_err(failed(format!("cannot read the journal of {member}")))?,
     ) {
-        (_, Some(written)) => format!("accepted: {member}, with old data, {written}"),
+        (_, Some(written)) => (Response::Accepted, format!("{member}, with old data, {written}")),
         (StartOutcome::Refused { why, .. }, None) if is_refusal(&why) => {
-            format!("{member} was refused: {why}")
+            (Response::Refused, format!("{member} was refused: {why}"))
         }
         (StartOutcome::Refused { why, .. }, None) => {
             let what = format!("{member} exited for another reason than its old data: {why}");
             return Err(NemesisError::Other(what));
         }
-        (StartOutcome::Served, None) => format!("accepted: {member} served with old data"),
-        (StartOutcome::TimedOut, None) => format!("accepted: {member} did not end within {TIMEOUT:?}"),
+        (StartOutcome::Served, None) => (Response::Accepted, format!("{member} served with old data")),
+        (StartOutcome::TimedOut, None) => (
+            Response::Accepted,
+            format!("{member} did not exit within {TIMEOUT:?}"),
+        ),
     };
     let panics = start
         .expected_panics()
         .map_err(failed("cannot read the process log"))?;
-    Ok(said + &panics)
+    Ok(response.described_as(description + &panics))
 }
 
 /// Whether this exit reason is a refusal of stale data.

@@ -11,7 +11,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 
 use super::shutdown::{self, shut_down};
-use super::{Fault, NemesisError, disk_of, failed, no_disks, one_process, restore_health};
+use super::{Fault, FaultEffect, NemesisError, disk_of, failed, no_disks, one_process, restore_health};
 use crate::cluster::{Cluster, Disk, Member};
 
 /// Written between the kill and the power loss without a sync, so it must be gone afterwards.
@@ -80,7 +80,7 @@ impl Fault for PowerLoss {
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,
-    ) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
             let off = std::mem::take(&mut self.off);
             let members: Vec<Member> = off.iter().map(|off| off.member).collect();
@@ -98,7 +98,7 @@ impl Fault for PowerLoss {
             let evidence: Option<Vec<String>> = evidence.collect();
             Ok(evidence.filter(|evidence| !evidence.is_empty()).map(|evidence| {
                 let evidence = evidence.join("; ");
-                format!("{evidence}; {CANARY_BYTES} bytes that were not synced are gone from each disk")
+                format!("{evidence}; {CANARY_BYTES} bytes that were not synced are gone from each disk").into()
             }))
         }
         .boxed()

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::{NemesisError, failed};
 use crate::cluster::{Cluster, ClusterError, Member};
 use crate::evidence::quote_log_line;
+use crate::nemesis::EXPECTED_PANIC;
 
 /// Timeout for a process to refuse its files, or to serve. Ample for a busy machine, because exceeding it fails the run.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(180);
@@ -101,7 +102,7 @@ impl Start {
 pub(super) fn expected_panics(said: &str) -> String {
     said.lines()
         .filter(|line| line.contains(PANIC) && line.contains(SLED))
-        .map(|line| format!("; expected panic: {}", quote_log_line(line)))
+        .map(|line| format!("{EXPECTED_PANIC}{}", quote_log_line(line)))
         .collect()
 }
 

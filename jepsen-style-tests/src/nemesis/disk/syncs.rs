@@ -11,7 +11,7 @@ use rand::seq::IndexedRandom as _;
 
 use super::start::expected_panics;
 use super::strace::{self, Injection, file_of};
-use super::{Fault, NemesisError, failed, one_process, restore_health};
+use super::{Fault, FaultEffect, NemesisError, Response, failed, one_process, restore_health};
 use crate::cluster::{Cluster, Member};
 
 /// Timeout for a process to sync, and to exit after the failure. Ample for a busy machine, because exceeding it fails the run.
@@ -127,7 +127,7 @@ impl Fault for SyncNemesis {
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,
-    ) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
             let Some(begun) = self.begun.take() else {
                 return Ok(None);
@@ -153,16 +153,15 @@ impl Fault for SyncNemesis {
             let said = said.unwrap_or_default();
             let panics = expected_panics(&said);
             Ok(Some(match (self.sync_fault, ended) {
-                (SyncFault::Error, Some(status)) => {
-                    format!("{files}; process {process} exited on its own, as it must: {status}{panics}")
-                }
-                (SyncFault::Error, None) => {
-                    format!("{files}; accepted: process {process} of {member} continued")
-                }
+                (SyncFault::Error, Some(status)) => Response::Exited.described_as(format!(
+                    "{files}; process {process} exited, as it must: {status}{panics}"
+                )),
+                (SyncFault::Error, None) => Response::Accepted
+                    .described_as(format!("{files}; process {process} of {member} continued")),
                 (SyncFault::Stall, Some(status)) => {
-                    format!("{files}; process {process} exited on its own: {status}{panics}")
+                    format!("{files}; process {process} exited on its own: {status}{panics}").into()
                 }
-                (SyncFault::Stall, None) => format!("{files}; process {process} continued"),
+                (SyncFault::Stall, None) => format!("{files}; process {process} continued").into(),
             }))
         }
         .boxed()

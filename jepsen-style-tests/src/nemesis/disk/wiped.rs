@@ -9,7 +9,7 @@ use rand::rngs::StdRng;
 
 use super::saved::{FolderCopy, clear, sync};
 use super::start::Start;
-use super::{Fault, NemesisError, Target, failed, old_copy, one_of, restore_health};
+use super::{Fault, FaultEffect, NemesisError, Target, failed, old_copy, one_of, restore_health};
 use crate::cluster::{Cluster, Member};
 
 /// The data of the process is restored at the end of the fault.
@@ -69,14 +69,14 @@ impl Fault for WipedFolder {
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,
-    ) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
             let Some((member, saved, start)) = self.started.take() else {
                 return Ok(None);
             };
-            let said = old_copy::outcome(cluster, member, &start, None, &saved).await?;
+            let effect = old_copy::outcome(cluster, member, &start, None, &saved).await?;
             restore_health(cluster, None).await?;
-            Ok(Some(said))
+            Ok(Some(effect))
         }
         .boxed()
     }

@@ -20,10 +20,10 @@ use unanimo_proto::v1::{
 use super::answers::{Answers, MessageAnswer, MessageSituation};
 use super::recorded_calls::{Message, RecordedCall, RecordedCalls, SharedCalls};
 use super::to_coordinators::{CoordinatorEnvelope, CoordinatorMessageKind};
-use super::{FIRST_COMMIT_TIMEOUT, TIMEOUT, channel, nodes, participants, to_coordinators, to_participants};
+use super::{FIRST_CALL_TIMEOUT, TIMEOUT, channel, nodes, participants, to_coordinators, to_participants};
 use crate::cluster::{Caller, Cluster, Member};
 use crate::late::{DeliveryKind, LateAnswers, Reaction};
-use crate::nemesis::{Fault, NemesisError};
+use crate::nemesis::{Fault, FaultEffect, NemesisError};
 
 /// The name of a cluster that does not exist.
 const FOREIGN_CLUSTER: &str = "elsewhere";
@@ -51,7 +51,7 @@ impl OtherCluster {
     }
 
     async fn learn(&mut self, cluster: &Cluster) -> Result<(), NemesisError> {
-        let deadline = Instant::now() + FIRST_COMMIT_TIMEOUT;
+        let deadline = Instant::now() + FIRST_CALL_TIMEOUT;
         loop {
             self.memory.refresh(cluster).await?;
             let committed = |kept: &RecordedCall| matches!(kept.message, Message::Commit(_));
@@ -260,8 +260,8 @@ impl Fault for OtherCluster {
         .boxed()
     }
 
-    fn end<'a>(&'a mut self, _: &'a mut Cluster) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
-        async move { Ok(self.latest.take()) }.boxed()
+    fn end<'a>(&'a mut self, _: &'a mut Cluster) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
+        async move { Ok(self.latest.take().map(FaultEffect::from)) }.boxed()
     }
 
     fn answers(&self) -> Vec<LateAnswers> {

@@ -20,7 +20,7 @@ use super::answers::{Answers, MessageAnswer, MessageSituation};
 use super::{TIMEOUT, channel, nodes, participants};
 use crate::cluster::{Caller, Cluster, Member};
 use crate::late::{DeliveryKind, LateAnswers, Reaction};
-use crate::nemesis::{Fault, NemesisError};
+use crate::nemesis::{Fault, FaultEffect, NemesisError};
 
 /// The preface of an HTTP/2 connection.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -90,8 +90,8 @@ impl Fault for Garbage {
         .boxed()
     }
 
-    fn end<'a>(&'a mut self, _: &'a mut Cluster) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
-        async move { Ok(self.latest.take()) }.boxed()
+    fn end<'a>(&'a mut self, _: &'a mut Cluster) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
+        async move { Ok(self.latest.take().map(FaultEffect::from)) }.boxed()
     }
 
     fn answers(&self) -> Vec<LateAnswers> {

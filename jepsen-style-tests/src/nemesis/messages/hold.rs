@@ -14,15 +14,13 @@ use tokio::time::Instant;
 use super::answers::Answers;
 use super::recorded_calls::{Message, RecordedCall, RecordedCalls, members_of};
 use super::tap_calls::call_tap;
-use super::{TIMEOUT, channels, to_participants};
+use super::{FIRST_CALL_TIMEOUT, TIMEOUT, channels, to_participants};
 use crate::cluster::{CLUSTER, Caller, Cluster, Member};
 use crate::late::{DeliveryKind, LateAnswers};
-use crate::nemesis::{Fault, HEALTHY_TIMEOUT, NemesisError};
+use crate::nemesis::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
 use crate::tap::HoldRequest;
 use crate::tap::tap_client::TapClient;
 
-/// Timeout for a matching call, and for the first reply to a late one. On a busy machine a process may get no processor for seconds.
-const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
@@ -71,7 +69,7 @@ impl Fault for Hold {
                 held: Vec::new(),
             };
             send_hold(cluster, at, hold).await?;
-            let deadline = Instant::now() + CALL_TIMEOUT;
+            let deadline = Instant::now() + FIRST_CALL_TIMEOUT;
             while holding.held.is_empty() && Instant::now() < deadline {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 holding.collect_held(cluster).await?;
@@ -92,7 +90,7 @@ impl Fault for Hold {
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,
-    ) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
             let Some(mut holding) = self.holding.take() else {
                 return Ok(None);
@@ -116,7 +114,8 @@ impl Fault for Hold {
             let answers = holding.deliver_late(cluster, process).await?;
             let summary = answers.summary();
             self.answers.absorb(answers);
-            Ok(summary.map(|summary| format!("{} held; delivered late: {summary}", holding.held.len())))
+            Ok(summary
+                .map(|summary| format!("{} held; delivered late: {summary}", holding.held.len()).into()))
         }
         .boxed()
     }
@@ -140,7 +139,7 @@ impl ActiveHold {
 
     /// Sends the held calls to this process, with retries until it replies to one. Returns the replies of all attempts.
     async fn deliver_late(&mut self, cluster: &Cluster, process: u32) -> Result<Answers, NemesisError> {
-        let deadline = Instant::now() + CALL_TIMEOUT;
+        let deadline = Instant::now() + FIRST_CALL_TIMEOUT;
         let mut answers = Answers::default();
         loop {
             let mut envelopes = Vec::new();

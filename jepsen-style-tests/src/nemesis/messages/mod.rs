@@ -24,8 +24,8 @@ use crate::cluster::{Caller, Cluster, Member};
 
 /// Timeout of one message.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout for the first recorded Commit. On a busy machine a process may be starved of CPU for seconds.
-const FIRST_COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout until a call is recorded, held or answered. On a busy machine a process may be starved of CPU for seconds.
+const FIRST_CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Messages in flight.
 const CONCURRENT: usize = 16;
 

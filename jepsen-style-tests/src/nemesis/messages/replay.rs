@@ -12,10 +12,10 @@ use tokio::time::Instant;
 
 use super::answers::Answers;
 use super::recorded_calls::{Message, RecordedCall, RecordedCalls, SharedCalls};
-use super::{FIRST_COMMIT_TIMEOUT, participants, to_coordinators, to_participants};
+use super::{FIRST_CALL_TIMEOUT, participants, to_coordinators, to_participants};
 use crate::cluster::{Cluster, Member};
 use crate::late::{DeliveryKind, LateAnswers};
-use crate::nemesis::{Fault, HEALTHY_TIMEOUT, NemesisError};
+use crate::nemesis::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
 
 /// Recorded calls that are replayed in one round.
 const ROUND: usize = 60;
@@ -75,7 +75,7 @@ impl Replay {
         let within = if self.after_forgetting {
             EXPIRY_TIMEOUT
         } else {
-            FIRST_COMMIT_TIMEOUT
+            FIRST_CALL_TIMEOUT
         };
         let deadline = Instant::now() + within;
         loop {
@@ -209,8 +209,8 @@ impl Fault for Replay {
         .boxed()
     }
 
-    fn end<'a>(&'a mut self, _: &'a mut Cluster) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
-        async move { Ok(self.latest.take()) }.boxed()
+    fn end<'a>(&'a mut self, _: &'a mut Cluster) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
+        async move { Ok(self.latest.take().map(FaultEffect::from)) }.boxed()
     }
 
     /// Fetches recorded calls from the start of the run: the earliest calls expire first, and a participant loses its recorded calls when

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::procfs::{file_limit, open_files};
 use crate::cluster::{Cluster, Member};
 use crate::nemesis::target::{Target, process_of};
-use crate::nemesis::{Fault, HEALTHY_TIMEOUT, NemesisError};
+use crate::nemesis::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
 
 /// The message of EMFILE.
 const REASON: &str = "Too many open files";
@@ -96,7 +96,7 @@ impl Fault for FileDescriptors {
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,
-    ) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
             let Some(limited) = self.limited.take() else {
                 return Ok(None);
@@ -108,9 +108,9 @@ impl Fault for FileDescriptors {
                 .wait_until_healthy_except(limited.member, HEALTHY_TIMEOUT)
                 .await?
             {
-                return limited.ended(cluster, ended).map(Some);
+                return Ok(Some(limited.ended(cluster, ended)?.into()));
             }
-            Ok(served)
+            Ok(served.map(FaultEffect::from))
         }
         .boxed()
     }

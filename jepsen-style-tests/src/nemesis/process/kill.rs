@@ -11,7 +11,7 @@ use rand::seq::SliceRandom as _;
 
 use crate::cluster::{Cluster, Member};
 use crate::nemesis::target::{Target, names};
-use crate::nemesis::{Fault, HEALTHY_TIMEOUT, NemesisError};
+use crate::nemesis::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
 
 pub(super) struct Kill {
     target: Target,
@@ -82,7 +82,7 @@ impl Fault for Kill {
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,
-    ) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
             let killed = std::mem::take(&mut self.killed);
             let mut again = BTreeMap::new();
@@ -99,7 +99,7 @@ impl Fault for Kill {
             let evidence: Option<Vec<String>> = evidence.collect();
             Ok(evidence
                 .filter(|evidence| !evidence.is_empty())
-                .map(|evidence| evidence.join(", ")))
+                .map(|evidence| evidence.join(", ").into()))
         }
         .boxed()
     }

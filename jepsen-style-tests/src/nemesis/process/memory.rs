@@ -8,12 +8,13 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rand::Rng as _;
 use rand::rngs::StdRng;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::memory_limit::{MemoryLimit, unavailable};
 use crate::cluster::{Cluster, Member};
 use crate::nemesis::target::{Target, process_of};
-use crate::nemesis::{Fault, HEALTHY_TIMEOUT, NemesisError};
+use crate::nemesis::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
 
 const POLL_EVERY: Duration = Duration::from_millis(20);
 
@@ -88,7 +89,7 @@ impl Fault for Memory {
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,
-    ) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
             let Some((member, process, mut limit)) = self.limited.take() else {
                 return Ok(None);
@@ -99,12 +100,15 @@ impl Fault for Memory {
                 sleep(POLL_EVERY).await;
             }
             let hits = limit.hits();
-            limit.lift().map_err(|error| {
-                NemesisError::Other(format!("cannot lift the memory limit of {member}: {error}"))
-            })?;
+            let lifted = spawn_blocking(move || limit.lift()).await;
+            lifted
+                .unwrap_or_else(|error| Err(error.into()))
+                .map_err(|error| {
+                    NemesisError::Other(format!("cannot lift the memory limit of {member}: {error}"))
+                })?;
             cluster.note_healed();
             let ended = cluster.wait_until_healthy_except(member, HEALTHY_TIMEOUT).await?;
-            evaluate(member, process, ended, hits)
+            Ok(evaluate(member, process, ended, hits)?.map(FaultEffect::from))
         }
         .boxed()
     }

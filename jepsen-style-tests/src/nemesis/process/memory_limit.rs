@@ -145,7 +145,7 @@ impl MemoryLimit {
             .unwrap_or_default()
     }
 
-    /// Moves the process back to its group, if it still runs, and removes the limit. Idempotent.
+    /// Moves the process back to its group, if it still runs, and removes the limit. Idempotent. Blocks while the process exits.
     pub(super) fn lift(&mut self) -> io::Result<()> {
         if self.lifted {
             return Ok(());

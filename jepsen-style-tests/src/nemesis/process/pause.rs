@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::procfs::state_of;
 use crate::cluster::{Cluster, Member};
 use crate::nemesis::target::{Target, names};
-use crate::nemesis::{Fault, HEALTHY_TIMEOUT, NemesisError};
+use crate::nemesis::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
 
 const POLL_EVERY: Duration = Duration::from_millis(5);
 
@@ -96,7 +96,7 @@ impl Fault for Pause {
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,
-    ) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
             let members = std::mem::take(&mut self.paused);
             let all_stopped = !members.is_empty() && are_stopped(cluster, &members);
@@ -105,7 +105,7 @@ impl Fault for Pause {
             }
             cluster.note_healed();
             cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
-            Ok(all_stopped.then(|| format!("in state T until then: {}", names(&members))))
+            Ok(all_stopped.then(|| format!("in state T until then: {}", names(&members)).into()))
         }
         .boxed()
     }

@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 
 use crate::cluster::Cluster;
-use crate::nemesis::{Fault, HEALTHY_TIMEOUT, NemesisError};
+use crate::nemesis::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
 
 pub(super) struct RollingRestart {
     evidence: Vec<String>,
@@ -58,8 +58,8 @@ impl Fault for RollingRestart {
         .boxed()
     }
 
-    fn end<'a>(&'a mut self, _: &'a mut Cluster) -> BoxFuture<'a, Result<Option<String>, NemesisError>> {
+    fn end<'a>(&'a mut self, _: &'a mut Cluster) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         let evidence = std::mem::take(&mut self.evidence);
-        async move { Ok((!evidence.is_empty()).then(|| evidence.join(", "))) }.boxed()
+        async move { Ok((!evidence.is_empty()).then(|| evidence.join(", ").into())) }.boxed()
     }
 }
