@@ -282,7 +282,10 @@ impl<D: Database> RequestHandler<D> {
         tokio::spawn(async move {
             if let Err(error) = handling.store.clean_up().await {
                 let error = error_chain(&*error);
-                tracing::warn!(error, "old responses not deleted; retrying in a minute");
+                tracing::warn!(
+                    error,
+                    "old responses not deleted; a request retries after a minute or more"
+                );
             }
         });
     }

@@ -32,7 +32,7 @@ pub(crate) struct CallerKey {
 
 pub(crate) struct Identity {
     pub(crate) id: KeyId,
-    /// When the request arrived: Unix time in microseconds, by this machine's clock.
+    /// When the request's content was received: Unix time in microseconds, by this machine's clock.
     pub(crate) received: i64,
     /// Encrypts the stored response.
     pub(crate) cipher: Cipher,

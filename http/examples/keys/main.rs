@@ -46,7 +46,7 @@ const WAVE: usize = 16;
 #[derive(Debug, Parser)]
 struct Arguments {
     #[command(subcommand)]
-    promise: Promise,
+    guarantee: Guarantee,
     /// The database. Both by default, one after the other.
     #[arg(long, global = true, value_enum)]
     database: Option<Database>,
@@ -62,7 +62,7 @@ enum Database {
 }
 
 #[derive(Debug, Subcommand)]
-enum Promise {
+enum Guarantee {
     /// Concurrent duplicate requests have one effect and identical responses.
     Equal {
         #[arg(long, default_value_t = 1000, value_parser = value_parser!(i64).range(1..))]
@@ -99,7 +99,7 @@ struct TrialResult {
     figures: Value,
 }
 
-impl Promise {
+impl Guarantee {
     /// Panics at the first request that violates a guarantee.
     async fn try_on(&self, shop: &Arc<Shop>) -> TrialResult {
         let (text, figures) = match *self {
@@ -157,7 +157,7 @@ async fn main() -> ExitCode {
             Database::Mariadb => ("MariaDB", Dialect::MariaDb),
         };
         let shop = Shop::new(World::new(dialect, "shop").await).await;
-        let found = arguments.promise.try_on(&shop).await;
+        let found = arguments.guarantee.try_on(&shop).await;
         holds &= found.holds;
         match arguments.json {
             true => println!(

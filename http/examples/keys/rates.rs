@@ -29,7 +29,7 @@ const CONNECTIONS: usize = 32;
 type Answer = Result<(StatusCode, String), (StatusCode, String)>;
 
 /// Measures both services alternately, because the speed of the machine may change.
-pub(crate) async fn measure(shop: &Shop, turns: usize, lasting: Duration) -> TrialResult {
+pub(crate) async fn measure(shop: &Shop, turns: usize, duration: Duration) -> TrialResult {
     let pool = Pool::new(shop.world.database.clone(), CONNECTIONS, "set autocommit = 1");
     let router = Router::new()
         .route("/with/{number}", post(with_key))
@@ -48,7 +48,8 @@ pub(crate) async fn measure(shop: &Shop, turns: usize, lasting: Duration) -> Tri
         for turn in 0..=turns {
             let mut rates = [0.0; 2];
             for way in [turn % 2, (turn + 1) % 2] {
-                rates[way] = order(&address, ["/with", "/without"][way], clients, &mut next, lasting).await;
+                rates[way] =
+                    measure_rate(&address, ["/with", "/without"][way], clients, &mut next, duration).await;
             }
             if turn > 0 {
                 with.push(rates[0]);
@@ -80,14 +81,20 @@ pub(crate) async fn measure(shop: &Shop, turns: usize, lasting: Duration) -> Tri
 }
 
 /// Sends orders with this many clients, and returns the rate in orders a second.
-async fn order(address: &str, way: &'static str, clients: i64, next: &mut i64, lasting: Duration) -> f64 {
+async fn measure_rate(
+    address: &str,
+    way: &'static str,
+    clients: i64,
+    next: &mut i64,
+    duration: Duration,
+) -> f64 {
     let (begun, first) = (Instant::now(), *next);
     let mut running = JoinSet::new();
     for client in 0..clients {
         let address = address.to_owned();
         running.spawn(async move {
             let (mut connection, mut orders) = (Client::connect(&address).await, 0);
-            while begun.elapsed() < lasting {
+            while begun.elapsed() < duration {
                 let number = first + client + orders * clients;
                 let placed = connection.post(&format!("{way}/{number}"), number).await;
                 placed.unwrap();

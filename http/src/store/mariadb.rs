@@ -109,7 +109,7 @@ pub(super) async fn take(
             Err(error) => sql.execute(TRY_CLAIM, &claim).await.map_err(|_| error)?,
         };
         if claimed == 1 {
-            return Ok(KeyState::Taken);
+            return Ok(KeyState::Acquired);
         }
         let Some(row) = sql.query(READ, &[high, low]).await?.pop() else {
             return Ok(KeyState::Held);

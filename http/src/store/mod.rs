@@ -90,7 +90,7 @@ impl<D: Database> Store<D> {
                     Dialect::MariaDb => mariadb::take(sql, request, self.expiry()).await,
                 };
                 let claim = match state {
-                    Ok(KeyState::Taken) => return Ok(Claim::Granted(lease)),
+                    Ok(KeyState::Acquired) => return Ok(Claim::Granted(lease)),
                     Ok(KeyState::Answered(record)) => {
                         confirm(lease, request).await?;
                         let response = StoredResponse::decrypt(&record, &request.cipher);
@@ -206,7 +206,7 @@ fn halves(id: &KeyId) -> [Value<'static>; 2] {
 
 /// The state of a key, as a claiming transaction finds it.
 enum KeyState {
-    Taken,
+    Acquired,
     /// The key has a response, with this record.
     Answered(Bytes),
     /// The key is committed, and has no response.

@@ -59,7 +59,7 @@ pub(super) async fn take(
         Some(limit) => (LIMITED_LOCK, &[lock, Value::Text(limit)][..]),
     };
     let [locked, found] = sql.begin_with(&[lock, (FIND, &key[..])]).await?[..] else {
-        return Err("the server did not answer each statement".into());
+        return Err("`begin_with` did not return one row count per statement".into());
     };
     // The clean-up may delete the response between both statements.
     if found > 0
@@ -68,7 +68,7 @@ pub(super) async fn take(
         return Ok(KeyState::Answered(record));
     }
     Ok(if locked > 0 {
-        KeyState::Taken
+        KeyState::Acquired
     } else {
         KeyState::Held
     })
