@@ -101,7 +101,7 @@ pub enum Ending {
         /// The offset in that file.
         offset: u64,
     },
-    /// A torn tail follows the last record. The next opening removes it. Nothing in the journal indicates that any of it was
+    /// A torn tail follows the last record. Recovery removes it. Nothing in the journal indicates that any of it was
     /// acknowledged.
     Torn {
         /// The last record that is whole.

@@ -138,7 +138,7 @@ impl Journal {
     }
 
     /// Releases the records before `before`. After this call they cannot be read, and the writer removes segments that have no other
-    /// records. Until a segment is removed, an opening may replay its records.
+    /// records. Until a segment is removed, recovery may replay its records.
     pub fn release_before(&self, before: Sequence) {
         let mut state = self.shared.lock();
         let before = before.min(state.next);

@@ -1,7 +1,7 @@
 //! A durable append-only journal with group commit.
 //!
 //! The coordinator's Raft log and a participant's promises are stored in a [`Journal`]. If the callback of a record has reported success,
-//! the record is on disk, and the next opening replays it in order, even after a crash or a power loss.
+//! the record is on disk, and the next recovery replays it in order, even after a crash or a power loss.
 //!
 //! ```
 //! use std::sync::Arc;
@@ -25,14 +25,14 @@
 //! - Positions ([`Sequence`]) increase by one. The position of a durable record is never reused, not even after a truncation.
 //! - The first error of a write or a sync is final (R10): every waiting and every later append gets [`JournalFailure`], nothing is retried,
 //!   and the hook of [`Journal::on_failure`] notifies the owner, which stops the process.
-//! - An opening removes a torn tail, and nothing else. If a durable record is missing or damaged, the opening returns an error with the
+//! - Recovery removes a torn tail, and nothing else. If a durable record is missing or damaged, recovery returns an error with the
 //!   location of the damage and the remedy. The readme proves this case by case.
 //!
 //! # Parts
 //!
 //! A [`Disk`] is one directory: a [`RealDisk`] on a file system, or a [`SimulatedDisk`] in memory, which injects lost writes, torn writes
 //! and errors. The [`Writer`] performs the group commit, on a thread ([`Writer::spawn`]), in a task ([`RunningWriter`]), or step by step
-//! in a test ([`Writer::step`]). [`inspect`](fn@inspect) prints the content of a journal:
+//! in a test ([`Writer::step`]). [`inspect`](fn@inspect) returns the content of a journal, and an example prints it:
 //! `cargo run -p unanimo-journal --example journal -- DIRECTORY`.
 //!
 //! There is no compaction: space is freed only by releasing whole segments, the oldest first.

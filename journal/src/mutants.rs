@@ -20,7 +20,7 @@ pub(crate) fn is_on(mutant: Mutant) -> bool {
     planted.as_ref() == Some(&format!("{mutant:?}"))
 }
 
-/// Whether this process has the bug.
+/// Always false without the feature `mutants`.
 #[cfg(not(feature = "mutants"))]
 #[inline(always)]
 pub(crate) const fn is_on(_: Mutant) -> bool {

@@ -1,4 +1,4 @@
-//! The name and the limits of a journal, checked at its opening.
+//! The name and the limits of a journal, checked when it is opened.
 
 use std::time::Duration;
 
@@ -12,15 +12,14 @@ pub(crate) const SEGMENT_BYTES_MAX: u64 = 1024 * MIB;
 
 /// The name and the limits of a journal.
 ///
-/// The limits may change between two openings. Existing segments keep their size.
+/// The limits may change when the journal is reopened. Existing segments keep their size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
     /// The purpose of this journal, such as `raft log`. It appears in messages and, with dashes instead of spaces, in file names.
     pub name: &'static str,
     /// The remedy for damaged records, which error messages contain.
     pub repair: &'static str,
-    /// Size of a new segment file, from 4 KiB to 1 GiB. An opening reads whole segments into memory. Default 64
-    /// MiB.
+    /// Size of a new segment file, from 4 KiB to 1 GiB. Recovery reads whole segments into memory. Default 64 MiB.
     pub segment_bytes: u64,
     /// Maximum bytes of a record's payload. It must fit into a segment. Default 8 MiB.
     pub max_record_bytes: u32,
@@ -65,7 +64,8 @@ impl Options {
             .all(|byte| byte.is_ascii_alphanumeric() || b" -_".contains(&byte));
         if self.name.is_empty() || !name_fits {
             return refuse(
-                "the name may hold letters, digits, spaces, dashes and underscores only".to_string(),
+                "the name must be one or more ASCII letters, digits, spaces, dashes or underscores"
+                    .to_string(),
             );
         }
         if !(SEGMENT_BYTES_MIN..=SEGMENT_BYTES_MAX).contains(&self.segment_bytes) {

@@ -1,5 +1,4 @@
-//! The format of a frame, the unit of writing: a header of 32 bytes and a body, at an offset that is a multiple of
-//! 8.
+//! The format of a frame, the unit of writing: a header of 32 bytes and a body, at an offset that is a multiple of 8.
 //!
 //! ```text
 //!  0  crc             u32   CRC-32C over segment number, offset, bytes 4.. of the header, and the body

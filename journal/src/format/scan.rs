@@ -141,7 +141,7 @@ impl Scan {
         }
     }
 
-    /// Accounts for the segments that the opening has skipped, and for the release position in the owner's replay hint.
+    /// Accounts for the segments that recovery has skipped, and for the release position in the owner's replay hint.
     pub(crate) fn account_for_unread(&mut self, unread: &[SegmentStart], released: Sequence) {
         if let Some(oldest) = unread.first() {
             self.start = Some(oldest.first.previous());

@@ -29,7 +29,7 @@ impl SegmentDirectory {
     pub(crate) fn create_segment(&self, number: u64) -> Result<Option<Segment>, JournalFailure> {
         let temporary = self.names.temporary(number);
         let name = self.names.segment(number);
-        let file = self.attempt("create", &temporary, self.disk.create(&temporary))?;
+        let file = self.with_context("create", &temporary, self.disk.create(&temporary))?;
         let zeros = vec![0; ZERO_CHUNK_BYTES.min(self.segment_bytes as usize)];
         let mut offset = 0;
         while offset < self.segment_bytes {
@@ -37,25 +37,25 @@ impl SegmentDirectory {
                 return Ok(None);
             }
             let length = (self.segment_bytes - offset).min(zeros.len() as u64);
-            self.attempt(
+            self.with_context(
                 "write",
                 &temporary,
                 file.write_at(&zeros[..length as usize], offset),
             )?;
             offset += length;
             if offset < self.segment_bytes {
-                self.attempt("sync", &temporary, file.sync_data())?;
+                self.with_context("sync", &temporary, file.sync_data())?;
             }
         }
-        self.attempt(
+        self.with_context(
             "write",
             &temporary,
             file.write_at(&initial_bytes(number, self.segment_bytes), 0),
         )?;
-        self.attempt("sync", &temporary, file.sync_all())?;
-        self.attempt("rename", &temporary, self.disk.rename(&temporary, &name))?;
+        self.with_context("sync", &temporary, file.sync_all())?;
+        self.with_context("rename", &temporary, self.disk.rename(&temporary, &name))?;
         if !mutants::is_on(Mutant::M26) {
-            self.attempt("sync the directory of", &name, self.disk.sync_directory())?;
+            self.with_context("sync the directory of", &name, self.disk.sync_directory())?;
         }
         Ok(Some(Segment {
             number,
@@ -69,8 +69,8 @@ impl SegmentDirectory {
     /// which would leave a gap.
     pub(crate) fn remove_segment(&self, number: u64) -> Result<(), JournalFailure> {
         let name = self.names.segment(number);
-        self.attempt("remove", &name, self.disk.remove(&name))?;
-        self.attempt("sync the directory of", &name, self.disk.sync_directory())
+        self.with_context("remove", &name, self.disk.remove(&name))?;
+        self.with_context("sync the directory of", &name, self.disk.sync_directory())
     }
 
     /// The error if the preallocation thread ended without reporting one.
@@ -80,7 +80,7 @@ impl SegmentDirectory {
     }
 
     /// Adds the operation and the file to an error of the disk.
-    pub(crate) fn attempt<T>(
+    pub(crate) fn with_context<T>(
         &self,
         operation: &'static str,
         file: &str,

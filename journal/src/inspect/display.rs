@@ -34,7 +34,7 @@ impl fmt::Display for InspectedSegment {
         }
         match &self.leftover {
             Some(range) => write!(f, ", other bytes from {} to {}", range.start, range.end),
-            None => write!(f, ", zeros behind"),
+            None => write!(f, ", then zeros"),
         }
     }
 }
@@ -46,7 +46,7 @@ impl fmt::Display for InspectedFrame {
             .map_or("?".to_string(), |kind| format!("{kind:?}").to_lowercase());
         let crc = match self.standing {
             FrameStanding::Valid => "crc ok",
-            FrameStanding::Stray => "crc ok, behind the end",
+            FrameStanding::Stray => "crc ok, after the tail",
             FrameStanding::Invalid => "NOT VALID",
         };
         let (sequence, durable) = (self.sequence.get(), self.durable_before.get());
@@ -88,7 +88,7 @@ impl fmt::Display for Ending {
             Ending::Torn { last, file, offset } => write!(
                 f,
                 "The journal ends after record {last} in {file} at {offset}: what follows is torn and was never \
-                 acknowledged; opening the journal cuts it."
+                 acknowledged; recovery discards it."
             ),
             Ending::Damaged {
                 last,

@@ -1,6 +1,6 @@
 //! Deferred verification: the oldest segments, whose records the owner has stored elsewhere, are verified after the journal is open.
 //!
-//! The opening reads the first frame of each segment, and the whole segment only if the owner wants one of its records. Damage to a skipped
+//! Recovery reads the first frame of each segment, and the whole segment only if the owner wants one of its records. Damage to a skipped
 //! segment is harmless as long as the owner has its records elsewhere. [`DeferredCheck::check_next`] detects the damage before a full
 //! replay needs the segment.
 
@@ -39,8 +39,8 @@ struct SegmentHead {
 }
 
 impl DeferredCheck {
-    /// Defers nothing: the opening reads every segment.
-    pub(crate) fn nothing(directory: &SegmentDirectory, options: &Options) -> DeferredCheck {
+    /// Defers nothing: recovery reads every segment.
+    pub(crate) fn empty(directory: &SegmentDirectory, options: &Options) -> DeferredCheck {
         DeferredCheck {
             directory: directory.clone(),
             options: options.clone(),
@@ -51,18 +51,18 @@ impl DeferredCheck {
 
     /// Chooses the segments whose reading can be deferred.
     ///
-    /// The record `known.from` and all earlier ones are durable, so frames of a torn group can only have later positions. Therefore the
-    /// record is in the last segment that begins at or before `known.from`. The opening also reads the preceding segment, because its seal
+    /// The record `hint.from` and all earlier ones are durable, so frames of a torn group can only have later positions. Therefore the
+    /// record is in the last segment that begins at or before `hint.from`. Recovery also reads the preceding segment, because its seal
     /// may be the only proof that the following records were durable.
     pub(crate) fn plan(
         directory: &SegmentDirectory,
         options: &Options,
         numbers: &[u64],
-        known: &ReplayHint<'_>,
+        hint: &ReplayHint<'_>,
     ) -> Result<DeferredCheck, OpenError> {
         // Records after the landmark were released. The owner does not have them, and they may still be in the journal.
-        if known.released > known.landmark.next() {
-            return Err(known.mismatch_error(options));
+        if hint.released > hint.landmark.next() {
+            return Err(hint.mismatch_error(options));
         }
         let mut heads = Vec::with_capacity(numbers.len());
         for number in numbers {
@@ -70,12 +70,12 @@ impl DeferredCheck {
         }
         // Returns the error before the scan, which would read every segment, and then not find the landmark.
         let oldest = heads.first().copied().flatten();
-        if oldest.is_some_and(|oldest| oldest.start.first > known.landmark) {
-            return Err(known.mismatch_error(options));
+        if oldest.is_some_and(|oldest| oldest.start.first > hint.landmark) {
+            return Err(hint.mismatch_error(options));
         }
-        let is_before = |head: &Option<SegmentHead>| head.is_some_and(|head| head.start.first <= known.from);
+        let is_before = |head: &Option<SegmentHead>| head.is_some_and(|head| head.start.first <= hint.from);
         let position = heads.iter().rposition(is_before).unwrap_or(0);
-        let mut unread = DeferredCheck::nothing(directory, options);
+        let mut unread = DeferredCheck::empty(directory, options);
         for (number, head) in numbers.iter().zip(heads).take(position) {
             let last = unread.heads.back();
             let follows = |head: &SegmentHead| last.is_none_or(|last| last.start.first <= head.start.first);
@@ -95,9 +95,9 @@ impl DeferredCheck {
     }
 
     /// Verifies the unread segments with records that the owner wants.
-    pub(crate) fn check_wanted(&self, known: &ReplayHint<'_>) -> Result<(), OpenError> {
+    pub(crate) fn check_wanted(&self, hint: &ReplayHint<'_>) -> Result<(), OpenError> {
         for (head, next) in self.heads.iter().zip(self.heads.iter().skip(1)) {
-            if known.wants_some_of(head.start.first..next.start.first) {
+            if hint.wants_some_of(head.start.first..next.start.first) {
                 let (segment, bytes) = read_segment(&self.directory, &self.options, head.start.number)?;
                 self.verify(&segment, &bytes, *next)?;
             }
@@ -171,10 +171,10 @@ fn read_head(
     number: u64,
 ) -> Result<Option<SegmentHead>, OpenError> {
     let name = directory.names.segment(number);
-    let file = directory.attempt("open", &name, directory.disk.open(&name))?;
-    let length = directory.attempt("read", &name, file.length())?;
+    let file = directory.with_context("open", &name, directory.disk.open(&name))?;
+    let length = directory.with_context("read", &name, file.length())?;
     let mut bytes = vec![0; length.min(segment::HEAD_BYTES) as usize];
-    directory.attempt("read", &name, file.read_at(&mut bytes, 0))?;
+    directory.with_context("read", &name, file.read_at(&mut bytes, 0))?;
     segment::check_header(&bytes, number, length)
         .map_err(|fault| options.unusable_segment(&name, fault.to_string()))?;
     let address = Address {
@@ -231,14 +231,14 @@ mod tests {
         };
         let numbers: Vec<u64> = disk.list().unwrap().iter().filter_map(number).collect();
         let plan = |landmark| {
-            let known = ReplayHint {
+            let hint = ReplayHint {
                 from: landmark,
                 also: BTreeSet::new(),
                 released: Sequence::FIRST,
                 landmark,
                 recognise: &|_| unreachable!("no record is inspected"),
             };
-            DeferredCheck::plan(&directory, &options, &numbers, &known)
+            DeferredCheck::plan(&directory, &options, &numbers, &hint)
         };
         assert!(matches!(
             plan(Sequence::new(2)),

@@ -45,7 +45,7 @@ impl Journal {
     ///
     /// Replayed records are durable. A torn tail is removed first, which loses no acknowledged record. Any other damage is an error that
     /// names the remedy. The replay begins at or after the last durable release, so records that were released later may be replayed. An
-    /// error from `replay` ends the opening.
+    /// error from `replay` aborts recovery.
     pub fn open(
         disk: Arc<dyn Disk>,
         options: Options,
@@ -57,19 +57,19 @@ impl Journal {
 
     /// As [`open`](Self::open), with a replay hint: only records that the owner does not have are replayed.
     ///
-    /// If the owner has all records of a segment, the opening reads only the first hundred bytes of the segment. Only
-    /// [`DeferredCheck::check_next`] detects damage to the rest. The opening verifies all replayed records, and the segments that determine
+    /// If the owner has all records of a segment, recovery reads only the header and first frame of the segment. Only
+    /// [`DeferredCheck::check_next`] detects damage to the rest. Recovery verifies all replayed records, and the segments that determine
     /// where the journal ends.
     ///
     /// Requires that the option [`reads_back`](Options::reads_back) is false.
     pub fn open_as_known(
         disk: Arc<dyn Disk>,
         options: Options,
-        known: Option<&ReplayHint<'_>>,
+        hint: Option<&ReplayHint<'_>>,
         replay: &mut Replay<'_>,
     ) -> Result<(Journal, Writer, DeferredCheck), OpenError> {
         options.check()?;
-        if known.is_some() && options.reads_back {
+        if hint.is_some() && options.reads_back {
             return Err(OpenError::Options {
                 journal: options.name,
                 reason: "a replay hint needs reads_back to be false".to_string(),
@@ -82,11 +82,11 @@ impl Journal {
             segment_bytes: options.segment_bytes,
             closing: Arc::new(AtomicBool::new(false)),
         };
-        let scanned = ScannedJournal::read(&directory, &options, known)?;
-        scanned.refuse_if_lost(&options)?;
+        let scanned = ScannedJournal::read(&directory, &options, hint)?;
+        scanned.check_no_loss(&options)?;
         let repaired = scanned.repair(&directory)?;
         let (recovered, unread) = RecoveredJournal::new(repaired, &directory)?;
-        recovered.replay(&directory, &options, known, replay)?;
+        recovered.replay(&directory, &options, hint, replay)?;
         let (shared, writer) = recovered.into_parts(options, directory);
         Ok((Journal::new(shared), writer, unread))
     }
@@ -176,13 +176,13 @@ impl RecoveredJournal {
         &self,
         directory: &SegmentDirectory,
         options: &Options,
-        known: Option<&ReplayHint<'_>>,
+        hint: Option<&ReplayHint<'_>>,
         replay: &mut Replay<'_>,
     ) -> Result<(), OpenError> {
-        let wants = |sequence| known.is_none_or(|known| known.wants(sequence));
+        let wants = |sequence| hint.is_none_or(|hint| hint.wants(sequence));
         let ends = self.segments.iter().skip(1).map(|next| next.first);
         for (segment, end) in self.segments.iter().zip(ends.chain([self.last.next()])) {
-            let is_wanted = known.is_none_or(|known| known.wants_some_of(segment.first..end));
+            let is_wanted = hint.is_none_or(|hint| hint.wants_some_of(segment.first..end));
             if segment.first < end && is_wanted {
                 self.replay_segment(directory, options, *segment, end, &mut |sequence, payload| {
                     if wants(sequence) {

@@ -12,14 +12,14 @@ impl ScannedJournal {
     /// Removes temporary files, zeroes all bytes after the tail, rewrites records that may not be durable, and seals the journal.
     pub(crate) fn repair(self, directory: &SegmentDirectory) -> Result<ScannedJournal, JournalFailure> {
         for temporary in &self.temporaries {
-            directory.attempt("remove", temporary, directory.disk.remove(temporary))?;
+            directory.with_context("remove", temporary, directory.disk.remove(temporary))?;
         }
         // The last writer may have crashed between the rename of a segment and the sync of the directory.
         let newest = self
             .segments
             .last()
             .map_or("the journal", |newest| &newest.index.segment.name);
-        directory.attempt("sync the directory of", newest, directory.disk.sync_directory())?;
+        directory.with_context("sync the directory of", newest, directory.disk.sync_directory())?;
         let Some(tail) = self.scan.tail else {
             return Ok(self);
         };
@@ -32,13 +32,13 @@ impl ScannedJournal {
             }
         }
         for segment in touched {
-            directory.attempt("sync", &segment.name, segment.file.sync_data())?;
+            directory.with_context("sync", &segment.name, segment.file.sync_data())?;
         }
         self.seal(directory, tail.address)?;
         Ok(self)
     }
 
-    /// Writes zeros over all bytes after the tail, even if they read as zero. If the sync of an earlier opening has failed, its zeros may
+    /// Writes zeros over all bytes after the tail, even if they read as zero. If the sync of an earlier recovery has failed, its zeros may
     /// be only in the page cache, and marked as clean. After a power loss, torn records could then reappear after acknowledged ones.
     fn zero_tail(
         &self,
@@ -92,8 +92,8 @@ impl ScannedJournal {
         let mut offset = from;
         while offset < until {
             let mut bytes = vec![0; (until - offset).min(CHUNK_BYTES) as usize];
-            directory.attempt("read", &segment.name, segment.file.read_at(&mut bytes, offset))?;
-            directory.attempt("write", &segment.name, segment.file.write_at(&bytes, offset))?;
+            directory.with_context("read", &segment.name, segment.file.read_at(&mut bytes, offset))?;
+            directory.with_context("write", &segment.name, segment.file.write_at(&bytes, offset))?;
             offset += bytes.len() as u64;
         }
         Ok(from < until)
@@ -121,8 +121,8 @@ impl ScannedJournal {
         };
         let (last, mut bytes) = (self.scan.last, Vec::new());
         frame::encode(&mut bytes, tail, self.scan.chain, last, last, Content::Seal);
-        directory.attempt("write", &segment.name, segment.file.write_at(&bytes, tail.offset))?;
-        directory.attempt("sync", &segment.name, segment.file.sync_data())
+        directory.with_context("write", &segment.name, segment.file.write_at(&bytes, tail.offset))?;
+        directory.with_context("sync", &segment.name, segment.file.sync_data())
     }
 }
 
@@ -137,7 +137,7 @@ fn zero(
     while offset < until {
         let length = (until - offset).min(CHUNK_BYTES);
         let result = segment.file.write_at(&zeros[..length as usize], offset);
-        directory.attempt("write", &segment.name, result)?;
+        directory.with_context("write", &segment.name, result)?;
         offset += length;
     }
     Ok(())

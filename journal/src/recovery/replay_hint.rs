@@ -1,4 +1,4 @@
-//! The replay hint: lets an opening skip the records that the owner has stored elsewhere.
+//! The replay hint: lets recovery skip the records that the owner has stored elsewhere.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -7,7 +7,7 @@ use crate::error::OpenError;
 use crate::options::Options;
 use crate::sequence::Sequence;
 
-/// A replay hint: the records that the owner has stored elsewhere. The next opening does not replay them, and reads only the beginning of
+/// A replay hint: the records that the owner has stored elsewhere. Recovery does not replay them, and reads only the beginning of
 /// their segments.
 ///
 /// Only for owners that never truncate the journal: a wanted record is replayed even if a truncation among the skipped records has
@@ -18,8 +18,8 @@ pub struct ReplayHint<'a> {
     /// Earlier records that are also replayed, unless they were released since.
     pub also: BTreeSet<Sequence>,
     /// Records before this one may have been released. Use the result of [`Journal::first`](crate::Journal::first) at the time of the
-    /// hint, or the landmark if that is earlier. The opening reads later releases from the journal itself. If this position covers
-    /// records after the landmark, the opening returns [`OpenError::Unfamiliar`].
+    /// hint, or the landmark if that is earlier. Recovery reads later releases from the journal itself. If this position covers
+    /// records after the landmark, recovery returns [`OpenError::Unfamiliar`].
     pub released: Sequence,
     /// A record that was durable when the hint was taken, at `from` or after it.
     pub landmark: Sequence,

@@ -37,20 +37,20 @@ pub(crate) struct ScannedSegment {
 
 impl ScannedJournal {
     /// Reads every segment that the replay hint does not cover. Returns an error for foreign or missing files, and for a hint of another
-    /// journal. [`refuse_if_lost`](Self::refuse_if_lost) checks for lost records.
+    /// journal. [`check_no_loss`](Self::check_no_loss) checks for lost records.
     pub(crate) fn read(
         directory: &SegmentDirectory,
         options: &Options,
-        known: Option<&ReplayHint<'_>>,
+        hint: Option<&ReplayHint<'_>>,
     ) -> Result<ScannedJournal, OpenError> {
         let (numbers, temporaries) = list(directory)?;
         if let Some(gap) = numbers.windows(2).find(|pair| pair[1] != pair[0] + 1) {
             let file = directory.names.segment(gap[0] + 1);
             return Err(options.missing_segment(file, "later segments exist".to_string()));
         }
-        let unread = match known {
-            Some(known) => DeferredCheck::plan(directory, options, &numbers, known)?,
-            None => DeferredCheck::nothing(directory, options),
+        let unread = match hint {
+            Some(hint) => DeferredCheck::plan(directory, options, &numbers, hint)?,
+            None => DeferredCheck::empty(directory, options),
         };
         let mut scanned = ScannedJournal {
             closed: unread.segments(),
@@ -62,27 +62,27 @@ impl ScannedJournal {
             unread,
         };
         for number in &numbers[scanned.closed.len()..] {
-            scanned.read_segment(directory, options, *number, known)?;
+            scanned.read_segment(directory, options, *number, hint)?;
             if !options.reads_back {
                 scanned.close_proven();
             }
         }
-        if let Some(known) = known {
-            scanned.check_landmark(options, known)?;
+        if let Some(hint) = hint {
+            scanned.check_landmark(options, hint)?;
             scanned
                 .scan
-                .account_for_unread(&scanned.unread.segments(), known.released);
-            scanned.unread.check_wanted(known)?;
+                .account_for_unread(&scanned.unread.segments(), hint.released);
+            scanned.unread.check_wanted(hint)?;
         }
         Ok(scanned)
     }
 
     /// Returns an error if the hint belongs to another journal, or is older than the release of records that the owner does not have.
-    fn check_landmark(&self, options: &Options, known: &ReplayHint<'_>) -> Result<(), OpenError> {
-        if self.recognised && self.scan.released <= known.landmark.next() {
+    fn check_landmark(&self, options: &Options, hint: &ReplayHint<'_>) -> Result<(), OpenError> {
+        if self.recognised && self.scan.released <= hint.landmark.next() {
             return Ok(());
         }
-        Err(known.mismatch_error(options))
+        Err(hint.mismatch_error(options))
     }
 
     /// Closes the segments that a repair cannot change, because a long journal would exceed the process' limit of open files. A repair
@@ -105,7 +105,7 @@ impl ScannedJournal {
         directory: &SegmentDirectory,
         options: &Options,
         number: u64,
-        known: Option<&ReplayHint<'_>>,
+        hint: Option<&ReplayHint<'_>>,
     ) -> Result<(), OpenError> {
         let (segment, bytes) = read_segment(directory, options, number)?;
         let mut records = Vec::new();
@@ -117,10 +117,10 @@ impl ScannedJournal {
             if let (FrameKind::Truncation, Some(after)) = (frame.kind, frame.position()) {
                 truncated.cut(after.next(), frame.sequence);
             }
-            if let Some(known) = known
-                && frame.sequence == known.landmark
+            if let Some(hint) = hint
+                && frame.sequence == hint.landmark
             {
-                *recognised = (known.recognise)(frame.payload());
+                *recognised = (hint.recognise)(frame.payload());
             }
             records.push(Extent::new(address.offset, frame.bytes()));
         });
@@ -142,7 +142,7 @@ impl ScannedJournal {
     }
 
     /// Returns an error if a durable record or an unreleased segment is missing.
-    pub(crate) fn refuse_if_lost(&self, options: &Options) -> Result<(), OpenError> {
+    pub(crate) fn check_no_loss(&self, options: &Options) -> Result<(), OpenError> {
         let open = self.segments.first().map(|scanned| scanned.index.start());
         let Some(oldest) = self.closed.first().copied().or(open) else {
             return Ok(());
@@ -179,7 +179,7 @@ impl ScannedJournal {
 fn list(directory: &SegmentDirectory) -> Result<(Vec<u64>, Vec<String>), OpenError> {
     let mut numbers = Vec::new();
     let mut temporaries = Vec::new();
-    for file in directory.attempt("list the directory of", "the journal", directory.disk.list())? {
+    for file in directory.with_context("list the directory of", "the journal", directory.disk.list())? {
         match directory.names.read(&file) {
             FileKind::Segment(number) => numbers.push(number),
             FileKind::Temporary => temporaries.push(file),

@@ -30,8 +30,8 @@ impl SegmentReader {
         number: u64,
     ) -> Result<SegmentReader, OpenError> {
         let name = directory.names.segment(number);
-        let file = directory.attempt("open", &name, directory.disk.open(&name))?;
-        let length = directory.attempt("read", &name, file.length())?;
+        let file = directory.with_context("open", &name, directory.disk.open(&name))?;
+        let length = directory.with_context("read", &name, file.length())?;
         if length > SEGMENT_BYTES_MAX {
             let reason = format!("it is {length} bytes long, more than any segment");
             return Err(options.unusable_segment(&name, reason));
@@ -57,7 +57,7 @@ impl SegmentReader {
         let end = self.read.saturating_add(at_most).min(self.bytes.len());
         let chunk = &mut self.bytes[self.read..end];
         let read = self.segment.file.read_at(chunk, self.read as u64);
-        directory.attempt("read", &self.segment.name, read)?;
+        directory.with_context("read", &self.segment.name, read)?;
         self.read = end;
         Ok(end == self.bytes.len())
     }

@@ -38,8 +38,8 @@ impl RunningWriter {
     /// # Errors
     ///
     /// The operating system refuses to start a thread.
-    pub fn start(writer: Writer, writing: DiskExecutor) -> io::Result<Self> {
-        match writing {
+    pub fn start(writer: Writer, executor: DiskExecutor) -> io::Result<Self> {
+        match executor {
             DiskExecutor::Threads => writer.spawn().map(Self::Thread),
             DiskExecutor::Tasks => Ok(Self::Task(tokio::spawn(run_in_steps(writer, Duration::ZERO)))),
             DiskExecutor::SlowTasks(pause) => Ok(Self::Task(tokio::spawn(run_in_steps(writer, pause)))),

@@ -154,7 +154,7 @@ impl SegmentAllocator {
         Ok(segment)
     }
 
-    /// Ends the thread. A segment that it was creating keeps its temporary name, and the next opening removes it.
+    /// Ends the thread. A segment that it was creating keeps its temporary name, and the next recovery removes it.
     pub(crate) fn stop(&mut self) {
         self.directory.closing.store(true, Ordering::Relaxed);
         let inline = Executor::Inline {

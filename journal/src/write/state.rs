@@ -80,7 +80,7 @@ pub(crate) enum Sleep {
 }
 
 impl State {
-    /// The state after an opening: all records up to `last` are durable, and none is queued.
+    /// The state after recovery: all records up to `last` are durable, and none is queued.
     pub(crate) fn new(
         segments: VecDeque<SegmentStart>,
         index: VecDeque<SegmentIndex>,

@@ -111,7 +111,7 @@ fn the_durable_hook_runs_once_for_each_group_after_its_callbacks() {
     );
     driver.journal.append_lazily("lazy").unwrap();
     driver.settle();
-    assert_eq!(received.try_iter().count(), 0, "append acknowledged before sync");
+    assert_eq!(received.try_iter().count(), 0, "durable hook ran without a sync");
 }
 
 #[test]

@@ -92,7 +92,7 @@ fn for_each_power_loss(mut each: impl FnMut(u64, &SimulatedDisk, &Oracle)) {
         for operation in operations {
             let (disk, mut oracle) = (disk.fork(), oracle.clone());
             disk.power_off_at_operation(operation);
-            // The opening itself may fail.
+            // Recovery itself may fail.
             let _ = run_workload(&disk, &mut oracle);
             each(operation, &disk, &oracle);
         }
@@ -133,7 +133,7 @@ fn a_power_loss_during_recovery_loses_nothing_acknowledged() {
                     disk.power_off_at_operation(second);
                     assert!(
                         Driver::try_open(&disk, small()).is_err(),
-                        "opening needs operation {second}"
+                        "recovery needs operation {second}"
                     );
                     disk.crash(third);
                     let context = format!("off at {operation}, crash {seed}, off at {second}, crash {third}");
@@ -145,7 +145,7 @@ fn a_power_loss_during_recovery_loses_nothing_acknowledged() {
 }
 
 /// Runs the workload once for each operation that `count` counts, and injects a fault into that operation.
-fn failing(
+fn for_each_fault(
     count: impl Fn(&SimulatedDisk) -> u64,
     fail: impl Fn(&SimulatedDisk, u64),
     mut each: impl FnMut(u64, &SimulatedDisk, &Oracle),
@@ -158,7 +158,7 @@ fn failing(
         for nth in 1..=faults {
             let (disk, mut oracle) = (disk.fork(), oracle.clone());
             fail(&disk, nth);
-            // The opening itself may fail.
+            // Recovery itself may fail.
             let _ = run_workload(&disk, &mut oracle);
             each(nth, &disk, &oracle);
         }
@@ -168,7 +168,7 @@ fn failing(
 #[test]
 fn a_failed_sync_acknowledges_no_lost_record_even_if_it_drops_the_data() {
     for lose in [UnsyncedLoss::Nothing, UnsyncedLoss::Data] {
-        failing(
+        for_each_fault(
             SimulatedDisk::syncs,
             |disk, nth| disk.fail_nth_sync(nth, lose),
             |nth, disk, oracle| {
@@ -211,7 +211,7 @@ fn recovery_redoes_the_writes_of_a_failed_recovery() {
 #[test]
 fn a_failed_write_acknowledges_no_lost_record() {
     for errno in [SimulatedDisk::EIO, SimulatedDisk::ENOSPC] {
-        failing(
+        for_each_fault(
             SimulatedDisk::writes,
             |disk, nth| disk.fail_nth_write(nth, errno),
             |nth, disk, oracle| {

@@ -1,4 +1,4 @@
-//! Damage to a sealed journal either is harmless, or makes the opening fail. It never loses a record silently.
+//! Damage to a sealed journal either is harmless, or makes recovery fail. It never loses a record silently.
 
 use crate::driver::{Driver, FIRST_SEGMENT, Records, SECOND_SEGMENT, open, small};
 use unanimo_journal::{Disk, FrameKind, OpenError, Sequence, SimulatedDisk, Step, inspect};
@@ -57,7 +57,7 @@ fn images() -> [Image; 2] {
     ]
 }
 
-/// Opens a damaged copy. True if the journal has all records, false if the opening returns an error.
+/// Opens a damaged copy. True if the journal has all records, false if recovery returns an error.
 fn opens_whole(disk: &SimulatedDisk, records: &Records, context: &str) -> bool {
     match open(disk, small()) {
         Ok((.., replayed)) => {
@@ -371,7 +371,7 @@ fn a_torn_tail_is_zeroed_before_the_next_append() {
     driver.writer.step();
     disk.flip_bit(FIRST_SEGMENT, 176 + 32, 0);
     disk.power_on();
-    // There is no proof that the two new records were durable, so the opening removes them.
+    // There is no proof that the two new records were durable, so recovery removes them.
     let mut driver = Driver::open(&disk);
     assert_eq!(driver.replayed.len(), 2);
     assert!(

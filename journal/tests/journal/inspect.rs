@@ -34,7 +34,7 @@ test-journal-0000000000000001.segment: segment 1, 4096 bytes, header valid
        176  truncation      3  durable      2      41 bytes  crc ok  after 1  \
 61 20 70 61 79 6c 6f 61 64 20 74 68 61 74 20 69  |a payload that i|
        264  seal            3  durable      3       0 bytes  crc ok
-  records end at 264, zeros behind
+  records end at 264, then zeros
 The journal ends after record 3 in test-journal-0000000000000001.segment at 264: sealed.";
     assert_eq!(render(&disk), expected);
 }
@@ -61,7 +61,7 @@ fn a_journal_without_a_seal_is_open_or_torn() {
         "{text}"
     );
     assert!(
-        text.contains("304  record          5  durable      3       1 bytes  crc ok, behind the end  79"),
+        text.contains("304  record          5  durable      3       1 bytes  crc ok, after the tail  79"),
         "{text}"
     );
     assert!(
@@ -69,7 +69,7 @@ fn a_journal_without_a_seal_is_open_or_torn() {
         "{text}"
     );
     assert!(
-        text.ends_with("what follows is torn and was never acknowledged; opening the journal cuts it."),
+        text.ends_with("what follows is torn and was never acknowledged; recovery discards it."),
         "{text}"
     );
 }

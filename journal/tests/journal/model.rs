@@ -103,7 +103,7 @@ impl Run {
             Action::Settle => end = driver.settle(),
             Action::Close => {
                 driver.journal.close();
-                // An injected fault may make the close fail. Then the next opening recovers from that failure.
+                // An injected fault may make the close fail. Recovery then handles that failure.
                 driver.settle();
                 oracle.observe(driver);
                 self.disk.power_on();

@@ -147,7 +147,7 @@ fn released_segments_are_removed_during_appends() {
 }
 
 /// Runs a journal with its threads, and closes it.
-fn live(disk: Arc<dyn Disk>, options: Options, act: impl FnOnce(&Journal)) {
+fn run_journal(disk: Arc<dyn Disk>, options: Options, act: impl FnOnce(&Journal)) {
     let (journal, writer) = Journal::open(disk, options, &mut ignore).unwrap();
     let running = writer.spawn().unwrap();
     act(&journal);
@@ -176,7 +176,7 @@ fn a_long_journal_that_is_only_replayed_holds_few_files_open() {
     let mut most_open = 0;
     let mut note_open = || most_open = most_open.max(open_files(directory.path()));
     let mut expected = BTreeMap::new();
-    live(disk.clone(), options.clone(), |journal| {
+    run_journal(disk.clone(), options.clone(), |journal| {
         for number in 0..100 {
             let payload = format!("{number:01500}");
             expected.insert(append(journal, payload.clone()), payload.into_bytes());
@@ -195,7 +195,7 @@ fn a_long_journal_that_is_only_replayed_holds_few_files_open() {
     drop(opened.unwrap());
 
     let kept = Sequence::new(81);
-    live(disk.clone(), options.clone(), |journal| {
+    run_journal(disk.clone(), options.clone(), |journal| {
         journal.release_before(kept);
         expected.insert(append(journal, "last".to_string()), b"last".to_vec());
     });
