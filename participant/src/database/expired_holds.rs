@@ -13,7 +13,7 @@ use crate::ResourceError;
 
 /// The attempts of a process to release expired holds. Each attempt is a separate task, so that a release that hangs delays the others only
 /// briefly.
-pub struct ExpiredHolds {
+pub(super) struct ExpiredHolds {
     /// The last attempt at each hold, unless it is known to have succeeded. Locked during a search.
     attempts: Mutex<BTreeMap<HoldId, ExpiryTask>>,
     /// Maximum attempts that run at a time.
@@ -54,8 +54,7 @@ impl ExpiryTask {
 }
 
 impl ExpiredHolds {
-    /// Attempts use half of `connections`, the size of the pool for holds. Callers of the service wait for at most `operation_timeout`.
-    pub fn new(connections: usize, operation_timeout: Duration) -> Self {
+    pub(super) fn new(connections: usize, operation_timeout: Duration) -> Self {
         // At least one slot for retries, and one for first attempts.
         let half = (connections / 2).max(2);
         Self {
@@ -68,17 +67,13 @@ impl ExpiredHolds {
 
     /// Whether this reference and running attempts are the only users of the database. If so, the caller must not start further attempts,
     /// which would keep the database open forever.
-    pub async fn is_abandoned<T>(&self, database: &Arc<T>) -> bool {
+    pub(super) async fn is_abandoned<T>(&self, database: &Arc<T>) -> bool {
         let running = running(&*self.attempts.lock().await);
         Arc::strong_count(database) <= 1 + running
     }
 
-    /// Calls `release` for each hold that `find` returns. Searches are serialized, so that a later one finds nothing left to do.
-    ///
-    /// # Errors
-    ///
-    /// The error of `find`. Errors of `release` are logged, and a later search tries these holds again.
-    pub async fn release<R>(
+    /// Starts an attempt for each hold that `find` returns, as far as slots are free.
+    pub(super) async fn release<R>(
         &self,
         participant: &ParticipantId,
         find: impl Future<Output = Result<Vec<HoldId>, ResourceError>>,

@@ -1,16 +1,18 @@
 //! When a process searches for expired holds: periodically, and after a refusal that they may have caused.
 
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::OnceCell;
-use tokio::time::timeout;
-use unanimo_core::BUSY;
+use tokio::time::{sleep, timeout};
+use unanimo_core::{BUSY, HoldId, ParticipantId};
 
 use super::expired_holds::{ExpiredHolds, HoldSearch};
 use crate::ResourceError;
 
 /// The expiry of holds in one process. Off until the service enables holds.
 pub struct HoldExpiry {
+    participant: ParticipantId,
     enabled: OnceCell<()>,
     expired_holds: ExpiredHolds,
     operation_timeout: Duration,
@@ -18,9 +20,15 @@ pub struct HoldExpiry {
 }
 
 impl HoldExpiry {
-    /// `connections` and `operation_timeout` are as in [`ExpiredHolds::new`].
-    pub fn new(connections: usize, operation_timeout: Duration, interval: Duration) -> Self {
+    /// Releases use half of `connections`, the size of the pool for holds. Callers of the service wait for at most `operation_timeout`.
+    pub fn new(
+        participant: ParticipantId,
+        connections: usize,
+        operation_timeout: Duration,
+        interval: Duration,
+    ) -> Self {
         Self {
+            participant,
             enabled: OnceCell::new(),
             expired_holds: ExpiredHolds::new(connections, operation_timeout),
             operation_timeout,
@@ -40,14 +48,46 @@ impl HoldExpiry {
         self.enabled.get_or_try_init(|| start).await.copied()
     }
 
-    /// The interval between periodic searches.
-    pub fn interval(&self) -> Duration {
-        self.interval
+    /// Runs `search` periodically, until the database is dropped. `expiry` returns the database's instance of this type.
+    pub async fn keep_searching<T, S>(
+        database: Weak<T>,
+        expiry: fn(&T) -> &Self,
+        search: impl Fn(Arc<T>) -> S,
+    ) where
+        S: Future<Output = Result<HoldSearch, ResourceError>>,
+    {
+        let settings = |database: Arc<T>| (expiry(&database).participant.clone(), expiry(&database).interval);
+        let Some((participant, interval)) = database.upgrade().map(settings) else {
+            return;
+        };
+        loop {
+            sleep(interval).await;
+            let Some(database) = database.upgrade() else {
+                return;
+            };
+            if expiry(&database).expired_holds.is_abandoned(&database).await {
+                continue;
+            }
+            if let Err(error) = search(database).await {
+                tracing::warn!(%participant, %error, "cannot search for expired holds; retrying");
+            }
+        }
     }
 
-    /// The running attempts to release holds.
-    pub fn expired_holds(&self) -> &ExpiredHolds {
-        &self.expired_holds
+    /// Calls `release` for each hold that `find` returns. Searches are serialized, so that a later one finds nothing left to do.
+    ///
+    /// # Errors
+    ///
+    /// The error of `find`. Errors of `release` are logged, and a later search retries these holds.
+    pub async fn search<R>(
+        &self,
+        find: impl Future<Output = Result<Vec<HoldId>, ResourceError>>,
+        release: impl Fn(HoldId) -> R,
+    ) -> Result<HoldSearch, ResourceError>
+    where
+        R: Future<Output = Result<bool, ResourceError>> + Send + 'static,
+    {
+        self.expired_holds.release(&self.participant, find, release).await
     }
 
     /// Runs `search` after a refusal with this reason. None if expired holds cannot have caused the refusal. Otherwise a retry may succeed,

@@ -7,7 +7,7 @@ mod hold_expiry;
 mod wrong_setting;
 
 pub use earlier_runs::EarlierRuns;
-pub use expired_holds::{ExpiredHolds, HoldSearch};
+pub use expired_holds::HoldSearch;
 pub use handlers::{Handlers, Ticket, is_ticket};
 pub use hold_expiry::HoldExpiry;
 pub use wrong_setting::{WrongSetting, join_settings};

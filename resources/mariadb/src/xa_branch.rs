@@ -92,7 +92,7 @@ impl XaBranches {
     /// Prepares the branch. After this the server keeps it through any crash.
     pub(crate) async fn promise(&self, transaction: TransactionId) -> Result<Preparation, ResourceError> {
         let Some(session) = self.database.branches().take_open(transaction) else {
-            let reason = format!("{BUSY} its SQL transaction has ended");
+            let reason = format!("{BUSY} the branch has no open SQL transaction");
             return Ok(Preparation::No { reason });
         };
         let call = self

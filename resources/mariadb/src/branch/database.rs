@@ -82,6 +82,7 @@ impl Database {
             branches: Branches::default(),
             holds: pool(finishing.clone(), options.connections),
             hold_expiry: HoldExpiry::new(
+                options.participant.clone(),
                 options.connections,
                 options.operation_timeout,
                 options.sweep_pause,

@@ -4,14 +4,13 @@
 //! [`Hold`] determines when a hold may end.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mysql_async::Params;
 use mysql_async::prelude::Queryable as _;
-use tokio::time::sleep;
 use unanimo_core::{Hold, HoldId, Vote};
-use unanimo_participant::database::HoldSearch;
+use unanimo_participant::database::{HoldExpiry, HoldSearch};
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
 use super::{End, Reservation, Reservations, hold_table, unreadable};
@@ -155,7 +154,18 @@ impl<R: Reservation> Reservations<R> {
             // A failed disconnect does not matter.
             let _ = connection.disconnect().await;
             let (database, service) = (Arc::downgrade(&self.database), Arc::clone(&self.service));
-            tokio::spawn(keep_expiring(database, service, expiry.interval()));
+            let search = move |database| {
+                let reservations = Self {
+                    database,
+                    service: Arc::clone(&service),
+                };
+                async move { reservations.end_expired().await }
+            };
+            tokio::spawn(HoldExpiry::keep_searching(
+                database,
+                Database::hold_expiry,
+                search,
+            ));
             Ok(())
         };
         expiry.enable(start).await?;
@@ -245,11 +255,7 @@ impl<R: Reservation> Reservations<R> {
             let reservations = self.clone();
             async move { Ok::<bool, ResourceError>(reservations.release_hold(&hold, Hold::has_expired).await??) }
         };
-        let (expired_holds, participant) = (
-            database.hold_expiry().expired_holds(),
-            &database.names().participant,
-        );
-        expired_holds.release(participant, find, release).await
+        database.hold_expiry().search(find, release).await
     }
 
     /// Releases a hold in a separate SQL transaction, if `may_end` allows it. Returns false if it does not.
@@ -315,28 +321,4 @@ fn read((operation, transaction, is_overdue): Row) -> Result<(Vec<u8>, Hold), Bo
         is_overdue,
     };
     Ok((operation, hold))
-}
-
-/// Releases expired holds until the database is dropped.
-async fn keep_expiring<R: Reservation>(database: Weak<Database>, service: Arc<R>, pause: Duration) {
-    loop {
-        sleep(pause).await;
-        let Some(database) = database.upgrade() else {
-            return;
-        };
-        if database
-            .hold_expiry()
-            .expired_holds()
-            .is_abandoned(&database)
-            .await
-        {
-            continue;
-        }
-        let service = Arc::clone(&service);
-        let reservations = Reservations { database, service };
-        if let Err(error) = reservations.end_expired().await {
-            let participant = &reservations.database.names().participant;
-            tracing::warn!(%participant, %error, "cannot look for expired holds; retrying");
-        }
-    }
 }

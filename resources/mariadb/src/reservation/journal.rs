@@ -218,7 +218,7 @@ impl ReservationJournal {
     ) -> Result<Promise, ResourceError> {
         let no = |reason| Ok(Promise::No { reason });
         let Some((mut session, operation)) = self.database.branches().take_held(transaction) else {
-            return no(format!("{BUSY} its SQL transaction has ended"));
+            return no(format!("{BUSY} the branch has no open SQL transaction"));
         };
         let call = self
             .database

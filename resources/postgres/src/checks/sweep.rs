@@ -63,8 +63,8 @@ impl<D: Driver> PromiseSweep<D> {
         let rows = self.server.rows(&tables::unrecorded(&self.server.names)).await?;
         for row in &rows {
             let (participant, prepared) = (&self.server.names.participant, column(Some(row), 0));
-            tracing::error!(%participant, prepared, "the server keeps a transaction prepared whose record is missing in unanimo_promises, so \
-                that no process asks for its decision; `unanimo why` shows it, and COMMIT PREPARED or ROLLBACK PREPARED applies it");
+            tracing::error!(%participant, prepared, "orphaned prepared transaction: unanimo_promises has no record of it, so no \
+                process inquires; get the decision with `unanimo why`, then run COMMIT PREPARED or ROLLBACK PREPARED");
         }
         Ok(rows.len())
     }
@@ -90,8 +90,8 @@ impl<D: Driver> PromiseSweep<D> {
         let has_ended = !known.contains(&transaction) && !self.branches.is_known(transaction);
         if has_ended {
             let participant = &self.server.names.participant;
-            tracing::error!(%participant, %transaction, "an ended promise has reappeared at the server: a standby that lacks its \
-                end has become the primary; restart the service, which compares its journal with the server");
+            tracing::error!(%participant, %transaction, "an ended promise has reappeared at the server, after a failover to a \
+                stale standby; restart the service, which compares its journal with the server");
         }
         has_ended
     }

@@ -1,5 +1,4 @@
-//! The database, as one run of a participant uses it: operations, votes and decisions of prepared transactions, and the parts that
-//! reservations share with them.
+//! A participant's database during one run. Runs, prepares, commits and aborts branches; reservations share its sessions and checks.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -38,7 +37,6 @@ pub(crate) struct Database<D: Driver> {
     journal: JournalClient<D>,
     earlier_runs: EarlierRuns,
     hold_expiry: HoldExpiry,
-    shares_journal: bool,
 }
 
 impl<D: Driver> Database<D> {
@@ -65,6 +63,7 @@ impl<D: Driver> Database<D> {
             journal: JournalClient::new(&server, &branches, &start, options.operation_timeout),
             earlier_runs: EarlierRuns::default(),
             hold_expiry: HoldExpiry::new(
+                options.participant.clone(),
                 options.connections,
                 options.operation_timeout,
                 options.sweep_pause,
@@ -74,7 +73,6 @@ impl<D: Driver> Database<D> {
             start,
             sweep,
             failover,
-            shares_journal,
         });
         tokio::spawn(keep_sweeping(Arc::downgrade(&database), options.sweep_pause));
         database
@@ -106,7 +104,7 @@ impl<D: Driver> Database<D> {
 
     /// Whether the participant has no data folder, and several processes may serve it.
     pub(crate) fn shares_journal(&self) -> bool {
-        self.shares_journal
+        self.failover.is_none()
     }
 
     /// See [`StartCheck::start_preparing`].
@@ -208,11 +206,11 @@ impl<D: Driver> Database<D> {
     /// Prepares the transaction. After this the server keeps it through any crash.
     pub(crate) async fn promise(&self, transaction: TransactionId) -> Result<Preparation, ResourceError> {
         let Some(mut session) = self.branches.take_open(transaction) else {
-            return Ok(no(format!("{BUSY} its SQL transaction has ended")));
+            return Ok(no(format!("{BUSY} the branch has no open SQL transaction")));
         };
         let call = self.branches.call(transaction, session.application.clone());
         let promised = timeout(TIMEOUT, session.promise(&self.server.names)).await;
-        match promised.map_err(|_| ResourceError::unavailable("the server did not prepare in time"))? {
+        match promised.map_err(|_| ResourceError::unavailable("PREPARE TRANSACTION timed out"))? {
             Ok(PromiseResult::Yes) => {
                 call.finish(Some(Branch::Promised));
                 session.end();
@@ -257,7 +255,7 @@ impl<D: Driver> Database<D> {
 
     /// Releases all locks and changes of the branch. With a shared journal, promises are left to [`JournalClient::roll_back_promise`].
     pub(crate) async fn abort(&self, transaction: TransactionId) -> Result<(), ResourceError> {
-        if self.shares_journal {
+        if self.shares_journal() {
             return self.release(transaction).await;
         }
         if self.roll_back_open(transaction).await {
@@ -318,12 +316,12 @@ impl<D: Driver> Database<D> {
 
     /// All prepared transactions of this participant.
     pub(crate) async fn prepared(&self) -> Result<Vec<TransactionId>, ResourceError> {
-        if !self.shares_journal {
+        if !self.shares_journal() {
             self.take_over().await?;
         }
         let prepared = self.server.prepared().await?;
         for one in &prepared {
-            if one.incarnation != self.server.names.incarnation && !self.shares_journal {
+            if one.incarnation != self.server.names.incarnation && !self.shares_journal() {
                 self.branches.insert_earlier(one.transaction);
             }
         }
@@ -333,7 +331,7 @@ impl<D: Driver> Database<D> {
     /// Deletes the marks of these transactions, because no retried commit can need them. The first call also deletes the marks of
     /// earlier runs.
     pub(crate) async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
-        if self.shares_journal {
+        if self.shares_journal() {
             return self.journal.forget_promises(transactions).await;
         }
         let delete_old_marks = |unfinished: Vec<TransactionId>| async move {

@@ -109,11 +109,11 @@ impl<D: Driver> PreparedJournal<D> {
         record: Bytes,
     ) -> Result<Promise, ResourceError> {
         let Some(mut session) = self.0.branches().take_open(transaction) else {
-            let reason = format!("{BUSY} its SQL transaction has ended");
+            let reason = format!("{BUSY} the branch has no open SQL transaction");
             return Ok(Promise::No { reason });
         };
         let call = self.0.branches().call(transaction, session.application.clone());
-        let too_slow = |_| ResourceError::unavailable("the server did not prepare in time");
+        let too_slow = |_| ResourceError::unavailable("PREPARE TRANSACTION timed out");
         let has_changes = match timeout(TIMEOUT, session.has_changes()).await.map_err(too_slow)? {
             Ok(has_changes) => has_changes,
             Err(refused) => return refuse_promise(refused, session, call).await,

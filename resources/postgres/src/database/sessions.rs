@@ -38,7 +38,6 @@ pub(crate) struct Sessions<D: Driver> {
     /// Settings of the connections for operations.
     settings: SessionSettings,
     operation_timeout: Duration,
-    shares_journal: bool,
     /// The number for the `application_name` of the next connection.
     next_number: AtomicU32,
 }
@@ -66,7 +65,6 @@ impl<D: Driver> Sessions<D> {
                 checks_client: options.shares_journal && checks_client,
             },
             operation_timeout: options.operation_timeout,
-            shares_journal: options.shares_journal,
             next_number: AtomicU32::new(0),
         }
     }
@@ -82,6 +80,10 @@ impl<D: Driver> Sessions<D> {
             "the operation took longer than {:?}",
             self.operation_timeout
         ))
+    }
+
+    fn shares_journal(&self) -> bool {
+        self.failover.is_none()
     }
 
     pub(super) fn hold_connections(&self) -> usize {
@@ -101,7 +103,7 @@ impl<D: Driver> Sessions<D> {
         transaction: TransactionId,
         deadline: Instant,
     ) -> Result<Option<BranchSession<'_, D>>, ResourceError> {
-        if !D::PIPELINES || !self.shares_journal || self.operations.is_pooled() {
+        if !D::PIPELINES || !self.shares_journal() || self.operations.is_pooled() {
             let begun = self.begin(transaction, deadline).await?;
             return Ok(begun.map(|(session, call)| BranchSession {
                 session,
@@ -164,7 +166,7 @@ impl<D: Driver> Sessions<D> {
                 transaction,
                 application,
                 self.settings,
-                self.shares_journal
+                self.shares_journal()
                     .then(|| self.server.names.lock_key(transaction)),
             );
             match timeout_at(deadline, begun).await.map_err(|_| self.too_slow())? {

@@ -4,13 +4,13 @@
 //! [`Hold`] determines when a hold may end.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_postgres::SimpleQueryRow;
 use unanimo_core::{BUSY, Hold, HoldId, IdError, Vote};
-use unanimo_participant::database::HoldSearch;
+use unanimo_participant::database::{HoldExpiry, HoldSearch};
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
 use super::decision::{End, roll_back, run, unreadable};
@@ -138,7 +138,18 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
                 .start_holding(hold_table::TABLE, hold_table::CREATE)
                 .await?;
             let (database, service) = (Arc::downgrade(&self.database), Arc::clone(&self.service));
-            tokio::spawn(keep_expiring(database, service, expiry.interval()));
+            let search = move |database| {
+                let reservations = Self {
+                    database,
+                    service: Arc::clone(&service),
+                };
+                async move { reservations.end_expired().await }
+            };
+            tokio::spawn(HoldExpiry::keep_searching(
+                database,
+                Database::hold_expiry,
+                search,
+            ));
             Ok(())
         };
         expiry.enable(start).await?;
@@ -211,10 +222,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
 
     /// Releases all expired holds.
     async fn end_expired(&self) -> Result<HoldSearch, ResourceError> {
-        let (server, expired_holds) = (
-            self.database.server(),
-            self.database.hold_expiry().expired_holds(),
-        );
+        let server = self.database.server();
         let find = async {
             let overdue = server.rows(&hold_table::overdue(&server.names, BATCH)).await?;
             Ok::<Vec<HoldId>, ResourceError>(overdue.iter().filter_map(expired).collect())
@@ -223,8 +231,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             let reservations = self.clone();
             async move { Ok::<bool, ResourceError>(reservations.release_hold(&hold, Hold::has_expired).await??) }
         };
-        let participant = &server.names.participant;
-        expired_holds.release(participant, find, release).await
+        self.database.hold_expiry().search(find, release).await
     }
 
     /// Releases a hold in a separate SQL transaction, if `may_end` allows it. Returns false if it does not.
@@ -308,32 +315,4 @@ async fn with_timeout<T>(
             "the service took longer than {TIMEOUT:?}, and was rolled back"
         ))
     })
-}
-
-/// Releases expired holds until the database is dropped.
-async fn keep_expiring<R, D>(database: Weak<Database<D>>, service: Arc<R>, pause: Duration)
-where
-    R: Reservation<D::Connection>,
-    D: Driver,
-{
-    loop {
-        sleep(pause).await;
-        let Some(database) = database.upgrade() else {
-            return;
-        };
-        if database
-            .hold_expiry()
-            .expired_holds()
-            .is_abandoned(&database)
-            .await
-        {
-            continue;
-        }
-        let service = Arc::clone(&service);
-        let reservations = Reservations { database, service };
-        if let Err(error) = reservations.end_expired().await {
-            let participant = &reservations.database.server().names.participant;
-            tracing::warn!(%participant, %error, "cannot look for expired holds; retrying");
-        }
-    }
 }

@@ -109,7 +109,7 @@ impl<D: Driver> ReservationJournal<D> {
     ) -> Result<Promise, ResourceError> {
         let database = &self.0;
         let Some(mut session) = database.branches().take_open(transaction) else {
-            let reason = format!("{BUSY} its SQL transaction has ended");
+            let reason = format!("{BUSY} the branch has no open SQL transaction");
             return Ok(Promise::No { reason });
         };
         let call = database.branches().call(transaction, session.application.clone());
