@@ -26,7 +26,7 @@ pub(crate) enum NotReady {
     Stopping,
     #[error("this node has yet to become part of a cluster")]
     NotFormed,
-    #[error("this node is elected, and waits for a majority to confirm it")]
+    #[error("this node was elected, but a quorum has not confirmed its leadership yet")]
     NotConfirmed,
     #[error(
         "this node knows no leader: the cluster is electing one, a majority of its nodes is down, or this node is \

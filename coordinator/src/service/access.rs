@@ -51,23 +51,23 @@ impl AccessLayer {
             return Ok(());
         };
         let call = Call::of_path(request.uri().path());
-        let named = request.headers_mut().remove(CALLER_SERIAL);
+        let caller_serial = request.headers_mut().remove(CALLER_SERIAL);
         let may_be_forwarded = request.uri().path().starts_with(FORWARDED_SERVICE);
         let principal = caller(&peer, may_be_forwarded, request.headers_mut())?;
         let is_revoked = |serial: &str| self.driver.is_revoked(serial);
-        let mut refuses = peer.serial().is_some_and(is_revoked);
+        let mut has_revoked_serial = peer.serial().is_some_and(is_revoked);
         if request.headers().contains_key(FORWARDED) {
-            if refuses {
+            if has_revoked_serial {
                 // The revoked certificate is that of the forwarding node, so the client may retry at another node.
                 metrics::forbidden(call, Some(RoleKind::Node));
                 return Err(no_leader());
             }
             // The follower may not have applied the revocation yet.
-            let serial = named.as_ref().and_then(|serial| serial.to_str().ok());
-            refuses = serial.is_some_and(is_revoked);
+            let serial = caller_serial.as_ref().and_then(|serial| serial.to_str().ok());
+            has_revoked_serial = serial.is_some_and(is_revoked);
         }
         // The open connections of a revoked certificate are closed a moment later. Until then this check refuses their calls.
-        if refuses {
+        if has_revoked_serial {
             let refusal = "an operator has revoked the certificate of the caller: make another one with `unanimo cert`; nothing was \
                            started";
             let kind = principal.as_ref().map(|principal| principal.role().kind());
@@ -83,7 +83,7 @@ impl AccessLayer {
             (Some(_), None) => {}
             (None, _) if self.plain_text == PlainText::Allowed => {}
             // Forwarded by a node that still accepts plain text, while the cluster changes to TLS.
-            (None, _) if peer.principal().is_some() => warn_of_open_node(&peer),
+            (None, _) if peer.principal().is_some() => warn_of_plain_text_forwarding(&peer),
             (None, call) => {
                 metrics::forbidden(call, None);
                 if let Some(call) = call {
@@ -110,7 +110,7 @@ impl AccessLayer {
         if call == Call::Page || is_grpc(headers) {
             return Ok(());
         }
-        let refusal = "only gRPC clients may make this call, and the request lacks their content type; nothing was started";
+        let refusal = "only gRPC clients may make this call, and the content type is not application/grpc; nothing was started";
         metrics::forbidden(Some(call), Some(principal.role().kind()));
         self.audit(call, Some(principal), CommandFailure::Forbidden(refusal));
         Err(forbidden(refusal))
@@ -124,7 +124,7 @@ impl AccessLayer {
 }
 
 /// Warns once that a node that accepts plain text lets callers bypass the roles.
-fn warn_of_open_node(node: &Peer) {
+fn warn_of_plain_text_forwarding(node: &Peer) {
     static WARNED: Once = Once::new();
     WARNED.call_once(|| {
         let node = name(node.principal());
@@ -193,10 +193,11 @@ fn name(caller: Option<&Principal>) -> String {
 }
 
 /// Adds the caller to a call that is forwarded.
-pub(super) fn note_caller(metadata: &mut MetadataMap, extensions: &Extensions) -> Result<(), Status> {
+pub(super) fn set_caller(metadata: &mut MetadataMap, extensions: &Extensions) -> Result<(), Status> {
     if let Some(principal) = principal(extensions) {
         let named = principal.to_string().parse();
-        let named = named.map_err(|_| Status::internal("the caller's name does not fit into metadata"))?;
+        let named =
+            named.map_err(|_| Status::internal("the caller's principal is not a valid metadata value"))?;
         metadata.insert(CALLER, named);
     }
     let serial = Peer::of(extensions).and_then(Peer::serial);

@@ -12,7 +12,7 @@ use unanimo_proto::{forward_version, never_sent};
 use unanimo_trace::Span;
 
 use super::GrpcResult;
-use super::access::note_caller;
+use super::access::set_caller;
 use super::origin::{FORWARDED, ORIGIN};
 use super::status::no_leader;
 use crate::raft::{NodeId, Replica};
@@ -56,11 +56,11 @@ impl Forwarder {
         }
         let client = self.leader()?;
         let deadline = extensions.get::<Deadline>().copied();
-        let mut request = within(deadline, message)?;
+        let mut request = request_with_deadline(deadline, message)?;
         request
             .metadata_mut()
             .insert(FORWARDED, tonic::metadata::MetadataValue::from(self.node.0));
-        note_caller(request.metadata_mut(), &extensions)?;
+        set_caller(request.metadata_mut(), &extensions)?;
         if let Some(origin) = metadata.get(ORIGIN) {
             request.metadata_mut().insert(ORIGIN, origin.clone());
         }
@@ -125,7 +125,7 @@ impl Forwarder {
 }
 
 /// A request with the remaining time as its timeout.
-fn within<Q>(deadline: Option<Deadline>, message: Q) -> Result<Request<Q>, Status> {
+fn request_with_deadline<Q>(deadline: Option<Deadline>, message: Q) -> Result<Request<Q>, Status> {
     let mut request = Request::new(message);
     if let Some(deadline) = deadline {
         let remaining = deadline.remaining();
@@ -147,13 +147,13 @@ mod tests {
     async fn a_forwarded_call_has_the_remaining_time_as_its_timeout() {
         let deadline = Deadline::at(Instant::now() + Duration::from_secs(10));
         advance(Duration::from_secs(4)).await;
-        let forwarded = within(Some(deadline), ()).unwrap();
+        let forwarded = request_with_deadline(Some(deadline), ()).unwrap();
         assert_eq!(forwarded.metadata().get("grpc-timeout").unwrap(), "6000000u");
         advance(Duration::from_secs(6)).await;
         assert_eq!(
-            within(Some(deadline), ()).unwrap_err().code(),
+            request_with_deadline(Some(deadline), ()).unwrap_err().code(),
             Code::DeadlineExceeded
         );
-        assert!(within(None, ()).unwrap().metadata().is_empty());
+        assert!(request_with_deadline(None, ()).unwrap().metadata().is_empty());
     }
 }

@@ -26,7 +26,7 @@ pub(super) fn origin<M>(request: &Request<M>, own: &Address) -> Option<String> {
 }
 
 /// Sets the origin of a forwarded call, and removes any origin that the caller has set.
-pub(super) fn note_origin(metadata: &mut MetadataMap, origin: Option<&str>) {
+pub(super) fn set_origin(metadata: &mut MetadataMap, origin: Option<&str>) {
     metadata.remove(ORIGIN);
     if let Some(origin) = origin.and_then(|origin| origin.parse().ok()) {
         metadata.insert(ORIGIN, origin);
@@ -69,9 +69,9 @@ mod tests {
         let mut forwarded = from("10.0.0.2:50000");
         forwarded.metadata_mut().insert(FORWARDED, 2.into());
         assert_eq!(origin(&forwarded, &own), None);
-        note_origin(forwarded.metadata_mut(), Some("10.0.0.7"));
+        set_origin(forwarded.metadata_mut(), Some("10.0.0.7"));
         assert_eq!(origin(&forwarded, &own).as_deref(), Some("10.0.0.7"));
-        note_origin(forwarded.metadata_mut(), None);
+        set_origin(forwarded.metadata_mut(), None);
         assert_eq!(origin(&forwarded, &own), None);
     }
 }

@@ -132,7 +132,7 @@ impl Processes {
     }
 
     /// Sends a command to the leader, with retries if the leader changes.
-    fn at_the_leader(&self, command: &str, arguments: &[&str]) {
+    fn run_on_leader(&self, command: &str, arguments: &[&str]) {
         until(command, || {
             let address = self.address(self.leader());
             let output = self.operate(&[&[command, "--node", &address], arguments].concat());
@@ -184,7 +184,7 @@ fn four_commands_form_a_cluster_with_tls_that_operators_can_inspect_and_change()
     });
     // Retried, because the node with the snapshot may lose the leadership before the status is read.
     until("the snapshot", || {
-        cluster.at_the_leader("snapshot", &[]);
+        cluster.run_on_leader("snapshot", &[]);
         !cluster.status(cluster.leader()).contains("snapshot 0,")
     });
     let any = cluster.address(leader);
@@ -311,9 +311,9 @@ fn a_node_can_be_replaced_by_a_new_one_under_a_new_id() {
     until("the new node answers", || {
         cluster.operate(&["status", "--node", &own]).status.success()
     });
-    cluster.at_the_leader("add-node", &["--id", "4", "--address", &own]);
+    cluster.run_on_leader("add-node", &["--id", "4", "--address", &own]);
     let lost_id = (lost + 1).to_string();
-    cluster.at_the_leader("remove-node", &["--id", &lost_id]);
+    cluster.run_on_leader("remove-node", &["--id", &lost_id]);
     until("the new node votes", || {
         cluster
             .status(cluster.leader())
@@ -411,7 +411,7 @@ fn message_commands_run_unanimo_messages_with_all_their_arguments() {
 }
 
 /// The reply to `GET /metrics`, if there is one.
-fn scraped(address: &str) -> Option<String> {
+fn scrape_metrics(address: &str) -> Option<String> {
     let mut stream = TcpStream::connect(address).ok()?;
     let request = format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).ok()?;
@@ -460,7 +460,7 @@ fn a_node_serves_every_documented_metric_and_names_a_port_in_use() {
     };
     let mut page = String::new();
     until("the node leads", || {
-        page = scraped(&address).unwrap_or_default();
+        page = scrape_metrics(&address).unwrap_or_default();
         page.contains("\nunanimo_coordinator_is_leader 1\n")
     });
     let operations = include_str!("../../../docs/operations/metrics.md");

@@ -22,7 +22,7 @@ async fn leader(cluster: &TestCluster) -> AdminClient<tonic::transport::Channel>
 struct CountingProxy {
     address: String,
     member: AdminClient<tonic::transport::Channel>,
-    asked: watch::Sender<usize>,
+    polls: watch::Sender<usize>,
 }
 
 impl CountingProxy {
@@ -31,7 +31,7 @@ impl CountingProxy {
         let this = Self {
             address: listener.local_addr().unwrap().to_string(),
             member: admin(member).await,
-            asked: watch::Sender::new(0),
+            polls: watch::Sender::new(0),
         };
         let server = Server::builder().add_service(AdminServer::new(this.clone()));
         tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
@@ -48,7 +48,7 @@ impl Admin for CountingProxy {
         let reply = self.member.clone().get_status(request.into_inner()).await?;
         assert!(reply.get_ref().formed);
         // Counts a request after its reply, so that every counted request is complete.
-        self.asked.send_modify(|asked| *asked += 1);
+        self.polls.send_modify(|polls| *polls += 1);
         Ok(reply)
     }
 
@@ -212,11 +212,11 @@ async fn a_node_joins_only_if_the_leader_confirms_it() {
     config.peers.insert(member, proxy.address.clone());
     let joiner = Joiner::start(config);
     // A follower may have missed that the id was used, so the new node keeps polling.
-    let mut asked = proxy.asked.subscribe();
-    let before = *asked.borrow();
-    let asked_often = asked.wait_for(|asked| *asked >= before + 5);
-    let keeps_asking = tokio::time::timeout(TIMEOUT, asked_often).await.is_ok();
-    assert!(keeps_asking, "the node keeps polling");
+    let mut polls = proxy.polls.subscribe();
+    let before = *polls.borrow();
+    let polled_often = polls.wait_for(|polls| *polls >= before + 5);
+    let keeps_polling = tokio::time::timeout(TIMEOUT, polled_often).await.is_ok();
+    assert!(keeps_polling, "the node keeps polling");
     assert!(
         !joiner.status().await.waiting_to_form,
         "the node trusts a follower"
@@ -277,8 +277,8 @@ async fn a_node_that_lost_its_log_but_not_its_markers_is_refused() {
     let lost = (leader + 1) % 3;
     eventually("the follower has confirmed log entries", async || {
         let status = cluster.poll_status(leader).await?;
-        let heard = |node: &v1::NodeStatus| node.node == lost as u64 + 1 && node.confirmed;
-        status.nodes.iter().any(heard).then_some(())
+        let has_confirmed = |node: &v1::NodeStatus| node.node == lost as u64 + 1 && node.confirmed;
+        status.nodes.iter().any(has_confirmed).then_some(())
     })
     .await;
     cluster.stop_node(lost).await;

@@ -113,7 +113,10 @@ fn openssl_accepts_the_certificates_and_each_is_read_back_as_its_role() {
             format!("serial={}\n", certificate.serial()).as_bytes()
         );
         let (now, days) = (SystemTime::now(), if name == "bank-north" { 30 } else { 365 });
-        assert!(certificate.valid_from() < now - DAY / 25, "{name}: clocks differ");
+        assert!(
+            certificate.valid_from() < now - DAY / 25,
+            "{name}: not backdated for clock skew"
+        );
         let expected = now + DAY * days;
         assert!(
             certificate.expires() <= expected && certificate.expires() > expected - DAY,

@@ -67,7 +67,7 @@ fn bad_state(error: impl Display) -> Status {
 #[error("the command may have taken effect")]
 struct IndefiniteMarker;
 
-/// The status for a change of the membership that failed.
+/// The status of a failed command. `is_unfinished` marks it as indefinite for the audit trail.
 fn failed_change_status(error: impl Display, is_unfinished: bool) -> Status {
     let mut status = bad_state(error);
     if is_unfinished {

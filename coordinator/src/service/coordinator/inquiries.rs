@@ -136,9 +136,7 @@ fn parse(inquiry: v1::Inquiry, inquirer: &ParticipantId) -> Result<Inquiry, Stat
     let inquiry = Inquiry::from_wire(inquiry, inquirer)?;
     let (found, limit) = (inquiry.members.len(), unanimo_core::Limits::default().members);
     if found > limit {
-        let message = format!(
-            "{found} participants are named, and no cluster allows more than {limit} in a transaction"
-        );
+        let message = format!("the inquiry names {found} participants, the limit is {limit} per transaction");
         return Err(refusal(ErrorReason::Malformed, message));
     }
     Ok(inquiry)

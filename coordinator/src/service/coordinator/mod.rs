@@ -21,7 +21,7 @@ use unanimo_proto::{
 };
 
 use super::access::{check_participants, client};
-use super::origin::{note_origin, origin};
+use super::origin::{origin, set_origin};
 use super::rate_limit::RateLimit;
 use super::{Forwarder, GrpcResult, LeaderClient};
 use crate::config::Config;
@@ -247,7 +247,7 @@ impl Coordinator for CoordinatorService {
             check_cluster(&self.cluster, &request.get_ref().cluster)?;
             let origin = origin(&request, &self.address);
             if !self.driver.is_ready() {
-                note_origin(request.metadata_mut(), origin.as_deref());
+                set_origin(request.metadata_mut(), origin.as_deref());
                 let register = async |mut leader: LeaderClient, request| leader.register(request).await;
                 return self.forwarder.forward(request, register).await;
             }
