@@ -33,7 +33,7 @@ fn moved_copy_of(cluster: &TestCluster, place: usize, folder: &TempDir) -> Confi
     config
 }
 
-fn write(config: &Config, folder: &TempDir) -> PathBuf {
+fn write_config(config: &Config, folder: &TempDir) -> PathBuf {
     let Config {
         cluster,
         listen,
@@ -64,7 +64,7 @@ async fn a_node_on_the_stale_folder_of_a_moved_member_exits() {
     let place = (cluster.leader().await + 1) % 3;
     cluster.stop_node(place).await;
     let folder = TempDir::new().unwrap();
-    let left = write(&copy_of(&cluster, place, &folder), &folder);
+    let stale_config = write_config(&copy_of(&cluster, place, &folder), &folder);
     cluster.move_nodes(|ports| ports[place] = free_port());
     cluster.start_node(place);
     until_listed(&cluster).await;
@@ -72,7 +72,7 @@ async fn a_node_on_the_stale_folder_of_a_moved_member_exits() {
     let (error, code) = eventually("the copy exits", async || {
         let mut serve = Command::new("timeout");
         serve.args(["60", env!("CARGO_BIN_EXE_unanimo"), "serve", "--config"]);
-        let ended = serve.arg(&left).output().unwrap();
+        let ended = serve.arg(&stale_config).output().unwrap();
         let (error, code) = (text(&ended.stderr), ended.status.code());
         error.contains("runs twice").then_some((error, code))
     })
@@ -132,8 +132,8 @@ async fn a_copy_of_a_member_exits_without_replacing_it() {
     cluster.start_node(place);
     let (node, listed) = (config.node.0, cluster.address(place));
     let is_listed = |status: &v1::GetStatusReply| {
-        let is_it = |known: &v1::NodeStatus| known.node == node && known.address == listed;
-        status.nodes.iter().any(is_it)
+        let is_original = |known: &v1::NodeStatus| known.node == node && known.address == listed;
+        status.nodes.iter().any(is_original)
     };
     // The copy asks the leader to list the copy's address.
     let error = refused(config.clone()).await;

@@ -33,7 +33,7 @@ fn a_cluster_forms_from(files: &str) {
         .unwrap();
     assert!(
         output.status.success(),
-        "this test needs root: {}{}",
+        "deployment.py failed (it needs root): {}{}",
         String::from_utf8_lossy(&output.stdout),
         String::from_utf8_lossy(&output.stderr)
     );

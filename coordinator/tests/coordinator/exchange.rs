@@ -56,10 +56,10 @@ async fn submit(caller: &StreamClient<Initiators>, request: v1::SubmitRequest) -
 }
 
 fn commits(participant: &TestParticipant) -> usize {
-    let heard = participant.received();
-    heard
+    let received = participant.received();
+    received
         .iter()
-        .filter(|heard| matches!(heard, ReceivedMessage::Commit { .. }))
+        .filter(|message| matches!(message, ReceivedMessage::Commit { .. }))
         .count()
 }
 

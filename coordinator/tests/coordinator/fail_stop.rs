@@ -137,12 +137,12 @@ impl Nodes {
     }
 
     /// Waits until the node has exited.
-    async fn ended(&mut self, place: usize) -> ExitStatus {
-        eventually("the node's exit", async || self.try_end(place)).await
+    async fn wait_for_exit(&mut self, place: usize) -> ExitStatus {
+        eventually("the node's exit", async || self.try_wait(place)).await
     }
 
     /// The exit status, if the node has exited.
-    fn try_end(&mut self, place: usize) -> Option<ExitStatus> {
+    fn try_wait(&mut self, place: usize) -> Option<ExitStatus> {
         let status = self.processes[place].as_mut().unwrap().try_wait().unwrap()?;
         self.processes[place] = None;
         Some(status)
@@ -294,7 +294,7 @@ async fn time_to_exit_after_failed(call: &str, says: &[&str]) -> (Duration, ()) 
         assert!(answer.is_err(), "confirmed after the disk had failed: {answer:?}");
     }
     let refused = Instant::now();
-    let status = nodes.ended(0).await;
+    let status = nodes.wait_for_exit(0).await;
     let took = refused.elapsed();
     nodes.assert_logged(0, status, says);
     // The node must not retry a failed call: the kernel may report success for bytes that it has dropped.
@@ -305,7 +305,7 @@ async fn time_to_exit_after_failed(call: &str, says: &[&str]) -> (Duration, ()) 
     failed.dedup();
     assert!(
         calls > 0 && failed.len() == calls,
-        "a call was retried: {failed:?}"
+        "no call failed, or a call was retried: {failed:?}"
     );
     // All confirmed transactions survive the restart.
     nodes.start_node(0);
@@ -317,18 +317,24 @@ async fn time_to_exit_after_failed(call: &str, says: &[&str]) -> (Duration, ()) 
 }
 
 /// A node that has failed does not wait for open calls, which would take five seconds.
-const END: Duration = Duration::from_secs(4);
+const EXIT_LIMIT: Duration = Duration::from_secs(4);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_fsync_fails_exits_and_confirms_nothing_more() {
     let says = ["raft log could not sync", "Input/output error"];
-    undisturbed(END, async || time_to_exit_after_failed("fdatasync", &says).await).await;
+    undisturbed(EXIT_LIMIT, async || {
+        time_to_exit_after_failed("fdatasync", &says).await
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_writes_fail_exits_and_confirms_nothing_more() {
     let says = ["raft log could not write", "Input/output error"];
-    undisturbed(END, async || time_to_exit_after_failed("pwrite64", &says).await).await;
+    undisturbed(EXIT_LIMIT, async || {
+        time_to_exit_after_failed("pwrite64", &says).await
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -363,7 +369,7 @@ async fn a_node_exits_on_a_full_disk_and_recovers_once_space_is_freed() {
             .await
             .unwrap();
         decisions.extend(answers.into_iter().flatten());
-        nodes.try_end(0)
+        nodes.try_wait(0)
     })
     .await;
     nodes.assert_logged(0, status, &["No space left on device"]);
@@ -392,7 +398,7 @@ async fn a_leader_whose_disk_fails_is_replaced_and_rejoins() {
     // The other nodes continue.
     let other = (failed + 1) % 3;
     let during = nodes.commit(other, &a).await;
-    let status = nodes.ended(failed).await;
+    let status = nodes.wait_for_exit(failed).await;
     nodes.assert_logged(failed, status, &["could not sync"]);
     drop(failing);
     let after = nodes.commit(other, &a).await;
@@ -428,7 +434,7 @@ async fn replicate_while_logging_to(log_sink: LogSink) {
     let transaction = nodes.commit(leader, &a).await;
     assert_eq!(nodes.outcome(back, transaction).await, Some(Decision::Commit));
     for place in [leader, back] {
-        assert_eq!(nodes.try_end(place), None);
+        assert_eq!(nodes.try_wait(place), None);
     }
 }
 

@@ -20,7 +20,7 @@ fn keyed(key: &str, branches: &[(&TestParticipant, &str)]) -> v1::SubmitRequest 
     }
 }
 
-async fn ask(
+async fn submit_once(
     cluster: &TestCluster,
     place: usize,
     request: v1::SubmitRequest,
@@ -44,7 +44,7 @@ async fn submit(
     branches: &[(&TestParticipant, &str)],
 ) -> Result<(TransactionId, Decision), Status> {
     eventually("an answer to a fresh id", async || {
-        let answer = until_known(async || ask(cluster, place, keyed(key, branches)).await).await;
+        let answer = until_known(async || submit_once(cluster, place, keyed(key, branches)).await).await;
         let reason = answer.as_ref().err().and_then(reason_of);
         (reason != Some(ErrorReason::Expired)).then_some(answer)
     })
@@ -53,9 +53,9 @@ async fn submit(
 
 /// The transactions for which the participant has received a Prepare.
 fn asked_to_prepare(participant: &TestParticipant) -> BTreeSet<String> {
-    let heard = participant.received().into_iter();
-    heard
-        .filter_map(|heard| match heard {
+    let received = participant.received().into_iter();
+    received
+        .filter_map(|message| match message {
             ReceivedMessage::Prepare { transaction, .. } => Some(transaction),
             ReceivedMessage::Commit { .. } | ReceivedMessage::Abort { .. } => None,
         })
@@ -191,7 +191,7 @@ async fn a_key_is_released_only_when_its_transaction_is_forgotten() {
         ..keyed("taken", &[(&a, "x")])
     };
     let refused = eventually("an answer", async || {
-        let refused = ask(&cluster, 1, outlived.clone()).await.unwrap_err();
+        let refused = submit_once(&cluster, 1, outlived.clone()).await.unwrap_err();
         (reason_of(&refused) != Some(ErrorReason::NoLeader)).then_some(refused)
     })
     .await;
@@ -217,7 +217,9 @@ async fn a_malformed_key_is_refused_by_every_node_without_effect() {
     let a = TestParticipant::start(&cluster, "a").await;
     for key in ["x".repeat(129), "line\nbreak".to_owned(), "käse".to_owned()] {
         for place in 0..3 {
-            let refused = ask(&cluster, place, keyed(&key, &[(&a, "x")])).await.unwrap_err();
+            let refused = submit_once(&cluster, place, keyed(&key, &[(&a, "x")]))
+                .await
+                .unwrap_err();
             assert_eq!(refused.code(), Code::InvalidArgument, "{refused}");
             assert_eq!(reason_of(&refused), Some(ErrorReason::Malformed));
             let says = format!("{} bytes", key.len());
@@ -315,7 +317,9 @@ async fn submit_is_idempotent_and_a_mismatched_request_is_refused() {
     let prepares = a
         .received()
         .iter()
-        .filter(|heard| matches!(heard, ReceivedMessage::Prepare { transaction, .. } if *transaction == id))
+        .filter(
+            |message| matches!(message, ReceivedMessage::Prepare { transaction, .. } if *transaction == id),
+        )
         .count();
     assert_eq!(prepares, 1, "{:?}", a.received());
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 /// The HTTP/2 preface with empty settings.
 pub(crate) const BEGINNING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 const PING: u8 = 6;
-const ACKNOWLEDGED: u8 = 1;
+const ACK_FLAG: u8 = 1;
 
 /// Whether the server closes the connection within this time.
 pub(crate) fn is_closed_within(limit: Duration, address: &str) -> bool {
@@ -30,8 +30,8 @@ fn answer(stream: &mut TcpStream) -> std::io::Result<()> {
     let length = u32::from_be_bytes([0, frame[0], frame[1], frame[2]]);
     frame.resize(9 + length as usize, 0);
     stream.read_exact(&mut frame[9..])?;
-    if frame[3] == PING && frame[4] != ACKNOWLEDGED {
-        frame[4] = ACKNOWLEDGED;
+    if frame[3] == PING && frame[4] != ACK_FLAG {
+        frame[4] = ACK_FLAG;
         stream.write_all(&frame)?;
     }
     Ok(())

@@ -29,12 +29,12 @@ async fn a_new_leader_redelivers_unacknowledged_decisions() {
     );
     b.until_received(&ReceivedMessage::commit(t)).await;
     cluster.stop_node(old).await;
-    let heard_before = b.received().len();
+    let received_before = b.received().len();
     let new = cluster.leader().await;
     assert_ne!(new, old);
     b.change(|b| b.acknowledges = true);
     eventually("the new leader delivers", async || {
-        (b.received().len() > heard_before).then_some(())
+        (b.received().len() > received_before).then_some(())
     })
     .await;
     eventually("all members have acknowledged", async || {
@@ -108,14 +108,14 @@ async fn stop_the_leader_under_load() -> (Duration, Vec<Status>) {
     let mut cluster = TestCluster::start(3).await;
     let a = TestParticipant::start(&cluster, "a").await;
     let old = cluster.leader().await;
-    let enough = Arc::new(AtomicBool::new(false));
+    let should_stop = Arc::new(AtomicBool::new(false));
     let mut initiators = JoinSet::new();
     for number in 0..8 {
         let mut client = cluster.coordinator((old + 1 + number % 2) % 3).await;
-        let (a, enough) = (a.clone(), enough.clone());
+        let (a, should_stop) = (a.clone(), should_stop.clone());
         initiators.spawn(async move {
             let (mut committed, mut errors) = (0_u64, Vec::new());
-            while !enough.load(Ordering::Relaxed) {
+            while !should_stop.load(Ordering::Relaxed) {
                 match client
                     .submit(submit_request(new_transaction(), &[(&a, "x")]))
                     .await
@@ -132,10 +132,10 @@ async fn stop_the_leader_under_load() -> (Duration, Vec<Status>) {
         let a = a.clone();
         async move {
             eventually("transactions", async || {
-                let heard = a.received();
-                let commits = heard
+                let received = a.received();
+                let commits = received
                     .iter()
-                    .filter(|heard| matches!(heard, ReceivedMessage::Commit { .. }));
+                    .filter(|message| matches!(message, ReceivedMessage::Commit { .. }));
                 (commits.count() >= wanted).then_some(())
             })
             .await;
@@ -148,7 +148,7 @@ async fn stop_the_leader_under_load() -> (Duration, Vec<Status>) {
     let new = cluster.leader().await;
     assert_ne!(new, old);
     commits(a.received().len() + 20).await;
-    enough.store(true, Ordering::Relaxed);
+    should_stop.store(true, Ordering::Relaxed);
     let mut all_errors = Vec::new();
     for (committed, errors) in initiators.join_all().await {
         assert!(committed > 0);
@@ -213,7 +213,7 @@ async fn without_a_majority_no_decision_is_sent() {
             participant
                 .received()
                 .iter()
-                .all(|heard| matches!(heard, ReceivedMessage::Prepare { .. }))
+                .all(|message| matches!(message, ReceivedMessage::Prepare { .. }))
         );
     }
     for place in &others {

@@ -101,11 +101,11 @@ fn the_page_fails_over_and_reports_a_killed_leader() {
         browser.evaluate(&format!("{announced}.startsWith('No news since')")),
         true
     );
-    shows_parts_of_a_status(&mut browser);
+    assert_incomplete_statuses_render(&mut browser);
 }
 
 /// Renders incomplete statuses, which the page shows until its next refresh.
-fn shows_parts_of_a_status(browser: &mut Chromium) {
+fn assert_incomplete_statuses_render(browser: &mut Chromium) {
     let elected = "{ node: 1, answers: true, role: 'leader', applied_index: 4 }";
     let behind = "{ node: 1, answers: true, role: 'leader', entries_behind: 1, in_flight: 0, completing: 0 }";
     let status = format!(

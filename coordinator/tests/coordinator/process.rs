@@ -140,7 +140,7 @@ async fn a_node_raises_its_descriptor_limit_to_the_hard_limit() {
     assert_ne!(numbers[0], "100");
 }
 
-/// The status line and the rest of a reply of the metrics port.
+/// Sends an HTTP GET. Returns the status line and the rest of the reply.
 pub(crate) fn get(address: &str, path: &str) -> Option<(String, String)> {
     let mut stream = TcpStream::connect(address).ok()?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n\r\n");
@@ -197,20 +197,24 @@ async fn log_status_and_metrics_warn_of_plain_text_beyond_loopback() {
     let metrics = format!("127.0.0.1:{}", free_port());
     let keys = format!("metrics_address = \"{metrics}\"");
     // The node does not recognise `127.1` as the loopback address 127.0.0.1, so it warns although no other machine reaches it.
-    for (host, is_named) in [("127.1", true), ("127.0.0.1", false)] {
+    for (host, expects_warning) in [("127.1", true), ("127.0.0.1", false)] {
         let node = Node::start_at(host, "", &keys, "");
         node.until_it_leads().await;
         let log = node.log_of_leader().await;
         let warning = "connections are neither encrypted nor authenticated";
-        assert_eq!(log.contains(warning), is_named, "{log}");
+        assert_eq!(log.contains(warning), expects_warning, "{log}");
         let mut status = Command::new(env!("CARGO_BIN_EXE_unanimo"));
         let status = status.args(["status", "--node", &node.address]).output();
         let status = String::from_utf8(status.unwrap().stdout).unwrap();
-        assert_eq!(status.contains("\nplain text   accepted"), is_named, "{status}");
+        assert_eq!(
+            status.contains("\nplain text   accepted"),
+            expects_warning,
+            "{status}"
+        );
         let page = get(&metrics, "/metrics").unwrap().1;
         let sample = format!(
             "\nunanimo_coordinator_plain_text_accepted {}\n",
-            u8::from(is_named)
+            u8::from(expects_warning)
         );
         assert!(page.contains(&sample), "{page}");
     }

@@ -88,7 +88,7 @@ pub(crate) struct TestParticipant {
     name: ParticipantId,
     address: String,
     behaviour: watch::Sender<Behaviour>,
-    heard: Arc<Mutex<Vec<ReceivedMessage>>>,
+    received: Arc<Mutex<Vec<ReceivedMessage>>>,
     /// The serial numbers of the callers' certificates.
     serials: Arc<Mutex<BTreeSet<String>>>,
 }
@@ -148,7 +148,7 @@ impl TestParticipant {
             name: super::participant(name),
             address,
             behaviour: watch::Sender::new(behaviour),
-            heard: Arc::default(),
+            received: Arc::default(),
             serials: Arc::default(),
         };
         let server = Server::builder().add_service(ParticipantServer::new(this.clone()));
@@ -205,7 +205,7 @@ impl TestParticipant {
     }
 
     pub(crate) fn received(&self) -> Vec<ReceivedMessage> {
-        self.heard.lock().unwrap().clone()
+        self.received.lock().unwrap().clone()
     }
 
     /// Waits until a message has been received.
@@ -221,12 +221,12 @@ impl TestParticipant {
     }
 
     fn record(&self, message: ReceivedMessage) {
-        self.heard.lock().unwrap().push(message);
+        self.received.lock().unwrap().push(message);
     }
 
     /// The name in a reply.
-    fn sender(&self, asked: String) -> String {
-        self.behaviour.borrow().poses_as.clone().unwrap_or(asked)
+    fn sender(&self, requested: String) -> String {
+        self.behaviour.borrow().poses_as.clone().unwrap_or(requested)
     }
 
     async fn acknowledge(&self, metadata: &MetadataMap) -> Result<(), Status> {

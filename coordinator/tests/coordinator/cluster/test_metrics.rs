@@ -55,7 +55,7 @@ impl TestMetrics {
     }
 }
 
-/// The metric as `name{label=value,…}`, without the prefix of the crate, and without the participant, because a test has one.
+/// The metric as `name{label=value,…}`, without the prefix of the crate and without the `participant` label.
 fn text(key: &metrics::Key) -> String {
     let mut labels: Vec<String> = key
         .labels()

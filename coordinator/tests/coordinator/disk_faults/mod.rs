@@ -24,10 +24,10 @@ impl SmallDisk {
             .arg(folder.path())
             .output()
             .unwrap();
-        let said = String::from_utf8_lossy(&mounted.stderr).into_owned();
+        let output = String::from_utf8_lossy(&mounted.stderr).into_owned();
         assert!(
             mounted.status.success(),
-            "this test needs root to mount a tmpfs: {said}"
+            "cannot mount a tmpfs (this test needs root): {output}"
         );
         Self { folder }
     }
@@ -110,12 +110,12 @@ impl FailingCalls {
             .spawn()
             .expect("this test needs strace: apt-get install strace");
         // strace reports when it has attached to all threads.
-        let mut said = String::new();
+        let mut output = String::new();
         let mut stderr = BufReader::new(strace.stderr.take().unwrap());
-        stderr.read_line(&mut said).unwrap();
+        stderr.read_line(&mut output).unwrap();
         assert!(
-            said.contains("attached"),
-            "strace does not attach, it needs root: {said}"
+            output.contains("attached"),
+            "strace failed to attach (it needs root): {output}"
         );
         // Drains its messages about new threads, so that it never blocks.
         std::thread::spawn(move || std::io::copy(&mut stderr, &mut std::io::sink()));
