@@ -101,8 +101,8 @@ fn start_all(folder: &Path, ports: &PortBlock) -> Processes<&'static str> {
     processes
 }
 
-/// The `data` of a reply.
-fn ask(prometheus: &PrometheusServer, path: &str) -> Option<Value> {
+/// The `data` field of the Prometheus API's reply.
+fn api_get(prometheus: &PrometheusServer, path: &str) -> Option<Value> {
     let reply = prometheus.get(&format!("/api/v1/{path}"))?;
     let mut reply: Value = serde_json::from_str(&reply).unwrap();
     Some(reply["data"].take())
@@ -111,7 +111,7 @@ fn ask(prometheus: &PrometheusServer, path: &str) -> Option<Value> {
 /// The series that an expression finds.
 fn query(prometheus: &PrometheusServer, expression: &str) -> Option<Vec<Value>> {
     let encoded = expression.bytes().map(|byte| format!("%{byte:02X}"));
-    let mut found = ask(
+    let mut found = api_get(
         prometheus,
         &format!("query?query={}", encoded.collect::<String>()),
     )?;
@@ -139,7 +139,7 @@ async fn until_fired(prometheus: &PrometheusServer, alerts: &[&str]) {
         );
         sleep(Duration::from_millis(100)).await;
     }
-    let reply_text = ask(prometheus, "alerts").unwrap().to_string();
+    let reply_text = api_get(prometheus, "alerts").unwrap().to_string();
     assert!(!reply_text.contains("error expanding template"), "{reply_text}");
 }
 
@@ -185,7 +185,7 @@ async fn until_silent(prometheus: &PrometheusServer) {
 
 /// Checks that the server could evaluate each rule.
 fn check_rules(prometheus: &PrometheusServer) {
-    let found = ask(prometheus, "rules").unwrap();
+    let found = api_get(prometheus, "rules").unwrap();
     let rules = found["groups"][0]["rules"].as_array().unwrap();
     assert!(rules.len() > 15, "{found}");
     for rule in rules {

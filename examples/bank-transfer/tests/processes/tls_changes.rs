@@ -46,7 +46,7 @@ fn a_cluster_moves_from_plain_text_to_tls() {
 }
 
 #[test]
-fn an_authority_is_replaced() {
+fn the_certificate_authority_is_replaced() {
     let steps = [
         "every process trusts the new authority, too",
         "every process has a certificate of the new authority",
