@@ -151,8 +151,7 @@ mod tests {
         }
     }
 
-    /// Two consistent journeys.
-    fn right() -> (Vec<Outcome>, Ledgers) {
+    fn consistent_journeys() -> (Vec<Outcome>, Ledgers) {
         let mut ledgers = Ledgers::new();
         for number in [1, 2] {
             let (seat, room) = (format!("seat-{number}"), format!("room-{number}"));
@@ -177,7 +176,7 @@ mod tests {
 
     #[test]
     fn consistent_journeys_pass() {
-        let (outcomes, ledgers) = right();
+        let (outcomes, ledgers) = consistent_journeys();
         assert_eq!(audit(&outcomes, &ledgers), []);
     }
 
@@ -231,7 +230,7 @@ mod tests {
             ),
         ];
         for (change, expected) in cases {
-            let (mut outcomes, mut ledgers) = right();
+            let (mut outcomes, mut ledgers) = consistent_journeys();
             change(&mut outcomes, &mut ledgers);
             assert_eq!(audit(&outcomes, &ledgers), [expected]);
         }

@@ -73,7 +73,7 @@ impl BookingClient {
         };
         match self.take_everything(&transaction, order).await {
             Ok(()) => commit(transaction).await,
-            Err((service_kind, status)) => give_up(transaction, service_kind, &status).await,
+            Err((service_kind, status)) => abort_after_error(transaction, service_kind, &status).await,
         }
     }
 
@@ -84,21 +84,21 @@ impl BookingClient {
         order: &Order,
     ) -> Result<(), (ServiceKind, Status)> {
         let seat = SeatsClient::new(transaction.channel(self.seats.clone()))
-            .take_seat(in_time(TakeSeatRequest {
+            .take_seat(with_timeout(TakeSeatRequest {
                 traveller: order.traveller.clone(),
             }))
             .await
             .map_err(|status| (ServiceKind::Seats, status))?
             .into_inner();
         let room = HotelClient::new(transaction.channel(self.hotel.clone()))
-            .take_room(in_time(TakeRoomRequest {
+            .take_room(with_timeout(TakeRoomRequest {
                 traveller: order.traveller.clone(),
             }))
             .await
             .map_err(|status| (ServiceKind::Hotel, status))?
             .into_inner();
         PaymentClient::new(transaction.channel(self.payment.clone()))
-            .charge(in_time(ChargeRequest {
+            .charge(with_timeout(ChargeRequest {
                 traveller: order.traveller.clone(),
                 card: order.card.clone(),
                 amount_cents: seat.price_cents + room.price_cents,
@@ -109,7 +109,7 @@ impl BookingClient {
     }
 }
 
-fn in_time<T>(message: T) -> tonic::Request<T> {
+fn with_timeout<T>(message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     request.set_timeout(CALL_TIMEOUT);
     request
@@ -125,7 +125,11 @@ async fn commit(transaction: InteractiveTransaction) -> Outcome {
     }
 }
 
-async fn give_up(transaction: InteractiveTransaction, service_kind: ServiceKind, status: &Status) -> Outcome {
+async fn abort_after_error(
+    transaction: InteractiveTransaction,
+    service_kind: ServiceKind,
+    status: &Status,
+) -> Outcome {
     let id = transaction.transaction();
     // A refusal is an ordinary result; any other error is a fault.
     let refused = status.code() == tonic::Code::FailedPrecondition;
