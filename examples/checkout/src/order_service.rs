@@ -82,7 +82,7 @@ struct Mailer {
 }
 
 impl Mailer {
-    async fn write(self, received: Message) -> Result<(), BoxError> {
+    async fn send_mail(self, received: Message) -> Result<(), BoxError> {
         let mut sql = self.database.connect().await?;
         sql.begin().await?;
         if self.inbox.once(&mut sql, &received).await? {
@@ -149,7 +149,7 @@ pub async fn run(settings: OrderServiceSettings) -> Result<(), BoxError> {
     tokio::select! {
         served = participant.serve(listener, pending()) => served?,
         served = axum::serve(customers, router) => served?,
-        () = consumer.run(move |received| mailer.write(received), pending()) => {}
+        () = consumer.run(move |received| mailer.send_mail(received), pending()) => {}
     }
     Ok(())
 }

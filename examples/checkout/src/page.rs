@@ -1,6 +1,6 @@
 //! The HTML pages of the shop. Each is self-contained, and customers' input is escaped.
 
-/// The Content-Security-Policy: a page loads nothing and runs only its own script.
+/// The Content-Security-Policy: a page loads no external files and runs only inline scripts.
 pub const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; \
                           connect-src 'self'; base-uri 'none'; form-action 'none'";
 

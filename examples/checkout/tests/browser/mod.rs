@@ -38,12 +38,12 @@ impl Shop {
             mailed: Some("12:00:00.000".to_owned()),
             ..Progress::default()
         };
-        let way = Html(page::order("1", &progress));
+        let order_page = Html(page::order("1", &progress));
         let policy = [(CONTENT_SECURITY_POLICY, page::POLICY)];
         let router = Router::new()
             .route("/", get(async move || (policy, form)))
             .route("/orders", post(order))
-            .route("/orders/1", get(async move || way))
+            .route("/orders/1", get(async move || order_page))
             .with_state(Arc::clone(self));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -51,7 +51,7 @@ impl Shop {
         format!("http://{address}/")
     }
 
-    fn numbers(&self) -> Vec<Value> {
+    fn quantities(&self) -> Vec<Value> {
         self.orders.lock().unwrap().values().cloned().collect()
     }
 }
@@ -98,10 +98,10 @@ async fn a_click_or_reload_after_the_answer_places_no_second_order() {
         assert!(browser.text().contains("Your last order is placed"));
         browser.evaluate("document.querySelector('[name=quantity]').value = 2");
         browser.evaluate(CLICK);
-        until("another order", || shop.numbers().len() > 1);
-        let mut numbers = shop.numbers();
-        numbers.sort_by_key(Value::as_u64);
-        assert_eq!(numbers, [1, 2], "{action}");
+        until("another order", || shop.quantities().len() > 1);
+        let mut quantities = shop.quantities();
+        quantities.sort_by_key(Value::as_u64);
+        assert_eq!(quantities, [1, 2], "{action}");
     }
 }
 
@@ -118,7 +118,7 @@ async fn an_order_that_a_proxy_refuses_is_retried_with_its_key() {
     until("the page of the order", || {
         browser.text().contains("Another order")
     });
-    assert_eq!(shop.numbers().len(), 1);
+    assert_eq!(shop.quantities().len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -138,5 +138,5 @@ async fn an_unknown_outcome_is_shown_as_unknown_and_keeps_the_key() {
             "{text}"
         );
     }
-    assert_eq!(shop.numbers().len(), 1);
+    assert_eq!(shop.quantities().len(), 1);
 }
