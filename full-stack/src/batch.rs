@@ -76,7 +76,7 @@ struct FoundViolation {
 }
 
 /// Runs the seeds and prints the summary.
-pub(crate) fn run(asked: &Seeds) -> Result<ExitCode, Box<dyn std::error::Error>> {
+pub(crate) fn run(arguments: &Seeds) -> Result<ExitCode, Box<dyn std::error::Error>> {
     let started = Instant::now();
     let mut summary = Summary::default();
     for name in COUNTERS {
@@ -85,34 +85,34 @@ pub(crate) fn run(asked: &Seeds) -> Result<ExitCode, Box<dyn std::error::Error>>
     for kind in Fault::KINDS {
         summary.faults.insert(kind.to_owned(), 0);
     }
-    let mut left: VecDeque<u64> = (asked.first..asked.first + asked.seeds).collect();
+    let mut left: VecDeque<u64> = (arguments.first..arguments.first + arguments.seeds).collect();
     let mut running: Vec<RunningSeed> = Vec::new();
     loop {
-        let stopping = asked.until_violation && !summary.violations.is_empty();
-        while !stopping && running.len() < asked.jobs.max(1) {
+        let stopping = arguments.until_violation && !summary.violations.is_empty();
+        while !stopping && running.len() < arguments.jobs.max(1) {
             let Some(seed) = left.pop_front() else { break };
-            running.push(RunningSeed::start(seed, asked)?);
+            running.push(RunningSeed::start(seed, arguments)?);
         }
         if running.is_empty() {
             break;
         }
-        let (ended, going_on): (Vec<_>, Vec<_>) = running
+        let (ended, unfinished): (Vec<_>, Vec<_>) = running
             .into_iter()
             .map(RunningSeed::poll)
             .collect::<io::Result<Vec<_>>>()?
             .into_iter()
             .partition(RunningSeed::has_ended);
-        running = going_on;
+        running = unfinished;
         if ended.is_empty() {
             std::thread::sleep(Duration::from_millis(2));
         }
         for one in ended {
-            summary.take(one);
+            summary.add_seed(one);
         }
     }
     summary.wall_seconds = started.elapsed().as_secs_f64();
     summary.find_never_seen();
-    if asked.json {
+    if arguments.json {
         println!("{}", serde_json::to_string(&summary)?);
     } else {
         println!("{summary}");
@@ -150,7 +150,7 @@ pub(crate) enum SeedResult {
 
 /// Runs one seed, with this planted bug, if any.
 #[cfg(feature = "mutants")]
-pub(crate) fn one(seed: u64, mutant: Option<&str>) -> io::Result<SeedResult> {
+pub(crate) fn run_seed(seed: u64, mutant: Option<&str>) -> io::Result<SeedResult> {
     let mut process = Process::start(seed, mutant, None)?;
     let since = Instant::now();
     loop {
@@ -163,9 +163,12 @@ pub(crate) fn one(seed: u64, mutant: Option<&str>) -> io::Result<SeedResult> {
 }
 
 impl RunningSeed {
-    fn start(seed: u64, asked: &Seeds) -> io::Result<Self> {
-        let count = if asked.twice { 2 } else { 1 };
-        let folder = asked.folder.as_ref().map(|folder| folder.join(seed.to_string()));
+    fn start(seed: u64, arguments: &Seeds) -> io::Result<Self> {
+        let count = if arguments.twice { 2 } else { 1 };
+        let folder = arguments
+            .folder
+            .as_ref()
+            .map(|folder| folder.join(seed.to_string()));
         let processes = (0..count).map(|_| Process::start(seed, None, folder.as_deref()));
         Ok(Self {
             seed,
@@ -245,7 +248,7 @@ fn read_all(mut from: impl io::Read + Send + 'static) -> std::thread::JoinHandle
 }
 
 impl Summary {
-    fn take(&mut self, ended: RunningSeed) {
+    fn add_seed(&mut self, ended: RunningSeed) {
         self.seeds += 1;
         let seed = ended.seed;
         let mut hashes = Vec::new();
@@ -254,20 +257,20 @@ impl Summary {
                 Some(SeedResult::Ended(outcome)) => {
                     hashes.push(outcome.trace_hash.clone());
                     if place == 0 {
-                        self.take_outcome(*outcome);
+                        self.add_outcome(*outcome);
                     }
                 }
-                Some(SeedResult::Crashed(what)) => self.find(seed, "crashed", what),
+                Some(SeedResult::Crashed(what)) => self.add_violation(seed, "crashed", what),
                 None => {}
             }
         }
         if hashes.windows(2).any(|pair| pair[0] != pair[1]) {
             let what = format!("the traces of two processes differ: {}", hashes.join(" and "));
-            self.find(seed, "not_repeatable", what);
+            self.add_violation(seed, "not_repeatable", what);
         }
     }
 
-    fn take_outcome(&mut self, outcome: Outcome) {
+    fn add_outcome(&mut self, outcome: Outcome) {
         self.simulated_seconds += outcome.simulated_ms as f64 / 1000.0;
         self.transactions += outcome.transactions;
         *self.counters.entry("transactions".to_owned()).or_default() += outcome.transactions;
@@ -278,11 +281,11 @@ impl Summary {
             *self.counters.entry(name).or_default() += count;
         }
         for violation in outcome.violations {
-            self.find(outcome.seed, &violation.kind, violation.what);
+            self.add_violation(outcome.seed, &violation.kind, violation.what);
         }
     }
 
-    fn find(&mut self, seed: u64, kind: &str, what: String) {
+    fn add_violation(&mut self, seed: u64, kind: &str, what: String) {
         let _ = writeln!(io::stderr(), "seed {seed}: {kind}: {what}");
         self.violations.push(FoundViolation {
             seed,

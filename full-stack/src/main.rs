@@ -95,10 +95,10 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     let result = match arguments.command {
-        Command::Seed { seed, trace, folder } => one(seed, trace, folder.as_deref()),
+        Command::Seed { seed, trace, folder } => run_and_print(seed, trace, folder.as_deref()),
         Command::Seeds(seeds) => batch::run(&seeds),
         #[cfg(feature = "mutants")]
-        Command::Mutants(asked) => mutants::test_mutants(&asked),
+        Command::Mutants(options) => mutants::test_mutants(&options),
     };
     result.unwrap_or_else(|error| {
         let _ = writeln!(io::stderr(), "unanimo-full-stack: {error}");
@@ -106,7 +106,11 @@ fn main() -> ExitCode {
     })
 }
 
-fn one(seed: u64, trace: bool, folder: Option<&Path>) -> Result<ExitCode, Box<dyn std::error::Error>> {
+fn run_and_print(
+    seed: u64,
+    trace: bool,
+    folder: Option<&Path>,
+) -> Result<ExitCode, Box<dyn std::error::Error>> {
     let outcome = run::run(seed, trace, folder)?;
     println!("{}", serde_json::to_string(&outcome)?);
     Ok(match outcome.violations.is_empty() {

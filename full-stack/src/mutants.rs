@@ -7,7 +7,7 @@ use clap::Args;
 use serde::Serialize;
 use unanimo_core::mutants::Mutant;
 
-use crate::batch::{SeedResult, one};
+use crate::batch::{SeedResult, run_seed};
 
 /// The mutants without `--only`.
 const DEFAULT_MUTANTS: [Mutant; 8] = [
@@ -51,15 +51,15 @@ struct Row {
     killed_by: Option<String>,
 }
 
-pub(crate) fn test_mutants(asked: &MutantsArguments) -> Result<ExitCode, Box<dyn std::error::Error>> {
+pub(crate) fn test_mutants(arguments: &MutantsArguments) -> Result<ExitCode, Box<dyn std::error::Error>> {
     let named = |name: &String| Mutant::named(name).ok_or_else(|| format!("unknown mutant {name:?}"));
-    let mutants = match asked.only.as_slice() {
+    let mutants = match arguments.only.as_slice() {
         [] => DEFAULT_MUTANTS.to_vec(),
         names => names.iter().map(named).collect::<Result<_, _>>()?,
     };
     let mut rows = Vec::new();
     for mutant in mutants {
-        let row = test_mutant(mutant, asked.seeds)?;
+        let row = test_mutant(mutant, arguments.seeds)?;
         let _ = writeln!(
             io::stderr(),
             "{}: {} seeds, {:?}",
@@ -76,7 +76,7 @@ pub(crate) fn test_mutants(asked: &MutantsArguments) -> Result<ExitCode, Box<dyn
         median_seeds: seeds.get(seeds.len() / 2).copied().unwrap_or_default(),
         rows,
     };
-    if asked.json {
+    if arguments.json {
         println!("{}", serde_json::to_string(&table)?);
     } else {
         println!("| Mutant | What is wrong | Seeds | Killed by |\n|---|---|---|---|");
@@ -99,10 +99,10 @@ fn test_mutant(mutant: Mutant, seeds: u64) -> Result<Row, Box<dyn std::error::Er
         killed_by: None,
     };
     for seed in 1..=seeds {
-        let killed_by = failure_of(one(seed, Some(&row.mutant))?);
+        let killed_by = failure_of(run_seed(seed, Some(&row.mutant))?);
         if killed_by.is_some() {
             // A violation that also occurs without the mutant is a bug of the product or of the simulation.
-            if let Some(wrong) = failure_of(one(seed, None)?) {
+            if let Some(wrong) = failure_of(run_seed(seed, None)?) {
                 return Err(format!("seed {seed} also fails without mutant {}: {wrong}", row.mutant).into());
             }
             (row.seeds, row.killed_by) = (seed, killed_by);
@@ -114,7 +114,7 @@ fn test_mutant(mutant: Mutant, seeds: u64) -> Result<Row, Box<dyn std::error::Er
 
 fn failure_of(tried: SeedResult) -> Option<String> {
     match tried {
-        SeedResult::Crashed(_) => Some("the process crashed".to_owned()),
+        SeedResult::Crashed(_) => Some("the process crashed or timed out".to_owned()),
         SeedResult::Ended(outcome) => outcome.violations.first().map(|violation| violation.kind.clone()),
     }
 }

@@ -201,7 +201,7 @@ impl Plan {
     }
 
     /// Minimum retention at the nodes. Cluster time is never ahead of a majority's clocks, so its error is at most the sum of
-    /// all jumps.
+    /// all forward jumps.
     pub(crate) fn min_retention(&self) -> Duration {
         let ahead = |planned: &ScheduledFault| match planned.fault {
             Fault::ClockJump { by_ms, .. } => u64::try_from(by_ms).unwrap_or_default(),

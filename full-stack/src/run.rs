@@ -60,10 +60,10 @@ pub(crate) fn run(
     process_clock::simulate();
     let mut run = Run::new(Plan::of(seed), Notes::new(print_trace))?;
     watch_progress(Arc::clone(&run.steps));
-    run.until_judged();
+    run.run_and_check();
     let outcome = run.outcome(process_clock::real_monotonic().saturating_sub(started));
     if let Some(folder) = folder {
-        run.judge().write_evidence(folder)?;
+        run.checker().write_evidence(folder)?;
     }
     // The cleanup is irrelevant to the result, and may panic again after a panic.
     std::mem::forget(run);
@@ -123,7 +123,7 @@ struct Run {
     links: Links,
     machines: BTreeMap<String, Machine>,
     /// Machines that are down, with the time of their restart.
-    away: BTreeMap<String, Duration>,
+    restart_at: BTreeMap<String, Duration>,
     /// Active faults: end, number, and kind.
     active_faults: Vec<(Duration, u64, Fault)>,
     /// The next fault number for isolating a machine that has lost power.
@@ -199,7 +199,7 @@ impl Run {
             sim,
             links: Links::default(),
             machines,
-            away: BTreeMap::new(),
+            restart_at: BTreeMap::new(),
             active_faults: Vec::new(),
             next_number: 1_000,
             isolations: BTreeMap::new(),
@@ -209,7 +209,7 @@ impl Run {
         })
     }
 
-    fn until_judged(&mut self) {
+    fn run_and_check(&mut self) {
         let mut planned: std::collections::VecDeque<_> = self.plan.faults.clone().into();
         let mut number = 0;
         while self.sim.elapsed() < self.plan.fault_phase {
@@ -239,9 +239,9 @@ impl Run {
                 return;
             }
         }
-        self.judge().judge();
+        self.checker().check();
         for machine in self.machines.values() {
-            self.judge().absorb(machine);
+            self.checker().absorb(machine);
         }
     }
 
@@ -274,11 +274,11 @@ impl Run {
                     return false;
                 }
             }
-            unsettled = self.judge().unsettled();
+            unsettled = self.checker().unsettled();
             if !is_settled(self) {
                 unsettled.add("initiators wait for outcomes");
             }
-            if unsettled.is_empty() && self.away.is_empty() {
+            if unsettled.is_empty() && self.restart_at.is_empty() {
                 let took = (self.sim.elapsed() - since).as_millis();
                 self.notes
                     .trace("", format!("everything is resolved {when}, {took} ms later"));
@@ -286,11 +286,11 @@ impl Run {
             }
         }
         self.notes.violate("unresolved", format!("{when}: {unsettled}"));
-        self.judge().judge();
+        self.checker().check();
         false
     }
 
-    fn judge(&self) -> RunChecker<'_> {
+    fn checker(&self) -> RunChecker<'_> {
         RunChecker {
             plan: &self.plan,
             notes: &self.notes,
@@ -304,7 +304,7 @@ impl Run {
         let leader = format!("c{}", self.leader.load(Ordering::Relaxed));
         let fault = fault.with_leader(&leader);
         let ends = self.sim.elapsed() + lasting;
-        let gone = |host: &String| self.away.contains_key(host);
+        let gone = |host: &String| self.restart_at.contains_key(host);
         let host = match &fault {
             Fault::Kill(host)
             | Fault::PowerLoss(host)
@@ -332,12 +332,12 @@ impl Run {
                 data_is_gone,
             } => self.machines[host].fail_sync_in(*part, *syncs, *data_is_gone),
             Fault::Isolated(host) => self.isolate(number, host),
-            Fault::Cut(one, other) => self.links.disturb(&self.sim, number, one, other, LinkFault::Cut),
+            Fault::Cut(one, other) => self.links.inject(&self.sim, number, one, other, LinkFault::Cut),
             Fault::OneWay(from, to) => {
                 self.links
-                    .disturb(&self.sim, number, from, to, LinkFault::DropFromFirst);
+                    .inject(&self.sim, number, from, to, LinkFault::DropFromFirst);
             }
-            Fault::Held(one, other) => self.links.disturb(&self.sim, number, one, other, LinkFault::Held),
+            Fault::Held(one, other) => self.links.inject(&self.sim, number, one, other, LinkFault::Held),
             Fault::SlowNetwork { most_ms } => {
                 self.sim.set_max_message_latency(Duration::from_millis(*most_ms));
             }
@@ -348,10 +348,10 @@ impl Run {
 
     fn end_faults(&mut self) {
         let now = self.sim.elapsed();
-        let (ended, going_on) = std::mem::take(&mut self.active_faults)
+        let (ended, still_active) = std::mem::take(&mut self.active_faults)
             .into_iter()
             .partition(|(ends, ..)| *ends <= now);
-        self.active_faults = going_on;
+        self.active_faults = still_active;
         for (_, number, fault) in ended {
             self.end(number, &fault);
         }
@@ -391,7 +391,7 @@ impl Run {
         let now = self.sim.elapsed();
         let names: Vec<String> = self.machines.keys().cloned().collect();
         for name in names {
-            if let Some(back) = self.away.get(&name) {
+            if let Some(back) = self.restart_at.get(&name) {
                 if *back <= now {
                     self.start(&name);
                 }
@@ -421,7 +421,7 @@ impl Run {
     }
 
     fn start(&mut self, name: &str) {
-        self.away.remove(name);
+        self.restart_at.remove(name);
         if let Some(number) = self.isolations.remove(name) {
             self.links.end(&self.sim, number);
         }
@@ -433,7 +433,8 @@ impl Run {
         self.machines[name].stop_disks();
         self.sim.crash(name);
         self.machines[name].after_kill();
-        self.away.insert(name.to_owned(), self.sim.elapsed() + lasting);
+        self.restart_at
+            .insert(name.to_owned(), self.sim.elapsed() + lasting);
     }
 
     fn lose_power(&mut self, name: &str, lasting: Duration) {
@@ -446,13 +447,14 @@ impl Run {
         self.machines[name].stop_disks();
         self.sim.crash(name);
         self.machines[name].after_power_loss();
-        self.away.insert(name.to_owned(), self.sim.elapsed() + lasting);
+        self.restart_at
+            .insert(name.to_owned(), self.sim.elapsed() + lasting);
     }
 
     fn lose_power_everywhere(&mut self, lasting: Duration) {
         let names: Vec<String> = self.machines.keys().cloned().collect();
         for name in names {
-            if !self.away.contains_key(&name) {
+            if !self.restart_at.contains_key(&name) {
                 self.lose_power(&name, lasting);
             }
         }
@@ -464,18 +466,18 @@ impl Run {
         others.extend(self.plan.initiator_hosts());
         others.push("o".to_owned());
         for other in others.iter().filter(|other| *other != host) {
-            self.links.disturb(&self.sim, number, host, other, LinkFault::Cut);
+            self.links.inject(&self.sim, number, host, other, LinkFault::Cut);
         }
     }
 
     /// Adds the participant's counters to those of the run, because a restart resets them.
     fn note_statistics(&self, name: &str) {
-        self.judge().note_statistics(&self.machines[name]);
+        self.checker().note_statistics(&self.machines[name]);
     }
 
     fn outcome(&self, wall: Duration) -> Outcome {
         for machine in self.machines.values() {
-            self.judge().note_statistics(machine);
+            self.checker().note_statistics(machine);
         }
         let (trace_lines, trace_hash) = self.notes.hash();
         Outcome {

@@ -100,7 +100,7 @@ impl RunChecker<'_> {
     }
 
     /// Checks the final state.
-    pub(crate) fn judge(&self) {
+    pub(crate) fn check(&self) {
         if let Err(error) = self.check_records() {
             return self.notes.violate("unreadable", error.to_string());
         }
@@ -458,14 +458,14 @@ mod tests {
 
         /// The kinds of the violations found.
         fn violation_kinds(&self) -> Vec<String> {
-            let judge = RunChecker {
+            let checker = RunChecker {
                 plan: &self.plan,
                 notes: &self.notes,
                 ledger: &self.ledger,
                 decided: &self.decided,
                 machines: &self.machines,
             };
-            judge.judge();
+            checker.check();
             let violations = self.notes.violations();
             violations.into_iter().map(|violation| violation.kind).collect()
         }

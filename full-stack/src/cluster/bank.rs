@@ -151,7 +151,7 @@ struct BankState {
     /// Branches restored at the start, whose Prepared record is therefore durable.
     promised: BTreeSet<TransactionId>,
     /// Applied changes without a checkpoint. A crash may lose them, so their credits are not available.
-    fresh: BTreeMap<TransactionId, Changes>,
+    unsynced: BTreeMap<TransactionId, Changes>,
     draw: SeededRng,
 }
 
@@ -167,7 +167,7 @@ impl Bank {
         let shared = BankState {
             holds: BTreeMap::new(),
             promised: BTreeSet::new(),
-            fresh: BTreeMap::new(),
+            unsynced: BTreeMap::new(),
             draw,
         };
         Self {
@@ -208,8 +208,11 @@ impl Bank {
             };
             let held = shared.holds.values().filter_map(|held| held.0.get(account));
             let promised: i64 = held.filter(|by| **by < 0).sum();
-            let fresh = shared.fresh.values().filter_map(|fresh| fresh.0.get(account));
-            let unspendable: i64 = fresh.filter(|by| **by > 0).sum();
+            let unsynced = shared
+                .unsynced
+                .values()
+                .filter_map(|unsynced| unsynced.0.get(account));
+            let unspendable: i64 = unsynced.filter(|by| **by > 0).sum();
             if *by < 0 && balance + promised - unspendable + by < 0 {
                 return Ok(false);
             }
@@ -271,7 +274,7 @@ impl ResourceManager for Bank {
         }
         if must_apply(is_applied) {
             self.apply(transaction, &changes)?;
-            self.lock().fresh.insert(transaction, changes);
+            self.lock().unsynced.insert(transaction, changes);
             self.trace(transaction, "is applied");
         }
         if self.syncs_commits {
@@ -283,13 +286,13 @@ impl ResourceManager for Bank {
         self.vault.table.checkpoint().map_err(broken)?;
         let mut shared = self.lock();
         shared.holds.remove(&transaction);
-        shared.fresh.remove(&transaction);
+        shared.unsynced.remove(&transaction);
         Ok(Durable::Already)
     }
 
     async fn sync(&self) -> Result<(), ResourceError> {
         self.vault.table.checkpoint().map_err(broken)?;
-        self.lock().fresh.clear();
+        self.lock().unsynced.clear();
         self.notes.count("commits_synced");
         // Simulates the duration of the sync. Commits in the meantime wait for the next one.
         self.work().await;

@@ -84,7 +84,8 @@ impl Initiator {
                 Answer::Committed => return,
                 Answer::Aborted(_) if self.notes.now() < until => {}
                 Answer::Aborted(_) | Answer::Refused(_) | Answer::Unknown(_) => {
-                    let what = format!("no outcome of the new {transaction} after the faults: {answer:?}");
+                    let what =
+                        format!("no new commit after the faults; last attempt {transaction}: {answer:?}");
                     return self.notes.violate("unavailable_after_healing", what);
                 }
             }
@@ -195,7 +196,7 @@ impl Initiator {
             .ledger
             .all()
             .get(&transaction)
-            .is_some_and(|asked| asked.branches == other);
+            .is_some_and(|request| request.branches == other);
         match answer {
             Answer::Committed if !same => {
                 let what =

@@ -22,18 +22,18 @@ pub(crate) enum LinkFault {
 pub(crate) struct Links {
     /// The active faults, by sorted pair of hosts and by fault number.
     wanted: BTreeMap<(String, String), BTreeMap<u64, LinkFault>>,
-    standing: BTreeMap<(String, String), LinkFault>,
+    applied: BTreeMap<(String, String), LinkFault>,
 }
 
 impl Links {
     /// Injects a fault into the link between two hosts.
-    pub(crate) fn disturb(&mut self, sim: &Sim<'_>, fault: u64, from: &str, to: &str, link_fault: LinkFault) {
+    pub(crate) fn inject(&mut self, sim: &Sim<'_>, fault: u64, from: &str, to: &str, link_fault: LinkFault) {
         let (pair, link_fault) = ordered(from, to, link_fault);
         self.wanted
             .entry(pair.clone())
             .or_default()
             .insert(fault, link_fault);
-        self.settle(sim, &pair);
+        self.apply_worst_fault(sim, &pair);
     }
 
     pub(crate) fn end(&mut self, sim: &Sim<'_>, fault: u64) {
@@ -44,22 +44,22 @@ impl Links {
                 .get_mut(&pair)
                 .and_then(|faults| faults.remove(&fault));
             if ended.is_some() {
-                self.settle(sim, &pair);
+                self.apply_worst_fault(sim, &pair);
             }
         }
     }
 
     /// Applies the worst active fault of a link. The network supports one at a time, so the previous one is removed
     /// first.
-    fn settle(&mut self, sim: &Sim<'_>, pair: &(String, String)) {
+    fn apply_worst_fault(&mut self, sim: &Sim<'_>, pair: &(String, String)) {
         let worst = |faults: &BTreeMap<u64, LinkFault>| faults.values().max().copied();
         let wanted = self.wanted.get(pair).and_then(worst);
-        let standing = self.standing.get(pair).copied();
-        if wanted == standing {
+        let applied = self.applied.get(pair).copied();
+        if wanted == applied {
             return;
         }
         let (first, second) = (pair.0.as_str(), pair.1.as_str());
-        match standing {
+        match applied {
             None => {}
             Some(LinkFault::DropFromFirst) => sim.repair_oneway(first, second),
             Some(LinkFault::DropFromSecond) => sim.repair_oneway(second, first),
@@ -74,8 +74,8 @@ impl Links {
             Some(LinkFault::Cut) => sim.partition(first, second),
         }
         match wanted {
-            None => self.standing.remove(pair),
-            Some(link_fault) => self.standing.insert(pair.clone(), link_fault),
+            None => self.applied.remove(pair),
+            Some(link_fault) => self.applied.insert(pair.clone(), link_fault),
         };
     }
 }
