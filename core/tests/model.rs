@@ -198,7 +198,7 @@ fn threads() -> usize {
 }
 
 /// Bypasses the capture of the test's output, so that the figures also appear if the test passes.
-fn say(line: &str) {
+fn print_uncaptured(line: &str) {
     let mut out = std::io::stdout().lock();
     out.write_all(format!("{line}\n").as_bytes()).unwrap();
 }
@@ -222,7 +222,7 @@ fn the_rules_hold_in_every_state() {
         for (place, what) in StepKind::ALL.into_iter().enumerate() {
             met[place] += checker.model().tally.times(what);
         }
-        say(&format!(
+        print_uncaptured(&format!(
             "model {name}: {} states, {} steps, depth {}, {:.1} s",
             checker.unique_state_count(),
             checker.state_count(),
@@ -254,7 +254,7 @@ fn the_rules_hold_in_every_state() {
             }
         }
     }
-    say(&format!("model: {states} states"));
+    print_uncaptured(&format!("model: {states} states"));
     if only.is_empty() {
         // The narrow scopes do not reach all kinds of steps.
         let missing: Vec<StepKind> = StepKind::ALL

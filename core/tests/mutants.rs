@@ -63,7 +63,7 @@ fn no_manifest_enables_planted_bugs_by_default() {
                 .is_some_and(|features| features.get(FEATURE).is_some()),
         );
     }
-    assert!(with_feature >= 6, "the manifests were found");
+    assert!(with_feature >= 6, "too few manifests declare the feature");
 }
 
 #[test]

@@ -131,7 +131,7 @@ fn is_bound(table: &DecisionTable, slot: &KeySlot) -> bool {
     })
 }
 
-fn held(table: &DecisionTable, number: u8) -> Registration {
+fn registration_of(table: &DecisionTable, number: u8) -> Registration {
     let Ok(registration) = table.registration(&participant(number));
     registration.expect("the participant is registered")
 }
@@ -214,7 +214,7 @@ fn a_registration_with_missing_records_or_from_a_copy_is_refused() {
     for ((address, generation, position), accepted) in cases {
         let mut table = DecisionTable::new();
         table.apply(&register(1, "a", witness(2, 20)));
-        let before = held(&table, 1);
+        let before = registration_of(&table, 1);
         let applied = table.apply(&register(1, address, witness(generation, position)));
         if accepted {
             assert_eq!(
@@ -222,7 +222,7 @@ fn a_registration_with_missing_records_or_from_a_copy_is_refused() {
                 CommandResult::Registered,
                 "{address} {generation} {position}"
             );
-            assert_eq!(held(&table, 1).witness, witness(generation, position));
+            assert_eq!(registration_of(&table, 1).witness, witness(generation, position));
         } else {
             assert_eq!(
                 applied,
@@ -231,7 +231,11 @@ fn a_registration_with_missing_records_or_from_a_copy_is_refused() {
                 },
                 "{address} {generation} {position}"
             );
-            assert_eq!(held(&table, 1), before, "a refused registration changes nothing");
+            assert_eq!(
+                registration_of(&table, 1),
+                before,
+                "a refused registration changes nothing"
+            );
         }
     }
 }
@@ -256,7 +260,7 @@ fn addresses_of_a_shared_journal_are_replaced_in_position_order() {
     ];
     for (known, next, accepted) in cases {
         let mut table = applied(&DecisionTable::new(), std::slice::from_ref(known));
-        let before = held(&table, 1);
+        let before = registration_of(&table, 1);
         let result = table.apply(&next);
         let Command::Register { registration, .. } = next else {
             unreachable!("every case is a Register")
@@ -270,7 +274,11 @@ fn addresses_of_a_shared_journal_are_replaced_in_position_order() {
                 before,
             ),
         };
-        assert_eq!((result, held(&table, 1)), (expected, after), "{known:?}");
+        assert_eq!(
+            (result, registration_of(&table, 1)),
+            (expected, after),
+            "{known:?}"
+        );
     }
 }
 
@@ -281,13 +289,13 @@ fn only_the_recorded_decision_raises_the_witnesses_of_its_voters() {
     let mut first = decide(1, Decision::Commit);
     first.witnesses = [(participant(1), witness(2, 25)), (participant(2), witness(1, 1))].into();
     table.apply(&Command::Decide(first));
-    assert_eq!(held(&table, 1).witness, witness(2, 25));
+    assert_eq!(registration_of(&table, 1).witness, witness(2, 25));
     let Ok(unknown) = table.registration(&participant(2));
     assert_eq!(unknown, None, "voting registers no participant");
     let mut second = decide(1, Decision::Commit);
     second.witnesses = [(participant(1), witness(2, 99))].into();
     table.apply(&Command::Decide(second));
-    assert_eq!(held(&table, 1).witness, witness(2, 25));
+    assert_eq!(registration_of(&table, 1).witness, witness(2, 25));
 }
 
 #[test]
@@ -322,7 +330,7 @@ fn an_abort_with_a_vote_of_an_earlier_generation_does_not_raise_the_registered_w
     let mut proposal = decide(1, Decision::Abort(AbortReason::Requested));
     proposal.witnesses = [(participant(1), witness(2, 25))].into();
     table.apply(&Command::Decide(proposal));
-    assert_eq!(held(&table, 1).witness, witness(3, 20));
+    assert_eq!(registration_of(&table, 1).witness, witness(3, 20));
     let next_start = table.apply(&register(1, "b", witness(4, 22)));
     assert_eq!(next_start, CommandResult::Registered);
 }
@@ -343,13 +351,13 @@ fn an_acknowledgement_raises_witnesses_unless_its_generation_is_stale() {
     assert_eq!(table, before);
     table.apply(&acknowledge(witness(2, 25)));
     assert_eq!(table.records()[&transaction(1)].unacknowledged, members(&[2]));
-    assert_eq!(held(&table, 1).witness, witness(2, 25));
+    assert_eq!(registration_of(&table, 1).witness, witness(2, 25));
     // A copy from before the commit lacks its record.
     let refused = table.apply(&register(1, "a", witness(3, 24)));
     assert!(matches!(refused, CommandResult::Outdated { .. }), "{refused:?}");
     // A duplicate changes nothing.
     table.apply(&acknowledge(witness(2, 99)));
-    assert_eq!(held(&table, 1).witness, witness(2, 25));
+    assert_eq!(registration_of(&table, 1).witness, witness(2, 25));
     let Ok(unknown) = table.registration(&participant(2));
     assert_eq!(unknown, None);
 }
@@ -663,7 +671,7 @@ fn a_removed_participant_that_returns_with_missing_records_is_refused() {
         participant: participant(1),
     };
     assert_eq!(table.apply(&remove), CommandResult::Unregistered);
-    assert!(held(&table, 1).is_removed());
+    assert!(registration_of(&table, 1).is_removed());
     // The participant lost its disk, with its promises.
     let refused = table.apply(&register(1, "b", witness(1, 0)));
     assert!(matches!(refused, CommandResult::Outdated { .. }), "{refused:?}");
@@ -711,9 +719,9 @@ fn settings_start_with_their_level_and_change_individually() {
 }
 
 fn commands() -> impl Strategy<Value = Command> {
-    let someone = || (1u8..=3).prop_map(participant);
-    let somewhen = || (0u64..4, 0u64..6).prop_map(|(generation, position)| witness(generation, position));
-    let some_members = || btree_set(someone(), 1..=3).prop_map(Members::from_iter);
+    let some_participant = || (1u8..=3).prop_map(participant);
+    let some_witness = || (0u64..4, 0u64..6).prop_map(|(generation, position)| witness(generation, position));
+    let some_members = || btree_set(some_participant(), 1..=3).prop_map(Members::from_iter);
     let decision = prop_oneof![
         Just(Decision::Commit),
         Just(Decision::Abort(AbortReason::Requested))
@@ -723,7 +731,7 @@ fn commands() -> impl Strategy<Value = Command> {
         decision,
         0u8..2,
         some_members(),
-        btree_map(someone(), somewhen(), 0..3),
+        btree_map(some_participant(), some_witness(), 0..3),
     )
         .prop_map(|(number, decision, request, members, witnesses)| Proposal {
             transaction: transaction(number),
@@ -739,17 +747,17 @@ fn commands() -> impl Strategy<Value = Command> {
         (
             btree_set(1u8..=3, 1..3),
             some_members(),
-            btree_map(someone(), somewhen(), 0..3)
+            btree_map(some_participant(), some_witness(), 0..3)
         )
             .prop_map(|(numbers, participants, witnesses)| Command::Acknowledge {
                 transactions: numbers.into_iter().map(transaction).collect(),
                 participants,
                 witnesses,
             }),
-        (1u8..=3, prop_oneof![Just("a"), Just("b")], somewhen())
+        (1u8..=3, prop_oneof![Just("a"), Just("b")], some_witness())
             .prop_map(|(number, address, witness)| register(number, address, witness)),
         // Each change of the addresses takes a new position.
-        (1u8..=3, somewhen()).prop_map(|(number, witness)| {
+        (1u8..=3, some_witness()).prop_map(|(number, witness)| {
             let address = format!("{}{}", witness.generation, witness.position);
             register_shared(number, &["a", &address], witness)
         }),

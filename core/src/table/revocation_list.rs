@@ -11,6 +11,7 @@ pub(super) fn revoke<V: View>(
 ) -> Result<(Vec<Change>, CommandResult), V::Error> {
     let revoked = view.revoked()?;
     let (known, expires) = (revoked.get(serial), revocation.expires);
+    // An expiry at the epoch undoes the revocation.
     if expires == Timestamp::default() {
         let undone = known.map(|_| Change::RevocationEnded(serial.clone()));
         return Ok((undone.into_iter().collect(), CommandResult::Revoked));

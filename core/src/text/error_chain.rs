@@ -30,16 +30,16 @@ mod tests {
     use super::*;
 
     #[derive(Debug, Error)]
-    #[error("{says}")]
+    #[error("{text}")]
     struct Layer {
-        says: &'static str,
+        text: &'static str,
         source: Option<Box<Layer>>,
     }
 
     fn layers(texts: &[&'static str]) -> Layer {
-        let (says, causes) = texts.split_first().unwrap();
+        let (text, causes) = texts.split_first().unwrap();
         Layer {
-            says,
+            text,
             source: (!causes.is_empty()).then(|| Box::new(layers(causes))),
         }
     }

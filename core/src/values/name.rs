@@ -12,7 +12,7 @@ const INLINE: usize = 16;
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Name {
     /// The prefix, padded with zeros, which names do not contain.
-    beginning: [u8; INLINE],
+    prefix: [u8; INLINE],
     /// The whole name, if the prefix is only a part of it. A thin pointer, so that maps of names stay small.
     whole: Option<Arc<Box<str>>>,
 }
@@ -21,11 +21,11 @@ impl Name {
     /// The name must not be empty or contain a zero byte.
     pub(crate) fn new(name: &str) -> Self {
         debug_assert!(!name.is_empty() && !name.contains('\0'), "{name:?}");
-        let mut beginning = [0; INLINE];
+        let mut prefix = [0; INLINE];
         let inline = name.len().min(INLINE);
-        beginning[..inline].copy_from_slice(&name.as_bytes()[..inline]);
+        prefix[..inline].copy_from_slice(&name.as_bytes()[..inline]);
         let whole = (name.len() > INLINE).then(|| Arc::new(name.into()));
-        Self { beginning, whole }
+        Self { prefix, whole }
     }
 
     pub(crate) fn as_str(&self) -> &str {
@@ -33,7 +33,7 @@ impl Name {
             return whole;
         }
         let zeros = self.as_number().trailing_zeros() / u8::BITS;
-        match std::str::from_utf8(&self.beginning[..INLINE - zeros as usize]) {
+        match std::str::from_utf8(&self.prefix[..INLINE - zeros as usize]) {
             Ok(name) => name,
             Err(error) => unreachable!("a name of at most {INLINE} bytes is stored whole: {error}"),
         }
@@ -41,15 +41,15 @@ impl Name {
 
     /// The prefix as an integer that sorts like the text.
     fn as_number(&self) -> u128 {
-        u128::from_be_bytes(self.beginning)
+        u128::from_be_bytes(self.prefix)
     }
 }
 
 impl Ord for Name {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        let beginnings = self.as_number().cmp(&other.as_number());
+        let prefixes = self.as_number().cmp(&other.as_number());
         // With equal prefixes a short name sorts before a long one, as `None` does before `Some`.
-        beginnings.then_with(|| self.whole.cmp(&other.whole))
+        prefixes.then_with(|| self.whole.cmp(&other.whole))
     }
 }
 

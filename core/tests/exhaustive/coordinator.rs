@@ -109,7 +109,7 @@ impl State {
         );
         match resolve_key(&self.rules(model, node), binding, id, asked) {
             Ok(None) => self.join_or_start(model, node, request),
-            Err(Refusal::Mismatch { .. }) => model.tally.met(StepKind::KeyMismatch),
+            Err(Refusal::Mismatch { .. }) => model.tally.increment(StepKind::KeyMismatch),
             other => unreachable!("scopes with a key forget nothing: {other:?}"),
         }
     }
@@ -148,10 +148,10 @@ impl State {
         match answer {
             Ok(decision) => self.note_outcome_sent(model, transaction, request, decision.is_commit()),
             Err(Refusal::Mismatch { .. }) => {
-                model.tally.met(StepKind::Mismatch);
+                model.tally.increment(StepKind::Mismatch);
                 self.note_outcome_sent(model, transaction, request, false);
             }
-            Err(Refusal::Expired { .. }) => model.tally.met(StepKind::ExpiredToInitiator),
+            Err(Refusal::Expired { .. }) => model.tally.increment(StepKind::ExpiredToInitiator),
             Err(refusal) => unreachable!("{refusal:?}"),
         }
     }
@@ -160,11 +160,11 @@ impl State {
     fn note_outcome_sent(&mut self, model: &Protocol, transaction: u8, request: u8, commit: bool) {
         match self.commits(model, transaction, request) {
             Some(decided) if decided == commit => {}
-            Some(_) => self.breaks(
+            Some(_) => self.record_violation(
                 Rule::DecideBeforeSpeak,
                 "outcome contradicts the recorded decision",
             ),
-            None => self.breaks(
+            None => self.record_violation(
                 Rule::DecideBeforeSpeak,
                 "outcome sent before the decision was recorded",
             ),
@@ -265,10 +265,10 @@ impl State {
             Ok(InquiryStep::ReadBarrier) | Err(_) => unreachable!("{step:?}"),
         };
         if self.record(id).is_none() && self.has_closed(model, transaction) {
-            model.tally.met(StepKind::InquiryOfClosed);
+            model.tally.increment(StepKind::InquiryOfClosed);
         }
         if !commit && self.commits(model, transaction, request).is_none() {
-            self.breaks(
+            self.record_violation(
                 Rule::PresumedAbort,
                 "an inquiry is answered Abort without a record",
             );
@@ -277,7 +277,7 @@ impl State {
         if self.member(member).in_doubt(transaction) {
             self.note_outcome_sent(model, transaction, request, commit);
         } else {
-            model.tally.met(StepKind::LateInquiry);
+            model.tally.increment(StepKind::LateInquiry);
         }
         let answer = if commit {
             InquiryAnswer::Committed
@@ -298,7 +298,7 @@ impl State {
         let before = self.raft.table.records().len();
         let applied = self.raft_mut().table.apply(&proposed.command);
         if self.raft.table.records().len() < before {
-            model.tally.met(match proposed.command {
+            model.tally.increment(match proposed.command {
                 Command::Acknowledge { .. } => StepKind::KeptForMember,
                 _ => StepKind::Forgotten,
             });
@@ -312,7 +312,7 @@ impl State {
                 self.found_in_table(model, proposed.by, transaction, record);
             }
             (Command::Decide(proposal), CommandResult::Superseded { participants }) => {
-                model.tally.met(StepKind::Superseded);
+                model.tally.increment(StepKind::Superseded);
                 let transaction = model.names.transaction(proposal.transaction);
                 let transaction = transaction.expect("only known transactions are decided");
                 let bits = model.names.bits(&participants);
@@ -358,15 +358,15 @@ impl State {
         };
         if let Some(first) = self.facts.decided.get(&transaction) {
             if (first.commit, first.request) != (outcome.commit, outcome.request) {
-                self.breaks(Rule::OneDecision, "a second decision was recorded");
+                self.record_violation(Rule::OneDecision, "a second decision was recorded");
             }
             if proposal.decision.is_commit() != outcome.commit {
-                model.tally.met(StepKind::DecisionLost);
+                model.tally.increment(StepKind::DecisionLost);
             }
             return;
         }
         if model.scope.one_key && !self.facts.decided.is_empty() {
-            self.breaks(Rule::Once, "two transactions are decided under one key");
+            self.record_violation(Rule::Once, "two transactions are decided under one key");
         }
         let facts = std::sync::Arc::make_mut(&mut self.facts);
         facts.decided.insert(transaction, outcome);
@@ -378,7 +378,7 @@ impl State {
         };
         let members = record.members.iter().map(|member| model.names.number_of(member));
         if outcome.commit && !members.into_iter().all(agreed) {
-            self.breaks(Rule::Validity, "a commit without the vote of a member");
+            self.record_violation(Rule::Validity, "a commit without the vote of a member");
         }
         let caused = match &record.decision {
             Decision::Commit => true,
@@ -391,7 +391,7 @@ impl State {
             Decision::Abort(AbortReason::Presumed) => false,
         };
         if !caused {
-            self.breaks(Rule::TakeoverAdopts, "an abort without a cause");
+            self.record_violation(Rule::TakeoverAdopts, "an abort without a cause");
         }
     }
 
@@ -456,7 +456,7 @@ impl State {
                 .iter()
                 .any(|effect| matches!(effect, TransactionEffect::Ignored(_)))
         {
-            model.tally.met(StepKind::LateAcknowledgement);
+            model.tally.increment(StepKind::LateAcknowledgement);
         }
         self.carry_out_transaction(model, node, number, effects);
         self.drop_ended(node, number);
@@ -488,7 +488,7 @@ impl State {
                     let member = model.names.number_of(&participant);
                     let with_operation = with_operation & (1 << member) != 0;
                     if node > 0 && !with_operation {
-                        model.tally.met(StepKind::PrepareByNewLeader);
+                        model.tally.increment(StepKind::PrepareByNewLeader);
                     }
                     let message = Message::Prepare {
                         request: asked(),
@@ -504,7 +504,7 @@ impl State {
                     self.note_outcome_sent(model, number, answered, decision.is_commit());
                 }
                 TransactionEffect::AnswerMismatch { .. } => {
-                    model.tally.met(StepKind::Mismatch);
+                    model.tally.increment(StepKind::Mismatch);
                     self.note_outcome_sent(model, number, asked(), false);
                 }
                 TransactionEffect::Deliver {
@@ -522,7 +522,9 @@ impl State {
                 }
                 TransactionEffect::RecordAcknowledged(command) => self.propose(node, command),
                 TransactionEffect::Ignored(_) => {}
-                TransactionEffect::Alarm(_) => self.breaks(Rule::NoAlarm, "a leader raises an alarm"),
+                TransactionEffect::Alarm(_) => {
+                    self.record_violation(Rule::NoAlarm, "a leader raises an alarm")
+                }
             }
         }
     }

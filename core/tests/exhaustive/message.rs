@@ -28,7 +28,7 @@ pub(crate) enum Message {
     Commit {
         request: u8,
     },
-    /// The request; none if the abort was recorded without one.
+    /// `request` is none if the abort was recorded without one.
     Abort {
         request: Option<u8>,
     },

@@ -89,12 +89,12 @@ pub(crate) enum Action {
     },
     /// The leader's proposals are committed first, or lost with the leader.
     LeaderDies {
-        keeps: bool,
+        keeps_proposals: bool,
     },
     LeaderDeposed {
-        keeps: bool,
+        keeps_proposals: bool,
     },
-    /// The leader looks for unacknowledged decisions that it does not deliver.
+    /// The leader resumes the unacknowledged decisions that it is not delivering yet.
     Sweep {
         node: u8,
     },
@@ -193,12 +193,15 @@ impl Protocol {
     /// The faults that the scope still allows.
     fn faults(&self, state: &State, actions: &mut Vec<Action>) {
         if state.faults.leader_changes > 0 {
-            let keeps = [false, true].into_iter();
-            let keeps = keeps.filter(|keeps| !keeps || !state.raft.pending.is_empty());
+            let keeps_proposals = [false, true].into_iter();
+            let keeps_proposals =
+                keeps_proposals.filter(|keeps_proposals| !keeps_proposals || !state.raft.pending.is_empty());
             match self.scope.leader {
                 LeaderChange::Never => {}
-                LeaderChange::Dies => actions.extend(keeps.map(|keeps| Action::LeaderDies { keeps })),
-                LeaderChange::Deposed => actions.extend(keeps.map(|keeps| Action::LeaderDeposed { keeps })),
+                LeaderChange::Dies => actions
+                    .extend(keeps_proposals.map(|keeps_proposals| Action::LeaderDies { keeps_proposals })),
+                LeaderChange::Deposed => actions
+                    .extend(keeps_proposals.map(|keeps_proposals| Action::LeaderDeposed { keeps_proposals })),
             }
         }
         if state.faults.lost_processes > 0 {
@@ -268,7 +271,7 @@ impl Protocol {
                 Work::Prepare(_)
                     if self.scope.contended && at.holds.iter().any(|other| *other != transaction) =>
                 {
-                    self.tally.met(StepKind::HoldRefused);
+                    self.tally.increment(StepKind::HoldRefused);
                     actions.push(finish(WorkResult::Answered(MemberVote::No)));
                 }
                 Work::Prepare(_) => {
@@ -329,9 +332,9 @@ impl Protocol {
         }
     }
 
-    fn leader_dies(&self, state: &mut State, keeps: bool) {
+    fn leader_dies(&self, state: &mut State, keeps_proposals: bool) {
         state.faults.leader_changes -= 1;
-        if keeps {
+        if keeps_proposals {
             // The next leader applies the entries of its log first.
             while !state.raft.pending.is_empty() {
                 state.apply(self, 0);
@@ -344,9 +347,9 @@ impl Protocol {
         state.take_over(self, 1);
     }
 
-    fn leader_deposed(&self, state: &mut State, keeps: bool) {
+    fn leader_deposed(&self, state: &mut State, keeps_proposals: bool) {
         state.faults.leader_changes -= 1;
-        if !keeps && !state.raft.pending.is_empty() {
+        if !keeps_proposals && !state.raft.pending.is_empty() {
             state.raft_mut().pending.clear();
         }
         state.take_over(self, 1);
@@ -405,8 +408,8 @@ impl Model for Protocol {
                 state.restore_old_copy(self, member, records);
             }
             Action::Register { member, node } => state.register(self, member, node),
-            Action::LeaderDies { keeps } => self.leader_dies(&mut state, keeps),
-            Action::LeaderDeposed { keeps } => self.leader_deposed(&mut state, keeps),
+            Action::LeaderDies { keeps_proposals } => self.leader_dies(&mut state, keeps_proposals),
+            Action::LeaderDeposed { keeps_proposals } => self.leader_deposed(&mut state, keeps_proposals),
             Action::Sweep { node } => state.take_over(self, node),
             Action::CloseAll { node } => state.close_all(node),
             Action::ForgetAll { node } => state.forget_all(node),

@@ -63,7 +63,7 @@ pub(crate) struct Member {
 
     /// Records that are not synced.
     pub(crate) tail: Vec<Record>,
-    gated: Vec<DeferredEffects>,
+    deferred: Vec<DeferredEffects>,
     pub(crate) branches: BTreeMap<u8, Branch>,
     /// Pending Prepares, with their requests.
     callers: BTreeMap<u8, BTreeSet<(u8, u8)>>,
@@ -83,7 +83,7 @@ pub(crate) struct Member {
 
     /// For the rules: aborts that this generation knows.
     known_aborts: BTreeSet<u8>,
-    /// For the rules: commits of the resource manager in this generation.
+    /// For the rules: commits requested from the resource manager in this generation.
     asked_to_commit: BTreeSet<u8>,
     /// For the rules: votes of this generation.
     votes: BTreeMap<u8, MemberVote>,
@@ -242,9 +242,9 @@ impl State {
     fn count_prepare(&self, model: &Protocol, member: u8, transaction: u8) {
         let branch = self.member(member).branches.get(&transaction);
         match branch.map(Branch::phase) {
-            Some(BranchPhase::Prepared(_)) => model.tally.met(StepKind::PrepareInDoubt),
+            Some(BranchPhase::Prepared(_)) => model.tally.increment(StepKind::PrepareInDoubt),
             Some(BranchPhase::Finished(Finish::Aborted { .. })) => {
-                model.tally.met(StepKind::PrepareMetTombstone)
+                model.tally.increment(StepKind::PrepareMetTombstone)
             }
             _ => {}
         }
@@ -268,12 +268,12 @@ impl State {
             Admission::Step => return false,
             Admission::Acknowledge => {
                 if matches!(input, BranchInput::Commit { .. }) {
-                    model.tally.met(StepKind::UnknownAcknowledged);
+                    model.tally.increment(StepKind::UnknownAcknowledged);
                 }
                 Message::Acknowledged { witness: None }
             }
             Admission::Expired => {
-                model.tally.met(StepKind::ExpiredToLeader);
+                model.tally.increment(StepKind::ExpiredToLeader);
                 Message::Expired
             }
             Admission::Premature => unreachable!("all ids are of the same time"),
@@ -343,20 +343,20 @@ impl State {
             .entry(transaction)
             .or_insert(DurableEffects { request, times: 0 });
         if !must_apply(done.times > 0) {
-            return model.tally.met(StepKind::CommitRepeatedByResource);
+            return model.tally.increment(StepKind::CommitRepeatedByResource);
         }
         done.times += 1;
         if done.times > 1 {
-            self.breaks(Rule::Once, "effect applied twice");
+            self.record_violation(Rule::Once, "effect applied twice");
         }
         match self.facts.decided.get(&transaction).copied() {
             Some(outcome) if outcome.commits(request) => {
                 if model.members_of(request) & (1 << member) == 0 {
-                    self.breaks(Rule::Atomicity, "effect applied at a non-member");
+                    self.record_violation(Rule::Atomicity, "effect applied at a non-member");
                 }
             }
-            Some(_) => self.breaks(Rule::Atomicity, "a transaction without a Commit takes effect"),
-            None => self.breaks(Rule::Atomicity, "an undecided transaction takes effect"),
+            Some(_) => self.record_violation(Rule::Atomicity, "a transaction without a Commit takes effect"),
+            None => self.record_violation(Rule::Atomicity, "an undecided transaction takes effect"),
         }
     }
 
@@ -365,9 +365,9 @@ impl State {
         let changed = self.member_mut(member);
         let written = std::mem::take(&mut changed.tail);
         changed.disk.extend(written);
-        for gated in std::mem::take(&mut changed.gated) {
-            self.carry_out_branch(model, member, gated.transaction, gated.then, None);
-            self.step_branch(model, member, gated.transaction, BranchInput::Recorded, None);
+        for deferred in std::mem::take(&mut changed.deferred) {
+            self.carry_out_branch(model, member, deferred.transaction, deferred.then, None);
+            self.step_branch(model, member, deferred.transaction, BranchInput::Recorded, None);
         }
     }
 
@@ -396,13 +396,13 @@ impl State {
             .values()
             .any(|branch| branch.in_doubt().is_some())
         {
-            model.tally.met(StepKind::CrashInDoubt);
+            model.tally.increment(StepKind::CrashInDoubt);
         }
         let lost = crashed.tail.split_off(keep);
         for record in &lost {
             match record {
-                Record::Prepared(..) => model.tally.met(StepKind::CrashLostPromise),
-                Record::Aborted { .. } => model.tally.met(StepKind::CrashLostTombstone),
+                Record::Prepared(..) => model.tally.increment(StepKind::CrashLostPromise),
+                Record::Aborted { .. } => model.tally.increment(StepKind::CrashLostTombstone),
                 _ => {}
             }
         }
@@ -438,7 +438,7 @@ impl State {
         let before = self.member(member).clone();
         let records = (1..).map(Position).zip(before.disk.iter().cloned());
         let Ok(recovery) = Recovery::of(records) else {
-            return self.breaks(
+            return self.record_violation(
                 Rule::NoAlarm,
                 "the participant's journal records contradict each other",
             );
@@ -515,7 +515,7 @@ impl State {
             identity: None,
         };
         if !confirmed {
-            model.tally.met(StepKind::OldCopyRefused);
+            model.tally.increment(StepKind::OldCopyRefused);
             changed.refused = true;
         } else if !changed.disk.contains(&record) && !changed.tail.contains(&record) {
             changed.tail.push(record);
@@ -608,7 +608,7 @@ impl State {
             let request = request.expect("a prepared branch has had a Prepare");
             match (to, self.commits(model, transaction, request)) {
                 (BranchPhase::Committing(_), Some(true)) | (BranchPhase::Aborting { .. }, Some(false)) => {}
-                _ => self.breaks(Rule::Promise, "a promise ends without its decision"),
+                _ => self.record_violation(Rule::Promise, "a promise ends without its decision"),
             }
         }
         let aborts = matches!(
@@ -624,7 +624,7 @@ impl State {
             && !self.member(member).has_old_copy
             && self.has_voted(member, request, MemberVote::Yes)
         {
-            self.breaks(
+            self.record_violation(
                 Rule::Atomicity,
                 "a member that voted Yes aborts a committed transaction",
             );
@@ -648,7 +648,7 @@ impl State {
                     let request = model.names.request_in(operation.as_bytes());
                     changed.work.insert((transaction, Work::Prepare(request)));
                     if changed.known_aborts.contains(&transaction) {
-                        self.breaks(Rule::NoIsRemembered, "an aborted branch is prepared");
+                        self.record_violation(Rule::NoIsRemembered, "an aborted branch is prepared");
                     }
                 }
                 BranchEffect::Commit { redo } => {
@@ -656,7 +656,7 @@ impl State {
                     changed.work.insert((transaction, Work::Commit(request)));
                     let first = changed.asked_to_commit.insert(transaction);
                     if !first || changed.has_committed(model.names.id(transaction)) {
-                        self.breaks(Rule::Once, "duplicate commit call to the resource manager");
+                        self.record_violation(Rule::Once, "duplicate commit call to the resource manager");
                     }
                 }
                 BranchEffect::Abort { .. } => _ = changed.work.insert((transaction, Work::Abort)),
@@ -669,7 +669,7 @@ impl State {
                         self.carry_out_branch(model, member, transaction, then, None);
                         return self.step_branch(model, member, transaction, BranchInput::Recorded, None);
                     }
-                    changed.gated.push(DeferredEffects { transaction, then });
+                    changed.deferred.push(DeferredEffects { transaction, then });
                     return;
                 }
                 BranchEffect::Vote(vote) => {
@@ -700,7 +700,7 @@ impl State {
                     if changed.has_old_copy {
                         continue;
                     }
-                    self.breaks(Rule::NoAlarm, "a member raises an alarm");
+                    self.record_violation(Rule::NoAlarm, "a member raises an alarm");
                 }
                 BranchEffect::Ignored(_) => {}
                 BranchEffect::Join(_)
@@ -773,15 +773,15 @@ impl State {
     /// A Yes has a durable record (R3), and a duplicate Prepare gets the same vote (R9).
     fn check_vote(&mut self, model: &Protocol, member: u8, transaction: u8, request: u8, vote: MemberVote) {
         if vote == MemberVote::Yes && !self.member(member).remembers(model, request) {
-            self.breaks(Rule::Promise, "a Yes without a durable promise");
+            self.record_violation(Rule::Promise, "a Yes without a durable promise");
         }
         let aborted = self.commits(model, transaction, request) == Some(false);
         let promised = self.has_voted(member, request, MemberVote::Yes);
         if promised && vote != MemberVote::Yes && !aborted && !self.member(member).has_old_copy {
-            self.breaks(Rule::Once, "member retracted its Yes without an Abort decision");
+            self.record_violation(Rule::Once, "member retracted its Yes without an Abort decision");
         }
         if self.has_voted(member, request, MemberVote::ReadOnly) && vote == MemberVote::Yes {
-            model.tally.met(StepKind::ReadOnlyThenPromised);
+            model.tally.increment(StepKind::ReadOnlyThenPromised);
         }
         let before = self.member_mut(member).votes.insert(request, vote);
         let same = match (before, vote) {
@@ -791,11 +791,11 @@ impl State {
             (Some(before), vote) => before == vote,
         };
         if !same {
-            self.breaks(Rule::Once, "a duplicate Prepare got a different vote");
+            self.record_violation(Rule::Once, "a duplicate Prepare got a different vote");
         }
         let of_another = self.member(member).votes.len() > 1 && vote == MemberVote::No;
         if of_another && model.names.requests().any(|other| other != request) {
-            model.tally.met(StepKind::PrepareMismatch);
+            model.tally.increment(StepKind::PrepareMismatch);
         }
     }
 
@@ -803,12 +803,14 @@ impl State {
         let from = self.member(member);
         let committed = match self.facts.decided.get(&transaction) {
             Some(outcome) => outcome.request.filter(|_| outcome.commit),
-            None => return self.breaks(Rule::DecideBeforeSpeak, "a Commit or Abort without a decision"),
+            None => {
+                return self.record_violation(Rule::DecideBeforeSpeak, "a Commit or Abort without a decision");
+            }
         };
         let durable = from.has_committed(model.names.id(transaction));
         let promised = committed.is_some_and(|request| self.has_voted(member, request, MemberVote::Yes));
         if promised && !durable && !from.has_old_copy {
-            self.breaks(Rule::Once, "commit acknowledged before sync");
+            self.record_violation(Rule::Once, "commit acknowledged before sync");
         }
         let from = self.member(member);
         let (generation, durable) = (from.generation, Position(from.disk.len() as u64));
@@ -824,7 +826,7 @@ impl State {
             message: Message::Acknowledged { witness },
         };
         if self.network.contains(&envelope) {
-            model.tally.met(StepKind::DuplicateAcknowledgement);
+            model.tally.increment(StepKind::DuplicateAcknowledgement);
         }
         self.send(envelope);
     }
@@ -866,11 +868,13 @@ impl Member {
 fn count_move(model: &Protocol, from: &BranchPhase, to: &BranchPhase, was_abort: bool) {
     match (from, to) {
         (BranchPhase::Unknown, BranchPhase::Finished(Finish::Aborted { .. })) if was_abort => {
-            model.tally.met(StepKind::AbortOvertookPrepare);
+            model.tally.increment(StepKind::AbortOvertookPrepare);
         }
-        (BranchPhase::Preparing(_), BranchPhase::Cancelling) => model.tally.met(StepKind::AbortWhileWorking),
+        (BranchPhase::Preparing(_), BranchPhase::Cancelling) => {
+            model.tally.increment(StepKind::AbortWhileWorking)
+        }
         (BranchPhase::Promising(_), BranchPhase::Aborting { .. }) => {
-            model.tally.met(StepKind::AbortWhilePromising)
+            model.tally.increment(StepKind::AbortWhilePromising)
         }
         _ => {}
     }

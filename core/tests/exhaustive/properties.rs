@@ -16,33 +16,33 @@ type Check = fn(&Protocol, &State) -> bool;
 /// Rules, by the names of `docs/protocol.md`.
 const ALWAYS: [(&str, Check); 13] = [
     ("R1 one decision", |model, state| {
-        keeps(state, Rule::OneDecision) && one_decision(model, state)
+        is_unbroken(state, Rule::OneDecision) && one_decision(model, state)
     }),
     ("R2 decide before you speak", |_, state| {
-        keeps(state, Rule::DecideBeforeSpeak)
+        is_unbroken(state, Rule::DecideBeforeSpeak)
     }),
     ("R3 a Yes is a promise", |model, state| {
-        keeps(state, Rule::Promise) && promises_are_held(model, state)
+        is_unbroken(state, Rule::Promise) && promises_are_held(model, state)
     }),
     ("R4 No is remembered", |_, state| {
-        keeps(state, Rule::NoIsRemembered)
+        is_unbroken(state, Rule::NoIsRemembered)
     }),
     ("R5 presumed abort is recorded first", |_, state| {
-        keeps(state, Rule::PresumedAbort)
+        is_unbroken(state, Rule::PresumedAbort)
     }),
     ("R6 takeover adopts", |_, state| {
-        keeps(state, Rule::TakeoverAdopts)
+        is_unbroken(state, Rule::TakeoverAdopts)
     }),
     ("R7 forget late", |model, state| {
-        keeps(state, Rule::ForgetLate) && forgotten_late(model, state)
+        is_unbroken(state, Rule::ForgetLate) && forgotten_late(model, state)
     }),
-    ("R9 once", |_, state| keeps(state, Rule::Once)),
-    ("R9 no alarm", |_, state| keeps(state, Rule::NoAlarm)),
+    ("R9 once", |_, state| is_unbroken(state, Rule::Once)),
+    ("R9 no alarm", |_, state| is_unbroken(state, Rule::NoAlarm)),
     ("R11 know each other", |model, state| {
-        keeps(state, Rule::KnowEachOther) && known_by_the_cluster(model, state)
+        is_unbroken(state, Rule::KnowEachOther) && known_by_the_cluster(model, state)
     }),
-    ("atomicity", |_, state| keeps(state, Rule::Atomicity)),
-    ("validity", |_, state| keeps(state, Rule::Validity)),
+    ("atomicity", |_, state| is_unbroken(state, Rule::Atomicity)),
+    ("validity", |_, state| is_unbroken(state, Rule::Validity)),
     ("everything ends", everything_ends),
 ];
 
@@ -103,7 +103,7 @@ pub(crate) fn of(scope: &Scope) -> Vec<Property<Protocol>> {
     properties
 }
 
-fn keeps(state: &State, rule: Rule) -> bool {
+fn is_unbroken(state: &State, rule: Rule) -> bool {
     !state.facts.broken.contains_key(&rule)
 }
 
@@ -163,7 +163,7 @@ fn known_by_the_cluster(model: &Protocol, state: &State) -> bool {
         })
 }
 
-/// When no fault and no step is left, no branch is in doubt, no holds are left, and every member knows every decision. Transactions end
+/// When no step can make progress, no branch is in doubt, no holds are left, and every member knows every decision. Transactions end
 /// without an initiator and without a deadline.
 fn everything_ends(model: &Protocol, state: &State) -> bool {
     // A refused participant needs an operator, and blocks the other members until their deadline.

@@ -115,7 +115,7 @@ impl StepKind {
 pub(crate) struct Tally([AtomicU64; StepKind::ALL.len()]);
 
 impl Tally {
-    pub(crate) fn met(&self, what: StepKind) {
+    pub(crate) fn increment(&self, what: StepKind) {
         self.0[what as usize].fetch_add(1, Ordering::Relaxed);
     }
 

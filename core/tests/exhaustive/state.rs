@@ -89,7 +89,7 @@ impl State {
         self.raft_mut().propose(by, command);
     }
 
-    pub(crate) fn breaks(&mut self, rule: Rule, how: &'static str) {
+    pub(crate) fn record_violation(&mut self, rule: Rule, how: &'static str) {
         Arc::make_mut(&mut self.facts).broken.entry(rule).or_insert(how);
     }
 

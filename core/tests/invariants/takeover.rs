@@ -12,7 +12,7 @@ use crate::world::{Address, Event, Message};
 
 #[derive(Default)]
 pub(super) struct Takeover {
-    said_no: BTreeSet<RequestBranch>,
+    voted_no: BTreeSet<RequestBranch>,
     deadlines: BTreeSet<TransactionId>,
     requests: BTreeSet<TransactionId>,
 }
@@ -34,7 +34,7 @@ impl Invariant for Takeover {
                     },
                 ) = (&envelope.from, &envelope.message)
                 {
-                    self.said_no
+                    self.voted_no
                         .insert((at.clone(), envelope.transaction, *request_hash));
                 }
             }
@@ -53,7 +53,7 @@ impl Invariant for Takeover {
                 let caused = match &record.decision {
                     Decision::Commit => true,
                     Decision::Abort(AbortReason::VotedNo { participant, .. }) => {
-                        self.said_no
+                        self.voted_no
                             .contains(&(participant.clone(), id, record.request_hash))
                     }
                     Decision::Abort(AbortReason::DeadlinePassed { .. }) => self.deadlines.contains(&id),

@@ -20,7 +20,7 @@ type Graph = BTreeMap<String, BTreeSet<String>>;
 /// The graph node for the parent module of a folder's parts.
 const CONTAINER: &str = "mod";
 
-/// The cycles in a crate with these sources (path below `src`, and text): the folder, and a shortest cycle through its parts.
+/// The cycles in a crate with these sources (path below `src`, and text): the folder, and a cycle through its parts.
 pub(crate) fn cycles(sources: &[(&str, &str)]) -> Vec<(String, String)> {
     let uses = read(sources);
     let mut folders: BTreeMap<Path, Graph> = BTreeMap::new();
@@ -28,7 +28,7 @@ pub(crate) fn cycles(sources: &[(&str, &str)]) -> Vec<(String, String)> {
         for target in own.paths.iter().filter_map(|path| definer(path, &uses, 0)) {
             let shared = module.iter().zip(&target).take_while(|(a, b)| a == b).count();
             let is_between_parts = module.len() > shared && target.len() > shared;
-            if *module == target || !(is_between_parts || is_of_a_folder(module, &target, &uses)) {
+            if *module == target || !(is_between_parts || involves_subfolder(module, &target, &uses)) {
                 continue;
             }
             let part = |of: &Path| of.get(shared).map_or(CONTAINER, String::as_str).to_owned();
@@ -45,7 +45,7 @@ pub(crate) fn cycles(sources: &[(&str, &str)]) -> Vec<(String, String)> {
 }
 
 /// Whether an import between a module and one that contains it concerns a subfolder, not a single file.
-fn is_of_a_folder(a: &Path, b: &Path, uses: &BTreeMap<Path, ModuleImports>) -> bool {
+fn involves_subfolder(a: &Path, b: &Path, uses: &BTreeMap<Path, ModuleImports>) -> bool {
     let (container, inner) = if a.len() < b.len() { (a, b) } else { (b, a) };
     let part = &inner[..=container.len()];
     uses.keys()
@@ -207,7 +207,7 @@ impl<'ast> Visit<'ast> for Reader<'_> {
     }
 }
 
-/// A shortest cycle in each strongly connected component.
+/// Disjoint cycles, at least one for each strongly connected component that has any. Each is a shortest one through its first part.
 fn cycles_in(graph: &Graph) -> Vec<String> {
     let mut found = Vec::new();
     let mut reported = BTreeSet::new();

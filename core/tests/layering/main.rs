@@ -250,7 +250,7 @@ fn impure(core: &Crate) -> Vec<String> {
         .filter(|(path, _)| path.starts_with("core/src/"))
     {
         let text = text.replace(ADDRESS_TYPES, "");
-        for word in FORBIDDEN_IN_CORE.iter().filter(|word| names(&text, word)) {
+        for word in FORBIDDEN_IN_CORE.iter().filter(|word| contains_word(&text, word)) {
             found.push(format!("{path} names {word}"));
         }
     }
@@ -268,7 +268,7 @@ fn raft_outside(one: &Crate) -> Vec<String> {
         found.push(format!("{} must not depend on openraft", one.name));
     }
     for (path, text) in &one.sources {
-        if !path.starts_with(RAFT_FOLDER) && names(text, "openraft") {
+        if !path.starts_with(RAFT_FOLDER) && contains_word(text, "openraft") {
             found.push(format!("{path} names openraft, which only {RAFT_FOLDER} may"));
         }
     }
@@ -292,7 +292,7 @@ fn tests_that_never_run(one: &Crate) -> Vec<String> {
 }
 
 /// Whether the code contains the word, outside of comments and strings.
-fn names(text: &str, word: &str) -> bool {
+fn contains_word(text: &str, word: &str) -> bool {
     // A fast path, because most files do not contain the word.
     if !text.contains(word) {
         return false;
@@ -355,13 +355,14 @@ fn read_crate(root: &Path, folder: &str) -> Crate {
 
 /// The sources of targets with `test = false`. Without a library, all of them are the program's.
 fn untested(manifest: &toml::Table, folder: &str, has_library: bool) -> Vec<String> {
-    let says_so = |target: &toml::Value| target.get("test").and_then(toml::Value::as_bool) == Some(false);
+    let disables_tests =
+        |target: &toml::Value| target.get("test").and_then(toml::Value::as_bool) == Some(false);
     let programs = manifest.get("bin").and_then(|programs| programs.as_array());
     let mut found = Vec::new();
-    if manifest.get("lib").is_some_and(says_so) {
+    if manifest.get("lib").is_some_and(disables_tests) {
         found.push(format!("{folder}/src/"));
     }
-    if programs.is_some_and(|programs| programs.iter().any(says_so)) {
+    if programs.is_some_and(|programs| programs.iter().any(disables_tests)) {
         let files = if has_library { "main.rs" } else { "" };
         found.push(format!("{folder}/src/{files}"));
     }
@@ -401,17 +402,17 @@ fn the_workspace_is_layered() {
     let crates = workspace();
     assert!(
         crates.len() >= ALLOWED_DEPENDENCIES.len(),
-        "the manifests were found"
+        "manifests are missing"
     );
     assert!(
         crates.iter().all(|one| !one.sources.is_empty()),
-        "the sources were found"
+        "a crate has no sources"
     );
     let found = violations(&crates);
     assert!(found.is_empty(), "{found:#?}");
 }
 
-/// All import cycles: the folder, and a shortest cycle.
+/// The import cycles of all crates, each with its folder.
 fn cycles(crates: &[Crate]) -> Vec<(String, String)> {
     let mut found = Vec::new();
     for one in crates {

@@ -67,7 +67,7 @@ impl Coverage {
             .collect()
     }
 
-    fn met(&mut self, what: &'static str) {
+    fn increment(&mut self, what: &'static str) {
         debug_assert!(WANTED.contains(&what), "{what} is not listed");
         *self.counts.entry(what).or_default() += 1;
     }
@@ -80,7 +80,7 @@ impl Coverage {
         for event in events {
             match event {
                 Event::Applied { command, applied, .. } => self.applied(command, applied),
-                Event::Adopted { .. } => self.met("adopted"),
+                Event::Adopted { .. } => self.increment("adopted"),
                 Event::TransactionMoved {
                     at,
                     transaction,
@@ -92,7 +92,7 @@ impl Coverage {
                         .keys()
                         .any(|(node_run, id)| id == transaction && node_run.node != at.node);
                     if from.is_none() && elsewhere {
-                        self.met("two leaders ran one transaction");
+                        self.increment("two leaders ran one transaction");
                     }
                     phases.insert((*at, *transaction), (to.clone(), false));
                 }
@@ -100,9 +100,11 @@ impl Coverage {
                     for (_, (phase, _)) in phases.iter().filter(|((at, _), _)| at == node_run) {
                         match phase {
                             TransactionPhase::Preparing { .. } => {
-                                self.met("coordinator crash while preparing")
+                                self.increment("coordinator crash while preparing")
                             }
-                            TransactionPhase::Deciding { .. } => self.met("coordinator crash while deciding"),
+                            TransactionPhase::Deciding { .. } => {
+                                self.increment("coordinator crash while deciding")
+                            }
                             TransactionPhase::Completing { .. } | TransactionPhase::Ended { .. } => {}
                         }
                     }
@@ -120,13 +122,15 @@ impl Coverage {
                 Event::ParticipantCrashed { at, kept, lost } => {
                     self.crashed(kept, lost);
                     if recovering == Some(at) {
-                        self.met("crash of a participant that recovers");
+                        self.increment("crash of a participant that recovers");
                     }
                     for (_, phase) in branches.iter().filter(|((participant, _), _)| participant == at) {
                         match phase {
-                            BranchPhase::Prepared(_) => self.met("crash in doubt"),
-                            BranchPhase::Joined { .. } => self.met("join: lost in a crash"),
-                            BranchPhase::Recording { .. } => self.met("crash between commit and its record"),
+                            BranchPhase::Prepared(_) => self.increment("crash in doubt"),
+                            BranchPhase::Joined { .. } => self.increment("join: lost in a crash"),
+                            BranchPhase::Recording { .. } => {
+                                self.increment("crash between commit and its record")
+                            }
                             _ => {}
                         }
                     }
@@ -137,7 +141,7 @@ impl Coverage {
                 Event::JoinRequested { at, transaction, .. } => {
                     let phase = branches.get(&(at.clone(), *transaction));
                     if let Some(BranchPhase::Finished(Finish::Aborted { .. })) = phase {
-                        self.met("join: refused by a tombstone");
+                        self.increment("join: refused by a tombstone");
                     }
                 }
                 Event::Sent(envelope) => self.sent(&envelope.message),
@@ -147,39 +151,39 @@ impl Coverage {
                     {
                         match branches.get(&(at.clone(), envelope.transaction)) {
                             Some(BranchPhase::Finished(Finish::Aborted { .. })) => {
-                                self.met("late Prepare met a tombstone");
+                                self.increment("late Prepare met a tombstone");
                             }
-                            Some(BranchPhase::Prepared(_)) => self.met("Prepare repeated in doubt"),
+                            Some(BranchPhase::Prepared(_)) => self.increment("Prepare repeated in doubt"),
                             _ => {}
                         }
                     }
                 }
-                other => self.simple(other),
+                other => self.count_other(other),
             }
         }
         self.adopted(events, history);
     }
 
-    fn simple(&mut self, event: &Event) {
+    fn count_other(&mut self, event: &Event) {
         match event {
-            Event::MismatchReported { .. } => self.met("mismatch reported"),
-            Event::ProposalLost { .. } => self.met("proposal lost"),
-            Event::ResourceRestored { .. } => self.met("holds restored"),
+            Event::MismatchReported { .. } => self.increment("mismatch reported"),
+            Event::ProposalLost { .. } => self.increment("proposal lost"),
+            Event::ResourceRestored { .. } => self.increment("holds restored"),
             Event::ResourceFinished {
                 finished: WorkResult::CommittedBefore,
                 ..
-            } => self.met("commit repeated by the resource manager after a crash"),
+            } => self.increment("commit repeated by the resource manager after a crash"),
             Event::ResourceStarted {
                 work: Work::Extend(..),
                 ..
-            } => self.met("join: extended"),
+            } => self.increment("join: extended"),
             Event::ResourceFinished {
                 work: Work::Vote(..),
                 finished: WorkResult::Resolved(voted),
                 ..
             } => match voted {
-                Resolution::NoWithHolds { .. } => self.met("join: refused by the vote"),
-                Resolution::ReadOnly => self.met("join: without changes by the vote"),
+                Resolution::NoWithHolds { .. } => self.increment("join: refused by the vote"),
+                Resolution::ReadOnly => self.increment("join: without changes by the vote"),
                 Resolution::Yes { .. }
                 | Resolution::No { .. }
                 | Resolution::Promised { .. }
@@ -188,7 +192,7 @@ impl Coverage {
             Event::BranchIgnored {
                 why: IgnoreReason::AlreadyPreparing,
                 ..
-            } => self.met("repeated Prepare while preparing"),
+            } => self.increment("repeated Prepare while preparing"),
             _ => {}
         }
     }
@@ -198,13 +202,13 @@ impl Coverage {
             return;
         };
         if record.decision.is_commit() != proposal.decision.is_commit() {
-            return self.met("decision lost against another decision");
+            return self.increment("decision lost against another decision");
         }
         match &record.decision {
-            Decision::Commit => self.met("commit"),
-            Decision::Abort(AbortReason::VotedNo { .. }) => self.met("abort by No"),
-            Decision::Abort(AbortReason::DeadlinePassed { .. }) => self.met("abort by deadline"),
-            Decision::Abort(AbortReason::Requested) => self.met("abort by request"),
+            Decision::Commit => self.increment("commit"),
+            Decision::Abort(AbortReason::VotedNo { .. }) => self.increment("abort by No"),
+            Decision::Abort(AbortReason::DeadlinePassed { .. }) => self.increment("abort by deadline"),
+            Decision::Abort(AbortReason::Requested) => self.increment("abort by request"),
             Decision::Abort(AbortReason::Presumed) => {}
         }
     }
@@ -212,30 +216,30 @@ impl Coverage {
     fn moved(&mut self, from: &BranchPhase, to: &BranchPhase) {
         match (from, to) {
             (BranchPhase::Promising(_), BranchPhase::Aborting { .. }) => {
-                self.met("abort of a branch that was promising");
+                self.increment("abort of a branch that was promising");
             }
             // Only joined work is voted on without an operation.
             (BranchPhase::Preparing(request), BranchPhase::Promising(_)) if request.operation.is_none() => {
-                self.met("join: promised");
+                self.increment("join: promised");
             }
             (BranchPhase::Preparing(_), BranchPhase::Cancelling) => {
-                self.met("abort while the resource manager worked")
+                self.increment("abort while the resource manager worked")
             }
-            (BranchPhase::Joining { .. }, BranchPhase::Joined { .. }) => self.met("join: joined"),
+            (BranchPhase::Joining { .. }, BranchPhase::Joined { .. }) => self.increment("join: joined"),
             (BranchPhase::Joining { .. }, BranchPhase::Interrupted { .. }) => {
-                self.met("join: interrupted while the resource manager worked");
+                self.increment("join: interrupted while the resource manager worked");
             }
-            (BranchPhase::Joined { .. }, BranchPhase::Aborting { .. }) => self.met("join: released"),
+            (BranchPhase::Joined { .. }, BranchPhase::Aborting { .. }) => self.increment("join: released"),
             _ => {}
         }
     }
 
     fn crashed(&mut self, kept: &[Record], lost: &[Record]) {
         if lost.iter().any(|record| matches!(record, Record::Prepared(..))) {
-            self.met("crash lost a Prepared record that was not synced");
+            self.increment("crash lost a Prepared record that was not synced");
         }
         if !kept.is_empty() {
-            self.met("crash kept a record that was not synced");
+            self.increment("crash kept a record that was not synced");
         }
     }
 
@@ -244,15 +248,15 @@ impl Coverage {
         match message {
             Message::Voted {
                 vote: Vote::ReadOnly, ..
-            } => self.met("read-only vote"),
+            } => self.increment("read-only vote"),
             Message::Answered {
                 answer: InquiryAnswer::Committed,
                 ..
-            } => self.met("inquiry answered Commit"),
+            } => self.increment("inquiry answered Commit"),
             Message::Answered {
                 answer: InquiryAnswer::Aborted,
                 ..
-            } => self.met("inquiry answered Abort"),
+            } => self.increment("inquiry answered Abort"),
             _ => {}
         }
     }
@@ -266,8 +270,8 @@ impl Coverage {
             } = event
             {
                 match history.commits(*transaction, *request_hash) {
-                    Some(true) => self.met("adopted and committed"),
-                    Some(false) => self.met("adopted and aborted"),
+                    Some(true) => self.increment("adopted and committed"),
+                    Some(false) => self.increment("adopted and aborted"),
                     None => {}
                 }
             }

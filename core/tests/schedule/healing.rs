@@ -111,7 +111,7 @@ impl Run<'_> {
         None
     }
 
-    /// Every initiator retries and gets an answer, which agrees with the decision.
+    /// Every initiator retries, after which its transaction must be decided. The invariants check the answers.
     fn answer_all(&mut self) -> Result<(), String> {
         for (place, requests) in self.schedule.transactions.iter().enumerate() {
             for branches in requests {

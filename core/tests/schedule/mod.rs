@@ -227,14 +227,16 @@ impl Run<'_> {
             Choice::Duplicate { which } => Action::Repeat(Self::pick(&self.messages(), which)?),
             Choice::Drop { which } => Action::Lose(Self::pick(&self.losable(which), which)?),
             Choice::CrashParticipant { which, keep } => Action::CrashParticipant {
-                participant: self.writing(which).unwrap_or_else(|| self.participant(which)),
+                participant: self
+                    .unsynced_participant(which)
+                    .unwrap_or_else(|| self.participant(which)),
                 keep: keep.into(),
             },
             Choice::RestartParticipant { which } => Action::RestartParticipant {
                 participant: self.participant(which),
             },
             Choice::CrashCoordinator { which } => Action::CrashCoordinator {
-                node: self.deciding(which).unwrap_or_else(|| self.node(which)),
+                node: self.proposing_node(which).unwrap_or_else(|| self.node(which)),
             },
             Choice::RestartCoordinator { which } => Action::RestartCoordinator {
                 node: self.node(which),
@@ -323,24 +325,24 @@ impl Run<'_> {
     }
 
     /// Half of the crashes select a participant with records that are not synced.
-    fn writing(&self, which: u8) -> Option<usize> {
+    fn unsynced_participant(&self, which: u8) -> Option<usize> {
         let numbers = (1..=self.schedule.participants).filter(|number| {
             let journal = &self.world.participant(&participant(*number)).journal;
             !journal.tail().is_empty()
         });
-        Self::among(&numbers.collect::<Vec<_>>(), which)
+        Self::maybe_pick(&numbers.collect::<Vec<_>>(), which)
     }
 
     /// Half of the crashes select a leader with a proposal in flight.
-    fn deciding(&self, which: u8) -> Option<usize> {
+    fn proposing_node(&self, which: u8) -> Option<usize> {
         let proposals = self.world.raft().pending().iter();
         let nodes = proposals
             .map(|proposal| proposal.by)
             .filter(|node_run| self.world.is_running(*node_run));
-        Self::among(&nodes.map(|node_run| node_run.node).collect::<Vec<_>>(), which)
+        Self::maybe_pick(&nodes.map(|node_run| node_run.node).collect::<Vec<_>>(), which)
     }
 
-    fn among(numbers: &[usize], which: u8) -> Option<usize> {
+    fn maybe_pick(numbers: &[usize], which: u8) -> Option<usize> {
         let chosen = which >= u8::MAX / 2 && !numbers.is_empty();
         chosen.then(|| numbers[usize::from(which) % numbers.len()])
     }

@@ -121,7 +121,7 @@ impl Action {
     pub(crate) fn parse(line: &str) -> Result<Self, String> {
         let (verb, rest) = line.split_once(' ').unwrap_or((line, ""));
         let words: Vec<&str> = rest.split_whitespace().collect();
-        let malformed = || format!("cannot read the command {line:?}");
+        let malformed = || format!("cannot parse the command {line:?}");
         let number = |place: usize, prefix: char| -> Result<usize, String> {
             let word = words.get(place).and_then(|word| word.strip_prefix(prefix));
             word.and_then(|digits| digits.parse().ok()).ok_or_else(malformed)

@@ -386,7 +386,7 @@ impl World {
                     .running
                     .get_mut(&proposal.transaction)
                 {
-                    // The votes of these members are requested again.
+                    // The votes of these members are requested again, without their operations.
                     running
                         .operations
                         .retain(|member, _| !participants.contains(member));
