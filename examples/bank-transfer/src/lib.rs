@@ -13,8 +13,9 @@
 //!
 //! [`run`](run()) shows the sequence. [`input`] and [`generate`](mod@generate) provide transfers, [`cluster`] runs the
 //! processes, [`faults`] kills them by a [`schedule`] or [`tls_change`] changes their TLS setup, [`observer`] polls their
-//! status, [`load`] submits transfers, [`alerts`] watches them, [`auditor`] audits during the run and [`audit`](mod@audit) after it, and
-//! [`report`] prints the result. [`follow_runbook`] has the same load and audit, and follows the operators' manual.
+//! status, [`load`] submits transfers, [`alerts`] checks that no alert fires, [`auditor`] audits during the run and
+//! [`audit`](mod@audit) after it, and [`report`] prints the result. [`follow_runbook`] has the same load and audit, and follows the
+//! operators' manual.
 
 pub mod database;
 pub mod operation;

@@ -51,7 +51,7 @@ pub struct Report {
     pub audits: u64,
     /// Committed audits with a wrong or incomplete sum, and aborted audits with a recorded sum. Included in the violations.
     pub audits_wrong: u64,
-    /// Refused audits: transfers were in flight, or a bank was unavailable.
+    /// Aborted and refused audits: transfers were in flight, or a bank was unavailable.
     pub audits_refused: u64,
     /// Audits whose outcome the auditor did not receive.
     pub audits_unknown: u64,
@@ -77,7 +77,7 @@ pub struct Report {
     pub in_doubt_ms: InDoubtSummary,
     /// Time in doubt of all branches.
     pub in_doubt_all_ms: InDoubtSummary,
-    /// Definite outcomes per second of the load.
+    /// Committed and aborted transfers per second of the load.
     pub transfers_per_second: f64,
     /// Duration of the load, in seconds.
     pub load_seconds: f64,

@@ -40,10 +40,10 @@ impl<R> DecisionLog<R> {
         Ok(Self { promises, ..self })
     }
 
-    fn note(&self, transaction: TransactionId) {
+    fn record_decision(&self, transaction: TransactionId) {
         let line = format!("{} {transaction}", SystemClock.now().unix_ms());
         if let Err(error) = self.decisions.append(&line) {
-            // The measurement reports missing decisions.
+            // Without this line the branch counts as in doubt until the end of the run.
             tracing::error!(%transaction, %error, "cannot record the time of the decision");
         }
     }
@@ -76,7 +76,7 @@ impl<R: ResourceManager> ResourceManager for DecisionLog<R> {
     }
 
     async fn commit(&self, transaction: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {
-        self.note(transaction);
+        self.record_decision(transaction);
         self.inner.commit(transaction, redo).await
     }
 
@@ -85,7 +85,7 @@ impl<R: ResourceManager> ResourceManager for DecisionLog<R> {
     }
 
     async fn abort(&self, transaction: TransactionId, redo: Option<Bytes>) -> Result<(), ResourceError> {
-        self.note(transaction);
+        self.record_decision(transaction);
         self.inner.abort(transaction, redo).await
     }
 

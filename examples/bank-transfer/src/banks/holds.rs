@@ -150,7 +150,7 @@ impl Holds {
     /// Releases a transaction's holds, if any.
     pub(crate) fn release(&mut self, transaction: TransactionId) {
         if let Some(operation) = self.promises.remove(&transaction) {
-            self.change(operation, |held| &mut held.promised, taken);
+            self.change(operation, |held| &mut held.promised, subtract);
         }
     }
 
@@ -162,7 +162,7 @@ impl Holds {
 
     /// Marks an applied operation as durable.
     pub(crate) fn settle(&mut self, operation: Operation) {
-        self.change(operation, |held| &mut held.applied, taken);
+        self.change(operation, |held| &mut held.applied, subtract);
     }
 
     fn change(
@@ -188,7 +188,7 @@ impl Holds {
     }
 }
 
-fn taken(sum: u128, amount: u128) -> u128 {
+fn subtract(sum: u128, amount: u128) -> u128 {
     match sum.checked_sub(amount) {
         Some(rest) => rest,
         None => unreachable!("{amount} cents are released, but only {sum} are held"),

@@ -29,7 +29,7 @@ const RETRY_EVERY: Duration = Duration::from_millis(100);
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(1);
 const AUDIT_RETRY_EVERY: Duration = Duration::from_millis(5);
 
-const AUDITED: &str = "busy: an audit holds the lock";
+const AUDIT_LOCK_BUSY: &str = "busy: an audit holds the lock";
 
 /// A bank whose accounts are in MariaDB.
 pub(crate) struct MariaDbBank {
@@ -101,7 +101,7 @@ impl MariaDbBank {
                         sleep(RETRY_EVERY).await;
                     }
                 }
-                Ok(Preparation::No { reason }) if reason == AUDITED && Instant::now() < deadline => {}
+                Ok(Preparation::No { reason }) if reason == AUDIT_LOCK_BUSY && Instant::now() < deadline => {}
                 prepared => return prepared,
             }
             sleep(pause).await;
@@ -244,7 +244,7 @@ async fn hold(sql: &mut Sql, operation: Operation) -> Result<Vote, BoxError> {
     let gate = "select audit is not null or coalesce(cut_until > now(3) and cut_ms <= ?, false) from gate lock in share mode";
     let started = sql.transaction().timestamp().unix_ms();
     if sql.exec_first(gate, (started,)).await? != Some(false) {
-        return Ok(Vote::no(AUDITED));
+        return Ok(Vote::no(AUDIT_LOCK_BUSY));
     }
     let amount = operation.amount();
     if let Some(account) = operation.debited() {
@@ -273,7 +273,7 @@ async fn audit(sql: &mut Sql) -> Result<Vote, BoxError> {
     let audit: Option<Option<String>> = sql.query_first(gate).await?;
     let open: Option<u64> = sql.query_first("select count(*) from transfers").await?;
     if audit.flatten().is_some() || open != Some(0) {
-        return Ok(Vote::no(AUDITED));
+        return Ok(Vote::no(AUDIT_LOCK_BUSY));
     }
     let close =
         "update gate set audit = ?, total_cents = (select coalesce(sum(balance_cents), 0) from accounts)";
@@ -373,7 +373,7 @@ mod tests {
         for (request, says) in [
             (debit(one, 40_001), "400.00 available, 400.01 is needed"),
             (debit(unknown, 1), "unknown account: south-005000"),
-            (audit, AUDITED),
+            (audit, AUDIT_LOCK_BUSY),
         ] {
             let refused = reserve(2, request).await;
             assert!(

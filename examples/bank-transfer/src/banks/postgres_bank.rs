@@ -206,7 +206,7 @@ async fn move_money(sql: &Sql, operation: Operation) -> Result<Vote, BoxError> {
     Ok(Vote::Yes)
 }
 
-/// Checks that an amount is available. The branch only reads, so it votes ReadOnly.
+/// Checks that an amount is available. The branch writes nothing, so the adapter turns its Yes into ReadOnly.
 async fn check(sql: &Sql, account: AccountId, at_least: Cents) -> Result<Vote, BoxError> {
     match balance(sql, account).await? {
         Some(balance) if balance >= at_least => Ok(Vote::Yes),

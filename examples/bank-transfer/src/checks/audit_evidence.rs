@@ -58,6 +58,6 @@ pub(crate) fn describe(received: &SubmitOutcome) -> String {
     match received {
         SubmitOutcome::Decided(decision) => decision.to_string(),
         SubmitOutcome::Refused(message) => message.clone(),
-        SubmitOutcome::Unknown(_) => "that it is unknown".to_owned(),
+        SubmitOutcome::Unknown(_) => "unknown".to_owned(),
     }
 }

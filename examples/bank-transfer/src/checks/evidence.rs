@@ -77,7 +77,7 @@ pub(crate) async fn load_accounts(observer: &Observer, databases: &Databases) ->
             accounts: opening_balances(bank).map(account).collect(),
         };
         let mut client = observer.bank(bank);
-        ask(bank, client.load_accounts(request)).await?;
+        call_bank(bank, client.load_accounts(request)).await?;
     }
     Ok(())
 }
@@ -119,7 +119,7 @@ pub(crate) async fn collect(
         evidence.repeated.insert(bank, tables.repeated);
         let mut refused = injected.refused_messages.get(&bank).copied().unwrap_or(0);
         for mut client in observer.processes_of(bank) {
-            let statistics = ask(bank, client.get_statistics(wire::GetStatisticsRequest {})).await?;
+            let statistics = call_bank(bank, client.get_statistics(wire::GetStatisticsRequest {})).await?;
             refused += statistics.violations;
         }
         evidence.refused_messages.insert(bank, refused);
@@ -152,7 +152,7 @@ async fn accounts(observer: &Observer, bank: BankName) -> Result<BTreeMap<Accoun
             after,
             limit: MAX_PAGE as u32,
         };
-        let page = ask(bank, client.list_accounts(request)).await?.accounts;
+        let page = call_bank(bank, client.list_accounts(request)).await?.accounts;
         let Some(last) = page.last() else {
             return Ok(accounts);
         };
@@ -178,7 +178,7 @@ async fn ledger(
             after,
             limit: MAX_PAGE as u32,
         };
-        let page = ask(bank, client.list_ledger(request)).await?.entries;
+        let page = call_bank(bank, client.list_ledger(request)).await?.entries;
         let Some(last) = page.last() else {
             return Ok(ledger);
         };
@@ -208,7 +208,7 @@ async fn sums(observer: &Observer, bank: BankName) -> Result<BTreeMap<Transactio
             after,
             limit: MAX_PAGE as u32,
         };
-        let page = ask(bank, client.list_audits(request)).await?.entries;
+        let page = call_bank(bank, client.list_audits(request)).await?.entries;
         let Some(last) = page.last() else { return Ok(sums) };
         after = last.transaction.clone();
         for entry in page {
@@ -259,7 +259,7 @@ pub(crate) fn early_promises(
         .collect()
 }
 
-async fn ask<A>(
+async fn call_bank<A>(
     bank: BankName,
     call: impl Future<Output = Result<Response<A>, Status>>,
 ) -> Result<A, EvidenceError> {

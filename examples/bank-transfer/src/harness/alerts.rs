@@ -56,7 +56,7 @@ impl AlertWatch {
 
     /// The reason why alerts do not count yet: a process is not scraped, or an alert is still active.
     fn unsettled(&self) -> Result<Option<String>, String> {
-        let targets = ask(&self.prometheus, "targets")?;
+        let targets = query_api(&self.prometheus, "targets")?;
         let targets = targets["activeTargets"].as_array().into_iter().flatten();
         let scraped = targets.filter(|target| target["health"] == "up").count();
         if scraped < self.targets {
@@ -72,7 +72,7 @@ impl AlertWatch {
 
 /// The alerts in one of these states, each with its subject.
 pub fn alerts_in(prometheus: &PrometheusServer, states: &[&str]) -> Result<BTreeSet<String>, String> {
-    let found = ask(prometheus, "alerts")?;
+    let found = query_api(prometheus, "alerts")?;
     let alerts = found["alerts"].as_array().into_iter().flatten();
     let in_state = alerts.filter(|alert| states.iter().any(|state| alert["state"] == *state));
     let name = |alert: &Value| {
@@ -86,7 +86,7 @@ pub fn alerts_in(prometheus: &PrometheusServer, states: &[&str]) -> Result<BTree
 }
 
 /// The `data` of a reply.
-fn ask(prometheus: &PrometheusServer, what: &str) -> Result<Value, String> {
+fn query_api(prometheus: &PrometheusServer, what: &str) -> Result<Value, String> {
     let reply = prometheus.get(&format!("/api/v1/{what}"));
     let reply = reply.ok_or("Prometheus does not answer")?;
     let mut reply: Value = serde_json::from_str(&reply).map_err(|error| format!("{error}: {reply}"))?;

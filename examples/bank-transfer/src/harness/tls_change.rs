@@ -155,7 +155,7 @@ impl ChangeUnderLoad<'_> {
             }
             match credentials.iter().all(|own| own.reloads() >= times as u64) {
                 true => Ok(()),
-                false => Err("the application has not read its certificates".to_owned()),
+                false => Err("the application or the observer has not reloaded its certificates".to_owned()),
             }
         };
         cluster.wait_until_ready(TIMEOUT, reloaded).await?;
