@@ -130,7 +130,7 @@ pub async fn run(options: Options, progress: &Progress) -> Result<Report, RunErr
         problem,
         logs: String::new(),
     })?;
-    let result = conduct(&mut cluster, options, progress).await;
+    let result = run_and_audit(&mut cluster, options, progress).await;
     progress.clear();
     let report = result.map_err(|problem| RunError {
         problem,
@@ -178,7 +178,11 @@ async fn start(options: &Options, progress: &Progress) -> Result<Cluster, Proble
     )?)
 }
 
-async fn conduct(cluster: &mut Cluster, options: Options, progress: &Progress) -> Result<Report, Problem> {
+async fn run_and_audit(
+    cluster: &mut Cluster,
+    options: Options,
+    progress: &Progress,
+) -> Result<Report, Problem> {
     let Callers {
         observer,
         application,

@@ -32,8 +32,7 @@ pub(super) struct Deployment {
     addresses: Addresses,
     certificates: Certificates,
     ports: PortBlock,
-    /// The number of assigned addresses.
-    given: u16,
+    assigned_addresses: u16,
     /// The highest id so far. Ids are never reused.
     last_id: u64,
 }
@@ -46,7 +45,7 @@ impl Deployment {
             addresses: Addresses::default(),
             certificates: Certificates::in_folder(certificates_in(folder)),
             ports: PortBlock::claim()?,
-            given: 0,
+            assigned_addresses: 0,
             last_id: 0,
         };
         for bank in BankName::ALL {
@@ -71,8 +70,8 @@ impl Deployment {
     }
 
     pub(super) fn new_address(&mut self) -> String {
-        self.given += 1;
-        self.ports.address(self.given - 1)
+        self.assigned_addresses += 1;
+        self.ports.address(self.assigned_addresses - 1)
     }
 
     /// Adds a node with an id that was never used.
@@ -193,14 +192,14 @@ impl Deployment {
         &mut self,
         mut poll: impl AsyncFnMut() -> Result<T, String>,
     ) -> Result<T, ProcessError> {
-        let unhurried = async || {
+        let throttled = async || {
             let answer = poll().await;
             if answer.is_err() {
                 sleep(POLL_INTERVAL).await;
             }
             answer
         };
-        self.processes.wait_until_ready(TIMEOUT, unhurried).await
+        self.processes.wait_until_ready(TIMEOUT, throttled).await
     }
 
     pub(super) fn log(&self, role: Role) -> PathBuf {

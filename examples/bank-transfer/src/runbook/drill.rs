@@ -32,20 +32,25 @@ impl Drill<'_> {
 
     /// Retries a command to a node until it exits with this code and prints all these texts: under load the leader may change at
     /// any time.
-    pub(super) async fn ask(
+    pub(super) async fn run_remote(
         &mut self,
         arguments: &[&str],
         code: i32,
         says: &[&str],
     ) -> Result<String, Problem> {
         let operator = &self.operator;
-        let answered = async || operator.ask(arguments).await?.check(code, says);
+        let answered = async || operator.run_remote(arguments).await?.check(code, says);
         Ok(self.deployment.until(answered).await?)
     }
 
     /// Runs a command on local files, and checks its exit code and output.
-    pub(super) async fn work(&self, arguments: &[&str], code: i32, says: &[&str]) -> Result<String, Problem> {
-        let answer = self.operator.work(arguments).await;
+    pub(super) async fn run_local(
+        &self,
+        arguments: &[&str],
+        code: i32,
+        says: &[&str],
+    ) -> Result<String, Problem> {
+        let answer = self.operator.run_local(arguments).await;
         let checked = answer.and_then(|answer| answer.check(code, says));
         checked.map_err(Problem::Runbook)
     }

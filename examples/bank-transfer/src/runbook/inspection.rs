@@ -20,7 +20,7 @@ impl Drill<'_> {
             "participant  bank-north at",
             "participant  bank-south at",
         ];
-        self.ask(&status, 0, &says).await.map(drop)
+        self.run_remote(&status, 0, &says).await.map(drop)
     }
 
     /// Queries transactions, and the audit trail of operators' commands.
@@ -29,18 +29,22 @@ impl Drill<'_> {
         let any = self.any_node();
         let operator = &self.operator;
         let explained = async || {
-            let list = operator.ask(&["transactions", "--json", "--node", &any]).await?;
+            let list = operator
+                .run_remote(&["transactions", "--json", "--node", &any])
+                .await?;
             let list = list.check(0, &[])?;
             let oldest = list.lines().next().ok_or("no transaction is in flight")?;
             let oldest: Value = serde_json::from_str(oldest).map_err(|error| format!("{error}: {oldest}"))?;
             let id = oldest["transaction"].as_str().unwrap_or_default();
-            let why = operator.ask(&["why", id, "--node", &any]).await?;
+            let why = operator.run_remote(&["why", id, "--node", &any]).await?;
             why.check(0, &[id, "cause        ", "remedy       "])
         };
         self.deployment.until(explained).await?;
         let stuck = ["transactions", "--stuck", "--node", &any];
-        self.ask(&stuck, 0, &["none"]).await?;
+        self.run_remote(&stuck, 0, &["none"]).await?;
         let done = ["operator/operator", "AddNode", "RemoveNode", "FinishUpgrade"];
-        self.ask(&["audit", "--node", &any], 0, &done).await.map(drop)
+        self.run_remote(&["audit", "--node", &any], 0, &done)
+            .await
+            .map(drop)
     }
 }

@@ -155,7 +155,7 @@ async fn finish_and_audit(mut drill: Drill<'_>, before: Load) -> Result<Report, 
         &drill.injected,
     )
     .await?;
-    complete(&mut evidence.recorded, &load.submitted[first_under_loss..]);
+    add_lost_outcomes(&mut evidence.recorded, &load.submitted[first_under_loss..]);
     let files = drill.deployment.read_banks().await?;
     evidence.promised = early_promises(&files);
     Ok(Report::new(Findings {
@@ -172,7 +172,7 @@ async fn finish_and_audit(mut drill: Drill<'_>, before: Load) -> Result<Report, 
 
 /// Adds the outcomes that initiators received from a lost cluster. The successor cluster may lack an outcome if no member was in
 /// doubt, and may have another reason for the same abort, but must not have the opposite decision.
-fn complete(recorded: &mut BTreeMap<TransactionId, Decision>, submitted: &[SubmittedTransfer]) {
+fn add_lost_outcomes(recorded: &mut BTreeMap<TransactionId, Decision>, submitted: &[SubmittedTransfer]) {
     for transfer in submitted {
         let Some(reported) = transfer.received.decision() else {
             continue;
@@ -216,7 +216,7 @@ mod tests {
                 .collect();
             let recorded = recorded.into_iter().map(|decision| (transaction, decision));
             let mut recorded: BTreeMap<_, _> = recorded.collect();
-            complete(&mut recorded, &submitted);
+            add_lost_outcomes(&mut recorded, &submitted);
             assert_eq!(recorded, BTreeMap::from([(transaction, expected)]));
         }
     }

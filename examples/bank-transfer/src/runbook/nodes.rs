@@ -24,7 +24,7 @@ impl Drill<'_> {
     pub(super) async fn certify(&self, node: u64) -> Result<(), Problem> {
         let (id, folder) = (node.to_string(), self.deployment.certificates());
         let make = ["cert", "node", &id, "--folder", &folder];
-        self.work(&make, 0, &["a certificate for"]).await.map(drop)
+        self.run_local(&make, 0, &["a certificate for"]).await.map(drop)
     }
 
     /// Removes a member permanently.
@@ -42,7 +42,7 @@ impl Drill<'_> {
         let operator = &self.operator;
         let nodes = self.deployment.addresses();
         let changed = async || {
-            let answer = operator.ask(change).await?;
+            let answer = operator.run_remote(change).await?;
             let status = operator.status(&nodes).await?;
             let mut members = status["nodes"].as_array().into_iter().flatten();
             let votes = members.any(|member| member["node"] == node && member["voter"] == true);

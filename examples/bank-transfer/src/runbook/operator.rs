@@ -29,14 +29,14 @@ impl Operator {
     }
 
     /// Runs a command that calls a node.
-    pub(super) async fn ask(&self, arguments: &[&str]) -> Result<CommandOutput, String> {
+    pub(super) async fn run_remote(&self, arguments: &[&str]) -> Result<CommandOutput, String> {
         let certificates = self.certificates.display().to_string();
         let identity: [&str; 2] = ["--certificates", &certificates];
         run(&self.program, &[identity.as_slice(), arguments].concat()).await
     }
 
     /// Runs a command that works on local files.
-    pub(super) async fn work(&self, arguments: &[&str]) -> Result<CommandOutput, String> {
+    pub(super) async fn run_local(&self, arguments: &[&str]) -> Result<CommandOutput, String> {
         run(&self.program, arguments).await
     }
 
@@ -44,7 +44,7 @@ impl Operator {
     pub(super) async fn status(&self, nodes: &[String]) -> Result<Value, String> {
         let nodes = nodes.iter().map(String::as_str);
         let arguments: Vec<&str> = ["status", "--json"].into_iter().chain(nodes).collect();
-        let answer = self.ask(&arguments).await?;
+        let answer = self.run_remote(&arguments).await?;
         serde_json::from_str(&answer.output).map_err(|_| answer.describe())
     }
 }
@@ -67,8 +67,8 @@ pub(super) async fn run(program: &Path, arguments: &[&str]) -> Result<CommandOut
 impl CommandOutput {
     /// The output, if the command ended with this code and printed all these texts.
     pub(super) fn check(self, code: i32, says: &[&str]) -> Result<String, String> {
-        let is_said = |text: &&str| self.output.contains(*text) || self.error.contains(*text);
-        if self.code == Some(code) && says.iter().all(is_said) {
+        let is_printed = |text: &&str| self.output.contains(*text) || self.error.contains(*text);
+        if self.code == Some(code) && says.iter().all(is_printed) {
             return Ok(self.output);
         }
         Err(format!(

@@ -31,11 +31,11 @@ impl Drill<'_> {
         let any = self.any_node();
         let is_complete = ", complete and undamaged\n";
         let backup = ["backup", &folder, "--node", &any];
-        let report = self.ask(&backup, 0, &[is_complete]).await?;
+        let report = self.run_remote(&backup, 0, &[is_complete]).await?;
         let named = report.split_once(is_complete);
         let file = named.and_then(|(line, _)| line.strip_prefix("backup "));
         let file = file.map(str::trim_start).unwrap_or_default();
-        self.work(&["backup", "verify", file], 0, &[&report])
+        self.run_local(&["backup", "verify", file], 0, &[&report])
             .await
             .map(drop)
     }
@@ -48,15 +48,16 @@ impl Drill<'_> {
         let any = self.any_node();
         let file = self.deployment.folder().join("last.backup");
         let file = file.display().to_string();
-        self.ask(&["backup", &file, "--node", &any], 0, &["complete"])
+        self.run_remote(&["backup", &file, "--node", &any], 0, &["complete"])
             .await?;
         self.say("all nodes lose their disks");
         let lost_at = self.lose(&self.deployment.nodes())?;
-        self.ask(&["status", &any], 1, &["no node answers"]).await?;
+        self.run_remote(&["status", &any], 1, &["no node answers"])
+            .await?;
 
         let (first, places) = self.configure_successor().await?;
         let config = self.deployment.config(first);
-        self.work(
+        self.run_local(
             &["restore", &file, "--config", &config],
             0,
             &[&cluster_created_message(first)],
@@ -64,7 +65,7 @@ impl Drill<'_> {
         .await?;
         self.deployment.start_node(first, release)?;
         self.traffic = Traffic::start(self.deployment.client()?, progress, SEED);
-        self.complete(places, release, lost_at).await?;
+        self.complete_successor(places, release, lost_at).await?;
         Ok(load)
     }
 
@@ -79,7 +80,8 @@ impl Drill<'_> {
         ));
         let address = self.deployment.address(last).to_owned();
         let lost_at = self.lose(&[leader, lost])?;
-        self.ask(&["status", &address], 4, &["no node leads"]).await?;
+        self.run_remote(&["status", &address], 4, &["no node leads"])
+            .await?;
         self.deployment.stop(Role::Coordinator(last)).await?;
 
         let from = self.deployment.config(last);
@@ -87,12 +89,12 @@ impl Drill<'_> {
         let config = self.deployment.config(first);
         let recover: [&str; 5] = ["recover", "--from", &from, "--config", &config];
         let refused = ["Nothing was written", "repeat the command with --accept-loss"];
-        self.work(&recover, 1, &refused).await?;
+        self.run_local(&recover, 1, &refused).await?;
         let accepted = [recover.as_slice(), &["--accept-loss"]].concat();
-        self.work(&accepted, 0, &[&cluster_created_message(first)])
+        self.run_local(&accepted, 0, &[&cluster_created_message(first)])
             .await?;
         self.deployment.start_node(first, release)?;
-        self.complete(places, release, lost_at).await
+        self.complete_successor(places, release, lost_at).await
     }
 
     /// Kills these nodes, deletes their data, and returns the time.
@@ -118,7 +120,7 @@ impl Drill<'_> {
     }
 
     /// Waits until the banks belong to the new cluster, and adds the other nodes.
-    async fn complete(
+    async fn complete_successor(
         &mut self,
         places: Vec<String>,
         release: &Release,

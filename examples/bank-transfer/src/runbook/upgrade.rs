@@ -7,13 +7,13 @@ use crate::harness::cluster::Role;
 use crate::run::Problem;
 
 impl Drill<'_> {
-    /// Upgrades all processes, downgrades them, upgrades them again, and finishes the upgrade. If both versions are equal, all
+    /// Upgrades all processes, downgrades them, upgrades them again, and finishes the upgrade. If both releases are the same folder, all
     /// processes are restarted once.
     pub(super) async fn upgrade(&mut self, earlier: &Release, this: &Release) -> Result<(), Problem> {
         for node in self.deployment.nodes() {
             let file = self.deployment.config(node);
             let valid = format!("valid for node {node} of cluster");
-            self.work(&["config", "check", &file], 0, &[&valid]).await?;
+            self.run_local(&["config", "check", &file], 0, &[&valid]).await?;
         }
         self.run_version(this).await?;
         if earlier != this {
@@ -21,10 +21,10 @@ impl Drill<'_> {
             self.run_version(this).await?;
         }
         let any = self.any_node();
-        self.ask(&["upgrade", "finish", "--node", &any], 0, &["level "])
+        self.run_remote(&["upgrade", "finish", "--node", &any], 0, &["level "])
             .await?;
         let finished = "next step    none: the upgrade is finished";
-        self.ask(&["upgrade", "status", "--node", &any], 0, &[finished])
+        self.run_remote(&["upgrade", "status", "--node", &any], 0, &[finished])
             .await?;
         self.settle().await.map(drop)
     }
@@ -51,7 +51,7 @@ impl Drill<'_> {
         let lines: Vec<String> = nodes.iter().map(line).collect();
         let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
         let any = self.any_node();
-        self.ask(&["upgrade", "status", "--node", &any], 0, &lines)
+        self.run_remote(&["upgrade", "status", "--node", &any], 0, &lines)
             .await
             .map(drop)
     }

@@ -1,6 +1,6 @@
 //! Reads transfers from a CSV file, as people and spreadsheets write them.
 //!
-//! The whole file is validated before any process starts. A file with a bad row is refused, with all bad rows listed, so that
+//! The whole file is validated before any process starts. A file with a bad row is refused, with the first bad rows listed, so that
 //! no file runs partially.
 
 use std::collections::HashMap;
@@ -79,7 +79,7 @@ pub fn read(input: impl Read, file: impl Into<String>) -> Result<Vec<Transfer>, 
     checker.finish(lines.file)
 }
 
-/// Validates rows one by one, and continues after a bad one in order to report all.
+/// Validates rows one by one, and continues after a bad one in order to count all bad rows.
 #[derive(Default)]
 struct Checker {
     rows: usize,

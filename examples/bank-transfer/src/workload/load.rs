@@ -47,7 +47,7 @@ pub enum SubmitOutcome {
     Decided(Decision),
     /// Refused before it was started.
     Refused(String),
-    /// No reply before the timeout: it may have committed or not.
+    /// An indefinite error, usually a timeout: the transaction may have committed or not.
     Unknown(String),
 }
 
@@ -77,7 +77,7 @@ pub struct SubmittedTransfer {
 pub struct Load {
     /// Every submitted transfer, in the order of the rows.
     pub submitted: Vec<SubmittedTransfer>,
-    /// Latency of each definite outcome, in microseconds.
+    /// Latency of each committed or aborted transfer, in microseconds.
     pub latencies: Histogram<u64>,
     /// Duration of the load.
     pub elapsed: Duration,
@@ -178,7 +178,7 @@ impl Initiator {
     /// Submits transfers sequentially until none is left.
     async fn work(self: Arc<Self>) -> Vec<(SubmittedTransfer, Duration)> {
         let mut answers = Vec::new();
-        while !self.stopped.load(Ordering::Relaxed) && !self.progress.now().enough {
+        while !self.stopped.load(Ordering::Relaxed) && !self.progress.now().stop_requested {
             let next = self.rest.lock().unwrap_or_else(PoisonError::into_inner).next();
             let Some(transfer) = next else { break };
             let started = Instant::now();

@@ -21,7 +21,7 @@ pub(crate) struct LoadProgress {
     /// Whether the load has ended.
     pub(crate) over: bool,
     /// Whether the load has to end early.
-    pub(crate) enough: bool,
+    pub(crate) stop_requested: bool,
 }
 
 impl Progress {
@@ -66,12 +66,12 @@ impl Progress {
     /// Prepares for another load, after one that has ended.
     pub(crate) fn begin_again(&self) {
         self.reached
-            .send_modify(|reached| (reached.over, reached.enough) = (false, false));
+            .send_modify(|reached| (reached.over, reached.stop_requested) = (false, false));
     }
 
     /// Ends the load early. Transfers in flight still finish.
     pub(crate) fn request_stop(&self) {
-        self.reached.send_modify(|reached| reached.enough = true);
+        self.reached.send_modify(|reached| reached.stop_requested = true);
     }
 
     pub(crate) fn now(&self) -> LoadProgress {

@@ -300,7 +300,7 @@ fn a_file_without_header_or_rows_is_refused() {
 }
 
 #[test]
-fn an_unclosed_quote_invalidates_only_its_row() {
+fn an_unclosed_quote_is_reported_at_the_row_that_opens_it() {
     let error = refused(GOOD.replace("k1", "\"k1"));
     assert!(
         error.ends_with("has 1 bad rows; nothing was started\n  row 2: has a quote that is never closed"),
