@@ -82,7 +82,7 @@ impl World {
         &self.raft
     }
 
-    /// The nodes, the first of them `c1`.
+    /// The coordinator nodes, starting with `c1`.
     pub(crate) fn coordinators(&self) -> &[Coordinator] {
         &self.coordinators
     }

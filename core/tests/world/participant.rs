@@ -82,7 +82,7 @@ pub(crate) struct Participant {
     pub(crate) journal: Journal,
     pub(crate) resource: Resource,
     pub(crate) branches: BTreeMap<TransactionId, Entry>,
-    gated: Vec<DeferredEffects>,
+    deferred: Vec<DeferredEffects>,
 }
 
 impl Participant {
@@ -108,7 +108,7 @@ impl Participant {
             journal,
             resource: Resource::default(),
             branches: BTreeMap::new(),
-            gated: Vec::new(),
+            deferred: Vec::new(),
         }
     }
 }
@@ -190,8 +190,8 @@ impl World {
     }
 
     /// The resource manager finishes a piece of work.
-    pub(crate) fn finish_work(&mut self, at: &ParticipantId, place: usize) {
-        let (work, finished) = self.participant_mut(at).resource.finish(place);
+    pub(crate) fn finish_work(&mut self, at: &ParticipantId, index: usize) {
+        let (work, finished) = self.participant_mut(at).resource.finish(index);
         let id = work.transaction();
         self.happened(Event::ResourceFinished {
             at: at.clone(),
@@ -218,9 +218,9 @@ impl World {
             self.participant_mut(at).presence = Presence::Serving;
             self.happened(Event::Serving { at: at.clone() });
         }
-        for gated in std::mem::take(&mut self.participant_mut(at).gated) {
-            self.carry_out_branch(at, gated.transaction, gated.then, None);
-            self.step_branch(at, gated.transaction, BranchInput::Recorded, None, None);
+        for deferred in std::mem::take(&mut self.participant_mut(at).deferred) {
+            self.carry_out_branch(at, deferred.transaction, deferred.then, None);
+            self.step_branch(at, deferred.transaction, BranchInput::Recorded, None, None);
         }
     }
 
@@ -231,7 +231,7 @@ impl World {
         participant.presence = Presence::Down;
         participant.resource.crash();
         participant.branches.clear();
-        participant.gated.clear();
+        participant.deferred.clear();
         participant.watermark = Watermark::default();
         participant.in_doubt = InquirySchedule::new(INQUIRY_AFTER);
         self.happened(Event::ParticipantCrashed {
@@ -407,11 +407,11 @@ impl World {
                         self.entry(at, id).promised_at = Some(position);
                     }
                     let then = effects.collect();
-                    let gated = DeferredEffects {
+                    let deferred = DeferredEffects {
                         transaction: id,
                         then,
                     };
-                    self.participant_mut(at).gated.push(gated);
+                    self.participant_mut(at).deferred.push(deferred);
                     return;
                 }
                 BranchEffect::Vote(vote) => {

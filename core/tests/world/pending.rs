@@ -11,7 +11,7 @@ use super::participant::Presence;
 /// A pending step, in the order in which `run` prefers them: messages first, the table last. Messages, proposals and the work
 /// of one participant are each ordered oldest first.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Place {
+enum Step {
     Message(usize),
     Work(ParticipantId, usize),
     Sync(ParticipantId),
@@ -21,7 +21,7 @@ enum Place {
 impl World {
     /// The pending steps, in the words of a script.
     pub(crate) fn pending(&self) -> Vec<String> {
-        self.places().iter().map(|place| self.describe(place)).collect()
+        self.steps().iter().map(|step| self.describe(step)).collect()
     }
 
     /// Proposals without a waiting leader, which may be lost.
@@ -29,43 +29,43 @@ impl World {
         let pending = self.raft.pending().iter().enumerate();
         let orphaned = pending.filter(|(_, proposal)| !self.is_running(proposal.by));
         orphaned
-            .map(|(place, _)| self.describe(&Place::Proposal(place)))
+            .map(|(index, _)| self.describe(&Step::Proposal(index)))
             .collect()
     }
 
     /// Carries out the pending steps that are not held, until none is left.
     pub(crate) fn run(&mut self) {
-        let free = |world: &Self, place: &Place| {
-            let text = world.describe(place);
+        let free = |world: &Self, step: &Step| {
+            let text = world.describe(step);
             !world.held.iter().any(|words| text.contains(words))
         };
-        while let Some(place) = self.places().into_iter().find(|place| free(self, place)) {
-            self.run_step(place);
+        while let Some(step) = self.steps().into_iter().find(|step| free(self, step)) {
+            self.run_step(step);
         }
     }
 
-    fn places(&self) -> Vec<Place> {
-        let mut places: Vec<Place> = (0..self.network.len()).map(Place::Message).collect();
+    fn steps(&self) -> Vec<Step> {
+        let mut steps: Vec<Step> = (0..self.network.len()).map(Step::Message).collect();
         for (id, participant) in &self.participants {
             let working = participant.resource.working().len();
-            places.extend((0..working).map(|place| Place::Work(id.clone(), place)));
+            steps.extend((0..working).map(|index| Step::Work(id.clone(), index)));
         }
         for (id, participant) in &self.participants {
             if !participant.journal.tail().is_empty() {
-                places.push(Place::Sync(id.clone()));
+                steps.push(Step::Sync(id.clone()));
             }
         }
-        places.extend((0..self.raft.pending().len()).map(Place::Proposal));
-        places
+        steps.extend((0..self.raft.pending().len()).map(Step::Proposal));
+        steps
     }
 
-    fn describe(&self, place: &Place) -> String {
-        match place {
-            Place::Message(place) => self.network[*place].line(&self.names),
-            Place::Work(id, place) => format!("{id} rm {}", self.participant(id).resource.working()[*place]),
-            Place::Sync(id) => format!("{id} sync"),
-            Place::Proposal(place) => {
-                let proposal = &self.raft.pending()[*place];
+    fn describe(&self, step: &Step) -> String {
+        match step {
+            Step::Message(index) => self.network[*index].line(&self.names),
+            Step::Work(id, index) => format!("{id} rm {}", self.participant(id).resource.working()[*index]),
+            Step::Sync(id) => format!("{id} sync"),
+            Step::Proposal(index) => {
+                let proposal = &self.raft.pending()[*index];
                 format!(
                     "table {} of {}",
                     command_line(&proposal.command, &self.names),
@@ -75,16 +75,16 @@ impl World {
         }
     }
 
-    fn run_step(&mut self, place: Place) {
-        match place {
-            Place::Message(place) => {
-                let envelope = self.network.remove(place);
+    fn run_step(&mut self, step: Step) {
+        match step {
+            Step::Message(index) => {
+                let envelope = self.network.remove(index);
                 self.deliver(envelope);
             }
-            Place::Work(id, place) => self.finish_work(&id, place),
-            Place::Sync(id) => self.sync(&id),
-            Place::Proposal(place) => {
-                let (proposal, applied) = self.raft.apply(place);
+            Step::Work(id, index) => self.finish_work(&id, index),
+            Step::Sync(id) => self.sync(&id),
+            Step::Proposal(index) => {
+                let (proposal, applied) = self.raft.apply(index);
                 self.happened(Event::Applied {
                     by: proposal.by,
                     command: proposal.command.clone(),
@@ -95,12 +95,12 @@ impl World {
         }
     }
 
-    fn find(&self, words: &str) -> Result<Place, String> {
-        let place = self
-            .places()
+    fn find(&self, words: &str) -> Result<Step, String> {
+        let step = self
+            .steps()
             .into_iter()
-            .find(|place| self.describe(place).contains(words));
-        place.ok_or_else(|| {
+            .find(|step| self.describe(step).contains(words));
+        step.ok_or_else(|| {
             format!(
                 "nothing pending contains {words:?}; pending are {:#?}",
                 self.pending()
@@ -110,20 +110,20 @@ impl World {
 
     /// Runs the oldest pending step that contains these words.
     pub(super) fn do_oldest(&mut self, words: &str) -> Result<(), String> {
-        let place = self.find(words)?;
-        self.run_step(place);
+        let step = self.find(words)?;
+        self.run_step(step);
         Ok(())
     }
 
     /// Delivers a duplicate: the message stays in flight.
     pub(super) fn repeat(&mut self, words: &str) -> Result<(), String> {
         match self.find(words)? {
-            Place::Message(place) => {
-                let envelope = self.network[place].clone();
+            Step::Message(index) => {
+                let envelope = self.network[index].clone();
                 self.deliver(envelope);
                 Ok(())
             }
-            Place::Work(..) | Place::Sync(_) | Place::Proposal(_) => {
+            Step::Work(..) | Step::Sync(_) | Step::Proposal(_) => {
                 Err("only messages are repeated".to_owned())
             }
         }
@@ -132,26 +132,26 @@ impl World {
     /// Loses a message, or the proposal of a crashed leader.
     pub(super) fn lose(&mut self, words: &str) -> Result<(), String> {
         match self.find(words)? {
-            Place::Message(place) => {
-                let envelope = self.network.remove(place);
+            Step::Message(index) => {
+                let envelope = self.network.remove(index);
                 self.happened(Event::Lost(envelope));
                 Ok(())
             }
-            Place::Proposal(place) if !self.is_running(self.raft.pending()[place].by) => {
-                let proposal = self.raft.lose(place);
+            Step::Proposal(index) if !self.is_running(self.raft.pending()[index].by) => {
+                let proposal = self.raft.lose(index);
                 self.happened(Event::ProposalLost {
                     by: proposal.by,
                     command: proposal.command,
                 });
                 Ok(())
             }
-            Place::Proposal(_) => Err("a proposal is lost only with the leader that made it".to_owned()),
-            Place::Work(..) | Place::Sync(_) => Err("only messages and proposals are lost".to_owned()),
+            Step::Proposal(_) => Err("a proposal is lost only with the leader that made it".to_owned()),
+            Step::Work(..) | Step::Sync(_) => Err("only messages and proposals are lost".to_owned()),
         }
     }
 
     fn deliver(&mut self, envelope: Envelope) {
-        let unheard = match &envelope.to {
+        let undeliverable = match &envelope.to {
             Address::Coordinator(node_run) if !self.is_running(*node_run) => {
                 Some("that run of the node has ended")
             }
@@ -162,7 +162,7 @@ impl World {
                 Presence::Down => Some("it is down"),
             },
         };
-        if let Some(why) = unheard {
+        if let Some(why) = undeliverable {
             return self.happened(Event::Undeliverable(envelope, why));
         }
         self.happened(Event::Delivered(envelope.clone()));

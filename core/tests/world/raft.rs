@@ -34,14 +34,14 @@ impl Raft {
     }
 
     /// Commits and applies one proposal.
-    pub(crate) fn apply(&mut self, place: usize) -> (Proposal, CommandResult) {
-        let proposal = self.pending.remove(place);
+    pub(crate) fn apply(&mut self, index: usize) -> (Proposal, CommandResult) {
+        let proposal = self.pending.remove(index);
         let applied = self.table.apply(&proposal.command);
         (proposal, applied)
     }
 
     /// Loses one proposal.
-    pub(crate) fn lose(&mut self, place: usize) -> Proposal {
-        self.pending.remove(place)
+    pub(crate) fn lose(&mut self, index: usize) -> Proposal {
+        self.pending.remove(index)
     }
 }

@@ -116,8 +116,8 @@ impl Resource {
     }
 
     /// Finishes one piece of work.
-    pub(crate) fn finish(&mut self, place: usize) -> (Work, WorkResult) {
-        let work = self.working.remove(place);
+    pub(crate) fn finish(&mut self, index: usize) -> (Work, WorkResult) {
+        let work = self.working.remove(index);
         let finished = match &work {
             Work::Prepare(transaction, operation) => {
                 WorkResult::Resolved(match self.begin(*transaction, operation) {
