@@ -99,11 +99,11 @@ pub(crate) struct RunArguments {
     /// Kill the leader at this interval, such as 5s, whenever all three coordinators have caught up.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = duration(KILL_EVERY))]
     pub(crate) kill_leader_every: Option<Duration>,
-    /// Kill the banks in turn at this interval, whenever both run. Without --kill-database-every, their database
+    /// Kill the banks in turn at this interval, whenever both are up. Without --kill-database-every, their database
     /// servers are killed in turn with them.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = duration(KILL_EVERY))]
     pub(crate) kill_bank_every: Option<Duration>,
-    /// Kill the database servers in turn at this interval, whenever both banks run.
+    /// Kill the database servers in turn at this interval, whenever both banks are up.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = duration(KILL_EVERY))]
     pub(crate) kill_database_every: Option<Duration>,
     /// Audit the sum of all accounts at this interval, such as 200ms, each time in a transaction.

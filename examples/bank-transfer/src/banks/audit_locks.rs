@@ -12,7 +12,7 @@
 //! the audit's decision, which follows the commit, although the commit needs the prepare. So the audit waited there until the
 //! transfer was applied. An audit never sees half a transfer.
 //!
-//! # Why there is no deadlock
+//! # Deadlocks
 //!
 //! A transfer may be prepared at one bank and arrive at the other after the audit has locked it: each waits for the other. So
 //! both have a timeout, after which the bank votes No. To make this rare, an audit names a time in the near future, its cut:
@@ -48,7 +48,7 @@ enum AuditLock {
 }
 
 impl AuditLocks {
-    /// Blocks transfers that start after the cut. The error is the reason for a No.
+    /// Blocks transfers that start at or after the cut. The error is the reason for a No.
     pub(crate) fn announce(&mut self, audit: TransactionId, cut: Timestamp) -> Result<(), String> {
         let to_cut = cut.since(SystemClock.now());
         if to_cut > MAX_CUT_AHEAD {
@@ -92,7 +92,7 @@ impl AuditLocks {
     }
 }
 
-/// Waits until the transfers that started before the cut have arrived.
+/// Sleeps until the grace period after the cut has passed, so that earlier transfers can arrive.
 pub(crate) async fn until_past(cut: Timestamp) {
     let to_lock = cut.after(GRACE_PERIOD).since(SystemClock.now());
     if !to_lock.is_zero() {

@@ -18,10 +18,10 @@ use crate::{AccountId, BankError, BankName, Cents, Operation};
 /// Deadlock timeout: an audit votes No if no transfer finishes for this long, several times a transfer's duration. A prepared
 /// transfer then probably waits for the audit at the other bank.
 const AUDIT_TIMEOUT: Duration = Duration::from_millis(250);
-/// Maximum wait of an audit. Half of the usual voting timeout, so that its No arrives in time.
+/// Maximum wait of an audit. Half of the default voting timeout, so that its No arrives in time.
 const AUDIT_MAX_WAIT: Duration = Duration::from_secs(5);
 /// Maximum wait of a transfer for an audit's decision, which usually takes milliseconds unless a bank or the leader has failed.
-/// Half of the usual voting timeout, so that its No arrives in time.
+/// Half of the default voting timeout, so that its No arrives in time.
 pub(crate) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One bank. A clone is another handle.
@@ -269,7 +269,7 @@ impl Bank {
         let mut promises = self.promises();
         let newly_applied = !self.books.has_applied(transaction)?;
         if newly_applied {
-            self.books.carry_out(transaction, operation)?;
+            self.books.apply(transaction, operation)?;
             promises.holds.apply(transaction, operation);
         } else {
             promises.holds.release(transaction);

@@ -22,7 +22,7 @@ pub enum BankRequest {
     },
     /// Reads the sum of all accounts, and blocks transfers until the decision.
     Audit {
-        /// Transfers that started later than this wait for the audit.
+        /// Transfers that started at this time or later wait for the audit.
         cut: Timestamp,
     },
 }

@@ -45,11 +45,7 @@ impl Books {
     }
 
     /// Writes the new balances and the ledger entry in one batch. The operation must be prepared and not yet applied.
-    pub(crate) fn carry_out(
-        &self,
-        transaction: TransactionId,
-        operation: Operation,
-    ) -> Result<(), BankError> {
+    pub(crate) fn apply(&self, transaction: TransactionId, operation: Operation) -> Result<(), BankError> {
         let mut batch = Batch::new();
         let mut change = |account, change: &dyn Fn(Cents) -> Option<Cents>| {
             let changed = self.balance(account)?.and_then(change);
@@ -115,7 +111,7 @@ impl Books {
         after: Option<AccountId>,
         limit: usize,
     ) -> Result<Vec<(AccountId, Cents)>, BankError> {
-        let from = after.map_or_else(|| ACCOUNTS.to_vec(), |account| beyond(account_key(account)));
+        let from = after.map_or_else(|| ACCOUNTS.to_vec(), |account| successor(account_key(account)));
         let entries = self
             .table
             .scan(&from, Some(&end_of(ACCOUNTS)), limit.min(MAX_PAGE))?;
@@ -135,7 +131,7 @@ impl Books {
         after: Option<TransactionId>,
         limit: usize,
     ) -> Result<Vec<(TransactionId, Operation)>, BankError> {
-        let entries = self.of_transactions(LEDGER, after, limit)?;
+        let entries = self.scan_by_transaction(LEDGER, after, limit)?;
         let entry = |(transaction, value): (TransactionId, Vec<u8>)| {
             Ok((transaction, read_entry(transaction, &value)?))
         };
@@ -148,7 +144,7 @@ impl Books {
         after: Option<TransactionId>,
         limit: usize,
     ) -> Result<Vec<(TransactionId, u64)>, BankError> {
-        let entries = self.of_transactions(AUDITS, after, limit)?;
+        let entries = self.scan_by_transaction(AUDITS, after, limit)?;
         let entry = |(transaction, value): (TransactionId, Vec<u8>)| {
             let total = <[u8; 8]>::try_from(value.as_slice()).map(u64::from_be_bytes);
             let total = total.map_err(|_| {
@@ -162,13 +158,16 @@ impl Books {
     }
 
     /// A page of entries with this prefix, by transaction.
-    fn of_transactions(
+    fn scan_by_transaction(
         &self,
         prefix: &[u8],
         after: Option<TransactionId>,
         limit: usize,
     ) -> Result<Vec<(TransactionId, Vec<u8>)>, BankError> {
-        let from = after.map_or_else(|| prefix.to_vec(), |after| beyond(transaction_key(prefix, after)));
+        let from = after.map_or_else(
+            || prefix.to_vec(),
+            |after| successor(transaction_key(prefix, after)),
+        );
         let entries = self
             .table
             .scan(&from, Some(&end_of(prefix)), limit.min(MAX_PAGE))?;
@@ -219,7 +218,7 @@ fn transaction_key(prefix: &[u8], transaction: TransactionId) -> Vec<u8> {
 }
 
 /// The first key after this one.
-fn beyond(mut key: Vec<u8>) -> Vec<u8> {
+fn successor(mut key: Vec<u8>) -> Vec<u8> {
     key.push(0);
     key
 }
