@@ -22,22 +22,22 @@ use crate::cluster::{
     registration, request_hash, submit_request, until_known,
 };
 
-/// The report of a command that succeeds.
-fn done(arguments: &[&str]) -> String {
+/// Runs a command that must succeed, and returns its stdout.
+fn run_ok(arguments: &[&str]) -> String {
     let output = unanimo(arguments);
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{arguments:?}: {error}");
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The error of a command that fails.
-fn refused(arguments: &[&str]) -> String {
+/// Runs a command that must fail, and returns its stderr.
+fn run_err(arguments: &[&str]) -> String {
     let output = unanimo(arguments);
     assert!(!output.status.success(), "{arguments:?}");
     String::from_utf8(output.stderr).unwrap()
 }
 
-/// The error of a command that can write small files only.
+/// Runs a command that must fail under a file size limit, and returns its stderr.
 fn on_full_disk(arguments: &[&str]) -> String {
     let script = "trap '' XFSZ; ulimit -f 1024; exec \"$0\" \"$@\"";
     let mut shell = Command::new("sh");
@@ -117,19 +117,19 @@ async fn a_restore_keeps_all_commits_acknowledged_before_the_backup() {
     load.abort();
     let link = folder.path().join("link.backup");
     std::os::unix::fs::symlink(folder.path().join("nowhere"), &link).unwrap();
-    for there in [&file, &link.display().to_string()] {
-        assert!(refused(&["backup", there, "--node", &any]).contains("exists, and is unchanged"));
+    for existing in [&file, &link.display().to_string()] {
+        assert!(run_err(&["backup", existing, "--node", &any]).contains("exists, and is unchanged"));
     }
     let missing = folder.path().join("missing.backup").display().to_string();
-    assert!(refused(&["backup", "verify", &missing]).contains("cannot read"));
+    assert!(run_err(&["backup", "verify", &missing]).contains("cannot read"));
     let identity = cluster.status(leader).await.identity;
-    let verified = done(&["backup", "verify", &file]);
+    let verified = run_ok(&["backup", "verify", &file]);
     assert!(verified.contains(&identity), "{verified}");
 
     let used = configure(&folder, 1, &folder.path().join("new"))
         .display()
         .to_string();
-    assert!(refused(&["restore", &file, "--config", &used]).contains("ids are never used again: use 4"));
+    assert!(run_err(&["restore", &file, "--config", &used]).contains("ids are never used again: use 4"));
     let config = configure(&folder, 4, &folder.path().join("new"));
     let new = config.display().to_string();
     let restore: [&str; 4] = ["restore", &file, "--config", &new];
@@ -137,14 +137,14 @@ async fn a_restore_keeps_all_commits_acknowledged_before_the_backup() {
     assert!(full.contains("File too large"), "{full}");
     let left = std::fs::read_dir(folder.path().join("new")).unwrap().count();
     assert_eq!(left, 0, "a node would start on an unfinished folder");
-    let begun = done(&restore);
+    let report = run_ok(&restore);
     // If the rest of the folder were missing, the node would not form a cluster of its own.
     assert!(folder.path().join("new/formed").exists());
     assert!(
-        begun.contains(&any) && begun.contains("that still run"),
-        "{begun}"
+        report.contains(&any) && report.contains("that still run"),
+        "{report}"
     );
-    assert!(refused(&restore).contains("is not empty"));
+    assert!(run_err(&restore).contains("is not empty"));
     let (node, mut client) = start(&config).await;
     for transaction in before {
         assert!(is_committed(&mut client, transaction).await, "{transaction}");
@@ -172,7 +172,7 @@ async fn a_restore_keeps_all_commits_acknowledged_before_the_backup() {
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     std::fs::write(&file, bytes).unwrap();
-    assert!(refused(&["backup", "verify", &file]).contains("is no usable backup"));
+    assert!(run_err(&["backup", "verify", &file]).contains("is no usable backup"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -197,7 +197,7 @@ async fn a_recovered_cluster_does_not_abort_possibly_committed_transactions() {
     let accepted = [recover.as_slice(), &["--accept-loss"]].concat();
     // The stopped node may hold the lock on its folder for a moment longer.
     eventually("a refusal because other nodes answer", async || {
-        refused(&accepted)
+        run_err(&accepted)
             .contains("the cluster is not lost")
             .then_some(())
     })
@@ -205,12 +205,12 @@ async fn a_recovered_cluster_does_not_abort_possibly_committed_transactions() {
     for place in (0..3).filter(|place| *place != survivor) {
         cluster.stop_node(place).await;
     }
-    let statement = refused(&recover);
+    let statement = run_err(&recover);
     assert!(
         statement.contains("repeat the command with --accept-loss"),
         "{statement}"
     );
-    done(&accepted);
+    run_ok(&accepted);
     // The lost majority may have decided these transactions before the new node started, and participants may know the decisions.
     let [unsure, refusing, committed, aborted] = [(); 4].map(|()| new_transaction());
     let (node, mut client) = start(&config).await;
@@ -238,7 +238,7 @@ async fn a_recovered_cluster_does_not_abort_possibly_committed_transactions() {
     eventually("several attempts to decide", async || {
         let answer = inquire(&a, unsure).await;
         assert!(matches!(answer, Answer::Undecided(_)), "{answer:?}");
-        let attempts = b.received().into_iter().filter(|heard| *heard == asked);
+        let attempts = b.received().into_iter().filter(|message| *message == asked);
         (attempts.count() >= 3).then_some(())
     })
     .await;
@@ -278,7 +278,7 @@ async fn a_recovered_cluster_does_not_abort_possibly_committed_transactions() {
     .await;
     let abort = |transactions: &[&str]| {
         let options = ["--reason", "a mistake", "--node", node.address.as_str()];
-        refused(&[["resolve", "abort"].as_slice(), transactions, &options].concat())
+        run_err(&[["resolve", "abort"].as_slice(), transactions, &options].concat())
     };
     let stands = format!("an earlier decision stands: {unsure} is committed");
     let message = abort(&[&transaction]);
@@ -334,7 +334,7 @@ async fn a_cluster_is_not_lost_while_a_node_answers_with_an_error() {
     let recover: [&str; 6] = ["recover", "--accept-loss", "--from", &from, "--config", &new];
     // The stopped node may hold the lock on its folder for a moment longer.
     eventually("the error of the node", async || {
-        let refused = refused(&recover);
+        let refused = run_err(&recover);
         let is_named = refused.contains(&format!("node 1 at {} with the error", cluster.address(0)));
         (is_named && refused.contains("the cluster is not lost")).then_some(())
     })
@@ -365,12 +365,12 @@ async fn recover_reads_the_survivor_in_the_environment_of_the_new_node() {
     let (_, refused) = recover(&file);
     assert!(refused.contains("both nodes have the data folder"), "{refused}");
     // The stopped node may hold the lock on its folder for a moment longer.
-    let said = eventually("a new cluster", async || {
-        let (is_done, said) = recover(&from);
-        is_done.then_some(said)
+    let stderr = eventually("a new cluster", async || {
+        let (is_done, stderr) = recover(&from);
+        is_done.then_some(stderr)
     })
     .await;
-    assert!(said.contains("UNANIMO_DATA replaces"), "{said}");
+    assert!(stderr.contains("UNANIMO_DATA replaces"), "{stderr}");
     // The command fills the folder that a start in this environment uses.
     assert!(new.join("formed").exists() && !folder.path().join("elsewhere").exists());
 }

@@ -13,7 +13,7 @@ use unanimo_core::Decision;
 use unanimo_proto::v1::{self, admin_client::AdminClient, coordinator_client::CoordinatorClient};
 use unanimo_proto::{ErrorReason, reason_of, retry_after};
 
-fn registering(name: &str, generation: u64) -> v1::RegisterRequest {
+fn register_request(name: &str, generation: u64) -> v1::RegisterRequest {
     v1::RegisterRequest {
         generation,
         ..registration(name, "127.0.0.1:9")
@@ -25,7 +25,7 @@ async fn register_all(cluster: &TestCluster, names: impl Iterator<Item = String>
     let client = cluster.coordinator(0).await;
     let calls = names.map(async |name| {
         let mut client = client.clone();
-        until_known(async || client.register(registering(&name, 1)).await).await
+        until_known(async || client.register(register_request(&name, 1)).await).await
     });
     let replies = join_all(calls).await;
     replies.into_iter().filter_map(Result::err).collect()
@@ -42,12 +42,12 @@ async fn register_from(
     let channel = endpoint.local_address(Some(from.parse().unwrap()));
     let channel = channel.connect().await.unwrap();
     until_known(async || {
-        let registering = v1::RegisterRequest {
+        let request = v1::RegisterRequest {
             address: address.to_owned(),
-            ..registering(name, 1)
+            ..register_request(name, 1)
         };
         let mut client = CoordinatorClient::new(channel.clone());
-        client.register(registering).await.map(drop)
+        client.register(request).await.map(drop)
     })
     .await
 }
@@ -118,14 +118,14 @@ async fn malformed_participant_and_node_addresses_are_refused() {
         let error = admin.add_node(request).await.unwrap_err();
         assert_eq!(reason_of(&error), Some(ErrorReason::Malformed), "{error}");
     }
-    assert_eq!(known(&cluster).await, 0);
+    assert_eq!(count_participants(&cluster).await, 0);
     register_from(&cluster, 0, "127.0.0.1", ("a", "http://stock:7200/"))
         .await
         .unwrap();
     assert_eq!(called_at(&cluster, "a").await.as_deref(), Some("stock:7200"));
 }
 
-async fn known(cluster: &TestCluster) -> usize {
+async fn count_participants(cluster: &TestCluster) -> usize {
     cluster.status(0).await.participants.len()
 }
 
@@ -135,7 +135,7 @@ async fn new_names_past_the_limit_are_refused_and_known_ones_keep_working() {
     let a = TestParticipant::start(&cluster, "a").await;
     // Concurrent registrations do not exceed the limit either.
     let refused = register_all(&cluster, (0..40).map(|n| format!("new-{n}"))).await;
-    assert!(known(&cluster).await <= 5);
+    assert!(count_participants(&cluster).await <= 5);
     for error in &refused {
         assert_eq!(
             (reason_of(error), error.code()),
@@ -147,9 +147,9 @@ async fn new_names_past_the_limit_are_refused_and_known_ones_keep_working() {
     // Near the limit a registration may be refused because of others in flight. Retries fill the remaining places.
     let mut client = cluster.coordinator(0).await;
     for n in 0..40 {
-        let _ = client.register(registering(&format!("new-{n}"), 1)).await;
+        let _ = client.register(register_request(&format!("new-{n}"), 1)).await;
     }
-    assert_eq!(known(&cluster).await, 5);
+    assert_eq!(count_participants(&cluster).await, 5);
     // Known participants may restart.
     a.register(&cluster, 2, 8).await.unwrap();
     a.change(|a| a.generation = 2);

@@ -104,13 +104,13 @@ async fn a_missing_vote_is_reported_and_an_operator_may_abort() {
     assert_eq!(known["state"], "voting");
     assert_eq!(known["waits_for"], json!(["b"]));
     let slow = until_cause(&operator, t, "slow_participant").await;
-    let said = slow["explanation"].as_str().unwrap();
-    assert!(said.starts_with("b has not answered for "), "{said}");
+    let text = slow["explanation"].as_str().unwrap();
+    assert!(text.starts_with("b has not answered for "), "{text}");
     b.change(|b| b.branch = Some(executing(&[])));
     eventually("the description by b", async || {
         let slow = until_cause(&operator, t, "slow_participant").await;
-        let said = slow["explanation"].as_str().unwrap();
-        said.starts_with("b has executed its operation for 7s")
+        let text = slow["explanation"].as_str().unwrap();
+        text.starts_with("b has executed its operation for 7s")
             .then_some(())
     })
     .await;
@@ -122,8 +122,8 @@ async fn a_missing_vote_is_reported_and_an_operator_may_abort() {
     assert!(remedy.contains(&t.to_string()), "{remedy}");
     b.change(|b| b.branch = Some(executing(&[later])));
     for transaction in [t, later] {
-        let circle = until_cause(&operator, transaction, "deadlock").await;
-        let remedy = circle["remedy"].as_str().unwrap();
+        let deadlock = until_cause(&operator, transaction, "deadlock").await;
+        let remedy = deadlock["remedy"].as_str().unwrap();
         assert!(remedy.contains(&format!("`unanimo abort {later} ")), "{remedy}");
     }
 
@@ -169,8 +169,8 @@ async fn why_distinguishes_a_participant_that_is_down_from_one_with_errors() {
         let branches = [(participant, "x")];
         let asking = async {
             let explanation = until_cause(&operator, t, cause).await;
-            let said = explanation["explanation"].as_str().unwrap();
-            assert!(said.contains(error), "{said}");
+            let text = explanation["explanation"].as_str().unwrap();
+            assert!(text.contains(error), "{text}");
             eventually("the abort", async || {
                 operator.abort(t, "it stays away".to_owned()).await.ok()
             })

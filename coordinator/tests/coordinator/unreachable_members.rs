@@ -16,7 +16,7 @@ use unanimo_core::{Decision, TransactionId};
 
 /// All received Commits.
 fn commits(participant: &TestParticipant) -> Vec<String> {
-    let commit = |heard| match heard {
+    let commit = |message| match message {
         ReceivedMessage::Commit { transaction } => Some(transaction),
         ReceivedMessage::Prepare { .. } | ReceivedMessage::Abort { .. } => None,
     };
@@ -72,9 +72,9 @@ async fn until_committed(participant: &TestParticipant, skipped: usize, transact
 
 /// Lets the participant acknowledge. Returns how many Commits it has received before.
 fn resume_acknowledging(participant: &TestParticipant) -> usize {
-    let heard = commits(participant).len();
+    let received = commits(participant).len();
     participant.change(|participant| participant.acknowledges = true);
-    heard
+    received
 }
 
 async fn until_all_acknowledged(cluster: &TestCluster) {
@@ -161,9 +161,9 @@ async fn decisions_for_an_unreachable_member_do_not_delay_others_after_a_restart
     commit(&cluster, 8, &[&gone]).await;
     let transactions = commit(&cluster, 4, &[&back]).await;
     cluster.stop_node(0).await;
-    let heard = resume_acknowledging(&back);
+    let received = resume_acknowledging(&back);
     cluster.start_node(0);
-    until_committed(&back, heard, &transactions).await;
+    until_committed(&back, received, &transactions).await;
 }
 
 /// R14: a decision above the limit waits in the table, and is later delivered to the unreachable member only.

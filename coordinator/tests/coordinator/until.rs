@@ -10,7 +10,7 @@ pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
     // A command whose leader is lost takes a minute to time out.
     let deadline = Instant::now() + TIMEOUT * 3;
     while !condition() {
-        assert!(Instant::now() < deadline, "{what} did not happen in time");
+        assert!(Instant::now() < deadline, "timed out waiting for: {what}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }

@@ -29,7 +29,7 @@ const STALL: Duration = Duration::from_secs(2);
 /// What the participant has received about a transaction.
 fn received_about(participant: &TestParticipant, transaction: TransactionId) -> Vec<ReceivedMessage> {
     let (mut received, about) = (participant.received(), transaction.to_string());
-    received.retain(|heard| match heard {
+    received.retain(|message| match message {
         ReceivedMessage::Prepare { transaction, .. }
         | ReceivedMessage::Commit { transaction }
         | ReceivedMessage::Abort { transaction } => *transaction == about,
