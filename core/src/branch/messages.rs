@@ -195,7 +195,7 @@ pub enum BranchEffect {
     Acknowledge,
     /// Ask the coordinator for the decision (R5).
     Inquire,
-    /// Refuse the message and raise an alarm; the state is unchanged (R9).
+    /// Refuse the message and raise an alarm; the message has no effect (R9).
     Refuse(Violation),
     /// The input had no effect, for this reason.
     Ignored(IgnoreReason),
