@@ -12,7 +12,7 @@ use crate::mutants::{self, Mutant};
 use crate::{BUSY, HoldId, IdError, Operation, Timestamp, TransactionId, Vote};
 
 /// The prefix of an operation that takes over holds. No JSON text begins with it.
-const OF_HOLDS: &str = "unanimo-holds ";
+const HOLDS_PREFIX: &str = "unanimo-holds ";
 
 /// The state of a hold in the database of its service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,13 +67,13 @@ impl Operation {
     /// The operation that takes over these holds: their participant promises all of them, or votes No.
     pub fn of_holds<'a>(holds: impl IntoIterator<Item = &'a HoldId>) -> Self {
         let holds: Vec<&str> = holds.into_iter().map(HoldId::as_str).collect();
-        Self::new(format!("{OF_HOLDS}{}", holds.join(" ")))
+        Self::new(format!("{HOLDS_PREFIX}{}", holds.join(" ")))
     }
 }
 
 /// The holds that an operation takes over. None for any other operation.
 pub fn holds_of(operation: &[u8]) -> Option<Result<BTreeSet<HoldId>, IdError>> {
-    let holds = operation.strip_prefix(OF_HOLDS.as_bytes())?;
+    let holds = operation.strip_prefix(HOLDS_PREFIX.as_bytes())?;
     let holds = String::from_utf8_lossy(holds);
     Some(holds.split(' ').map(HoldId::new).collect())
 }

@@ -14,14 +14,14 @@ const SKEW: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, Default)]
 pub struct AuditClock {
     /// The latest entries that got a timestamp. Some may not be recorded yet.
-    dated: VecDeque<AuditId>,
+    recent: VecDeque<AuditId>,
 }
 
 impl AuditClock {
     /// The timestamp of an entry: `now`, or just after the preceding entries. A retry gets the same timestamp, so the trail deduplicates
     /// it. `recorded` has the ids of the entries in the trail.
     pub fn date(&mut self, entry: AuditId, now: Timestamp, recorded: &BTreeSet<AuditId>) -> Timestamp {
-        let known = || recorded.iter().chain(&self.dated);
+        let known = || recorded.iter().chain(&self.recent);
         let is_same = |known: &&AuditId| (known.outcome, known.number) == (entry.outcome, entry.number);
         if let Some(earlier) = known().find(is_same) {
             return earlier.time;
@@ -30,10 +30,10 @@ impl AuditClock {
         // Ignores timestamps from a clock that was far ahead, so that they do not shift all later entries.
         let next = next.filter(|next| *next <= now.after(SKEW)).max();
         let time = next.map_or(now, |next| next.max(now));
-        if self.dated.len() == AUDIT_TRAIL_LENGTH {
-            self.dated.pop_front();
+        if self.recent.len() == AUDIT_TRAIL_LENGTH {
+            self.recent.pop_front();
         }
-        self.dated.push_back(AuditId { time, ..entry });
+        self.recent.push_back(AuditId { time, ..entry });
         time
     }
 }

@@ -159,7 +159,7 @@ pub fn check_age(
     })
 }
 
-/// The timestamp of a new id: the node's wall clock, unless that is certainly wrong.
+/// The timestamp of a new id: the node's wall clock, clamped to the range from cluster time to half the tolerance after it.
 pub fn time_of_new_id(wall_clock: Timestamp, horizon: Horizon, tolerance: Duration) -> Timestamp {
     if horizon.time == Timestamp::default() {
         return wall_clock;

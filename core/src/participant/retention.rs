@@ -19,7 +19,7 @@ const MAX_BOOKMARK_PROMISES: usize = 1024;
 /// can be released.
 #[derive(Clone, Debug, Default)]
 pub struct RetentionIndex {
-    /// Maximum end records per extent. Extents are released whole.
+    /// End records after which a new extent begins; a merged extent has more. Extents are released whole.
     ends_per_extent: u64,
     /// Prepared records of branches whose outcome is not in the branch table yet.
     promises: BTreeMap<TransactionId, Position>,

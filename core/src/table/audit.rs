@@ -64,7 +64,7 @@ impl AuditEntry {
         }
     }
 
-    /// The identity of this entry.
+    /// The id of this entry.
     pub fn id(&self) -> AuditId {
         AuditId {
             outcome: self.outcome(),

@@ -65,7 +65,7 @@ pub enum Command {
     },
     /// Advance the cluster time and the watermark.
     Advance(Horizon),
-    /// Forget these transactions, if they are closed and no member needs their records.
+    /// Forget these transactions, if they are closed, their retention window has passed, and no member needs their records.
     Forget {
         /// The candidates for removal.
         transactions: Vec<TransactionId>,
@@ -117,7 +117,7 @@ pub enum CommandResult {
         /// Transactions below it are closed.
         watermark: TransactionId,
     },
-    /// The acknowledgement is recorded, unless the transaction is unknown.
+    /// The acknowledgement is recorded, except for unknown transactions and for members that have restarted since.
     Acknowledged,
     /// The horizon has reached at least the proposed one.
     Advanced,

@@ -15,7 +15,7 @@ use crate::{
 
 impl TestNode {
     /// A node of a cluster that began at `NOW`.
-    fn beginning(members: &Members) -> Self {
+    fn of_new_cluster(members: &Members) -> Self {
         let mut node = Self::with_members(members);
         node.table.apply(&Command::Advance(Horizon {
             time: NOW,
@@ -40,7 +40,7 @@ impl TestNode {
 fn an_abort_after_a_cluster_loss_needs_proof_that_no_member_committed() {
     let members = request("x").members().clone();
     let (a, b): (ParticipantId, ParticipantId) = ("a".parse().unwrap(), "b".parse().unwrap());
-    let mut node = TestNode::beginning(&members);
+    let mut node = TestNode::of_new_cluster(&members);
     let check = |node: &TestNode, transaction, decision: Decision, in_doubt: &Members| {
         // One member has voted No, and the other one has promised.
         let unacknowledged = Members::from([a.clone()]);
@@ -84,7 +84,7 @@ fn an_abort_after_a_cluster_loss_needs_proof_that_no_member_committed() {
 
 #[test]
 fn an_operator_cannot_abort_voting_on_a_lost_clusters_transaction() {
-    let mut node = TestNode::beginning(request("x").members());
+    let mut node = TestNode::of_new_cluster(request("x").members());
     node.active.push(id(5));
     let abort = |node: &TestNode, freshness| abort_voting(node, id(5), freshness);
     assert_eq!(abort(&node, Freshness::Applied), Ok(AbortVotingStep::AbortActive));
@@ -116,7 +116,7 @@ fn an_operator_resolves_a_lost_clusters_transaction_for_members_in_doubt() {
         Ok(ResolveStep::Decide(proposal)) => proposal,
         other => panic!("{other:?}"),
     };
-    let mut node = TestNode::beginning(request("x").members());
+    let mut node = TestNode::of_new_cluster(request("x").members());
     let (single, both) = ([one.clone()], [one.clone(), other]);
     assert_eq!(step(&node, &commit, &single), Ok(ResolveStep::NotLost));
     node.replace_lost();
@@ -142,7 +142,7 @@ fn an_operator_resolves_a_lost_clusters_transaction_for_members_in_doubt() {
     assert_eq!(proposal.members, Members::from([a.clone(), b, c.clone()]));
     assert_eq!(proposal.unacknowledged, Members::from([a, c]));
 
-    let mut closed = TestNode::beginning(request("x").members());
+    let mut closed = TestNode::of_new_cluster(request("x").members());
     closed.replace_lost();
     closed.close();
     let refused = Err(Refusal::Lost { transaction: id(5) });
@@ -155,7 +155,7 @@ fn an_operator_resolves_a_lost_clusters_transaction_for_members_in_doubt() {
 #[test]
 fn a_decision_after_a_restore_does_not_apply_to_another_request() {
     let (ours, other) = (request("x"), request("y"));
-    let mut node = TestNode::beginning(ours.members());
+    let mut node = TestNode::of_new_cluster(ours.members());
     let no = Decision::Abort(AbortReason::Requested);
     node.decide(id(5), other.hash(), no.clone());
     let known = |node: &TestNode, request: &Request| known_decision(node, id(5), request.hash());
@@ -240,7 +240,7 @@ fn member_reports_decide_a_lost_clusters_transaction() {
     ];
     let names = ["a", "b", "c"].map(|name| name.parse::<ParticipantId>().unwrap());
     let members = Members::from(names.clone());
-    let mut node = TestNode::beginning(&members);
+    let mut node = TestNode::of_new_cluster(&members);
     node.replace_lost();
     for (votes, inquired, expected) in cases {
         let (mut transaction, _) = Transaction::adopted(id(5), request("x").hash(), members.clone(), NOW);
