@@ -1,4 +1,4 @@
-//! An opening with a replay hint replays the same wanted records as a full one, after any fault of the disk.
+//! Recovery with a replay hint replays the same wanted records as a full recovery, after any disk fault.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -130,7 +130,7 @@ fn run_workload(disk: &SimulatedDisk, owner: &mut Owner) -> Result<(), OpenError
     Ok(())
 }
 
-/// Compares an opening with this hint to a full opening. False if the hint is outdated.
+/// Compares recovery with this hint to a full recovery. False if the hint is outdated.
 fn compare(disk: &SimulatedDisk, hint: &Hint, context: &str) -> bool {
     let (whole, _, all) =
         open(&disk.fork(), replayed_only()).unwrap_or_else(|error| panic!("{context}: {error}"));
@@ -188,7 +188,7 @@ fn after_a_power_loss_at_any_operation_all_wanted_records_are_replayed() {
     for operation in used.operations()..whole.operations() {
         let (disk, mut owner) = (used.fork(), owner.clone());
         disk.power_off_at_operation(operation);
-        // The opening itself may fail.
+        // Recovery itself may fail.
         let _ = run_workload(&disk, &mut owner);
         for seed in 0..6 {
             let disk = disk.fork();
@@ -215,7 +215,7 @@ fn after_a_power_loss_at_any_operation_all_wanted_records_are_replayed() {
 }
 
 /// A journal of many segments, and a hint that was taken near its end.
-fn long() -> (SimulatedDisk, Hint, Records) {
+fn journal_with_many_segments() -> (SimulatedDisk, Hint, Records) {
     let (disk, mut owner) = (SimulatedDisk::new(), Owner::default());
     run_workload(&disk, &mut owner).unwrap();
     let records = open(&disk.fork(), replayed_only()).unwrap().2;
@@ -244,7 +244,7 @@ fn segment_of(disk: &SimulatedDisk, sequence: Sequence) -> usize {
 
 #[test]
 fn damage_is_refused_in_read_segments_and_deferred_in_skipped_ones() {
-    let (disk, hint, records) = long();
+    let (disk, hint, records) = journal_with_many_segments();
     let wanted: Records = records
         .into_iter()
         .filter(|(sequence, _)| hint.wants(*sequence))
@@ -336,7 +336,7 @@ fn the_previous_segments_seal_proves_wanted_records_durable() {
 
 #[test]
 fn a_hint_of_another_journal_is_refused_and_nothing_is_changed() {
-    let (disk, hint, _) = long();
+    let (disk, hint, _) = journal_with_many_segments();
     let other = Hint {
         payload: b"theirs".to_vec(),
         ..hint
@@ -349,7 +349,7 @@ fn a_hint_of_another_journal_is_refused_and_nothing_is_changed() {
 
 #[test]
 fn the_deferred_check_finds_damaged_records() {
-    let (disk, hint, _) = long();
+    let (disk, hint, _) = journal_with_many_segments();
     let check = |disk: &SimulatedDisk| {
         let (journal, _writer, mut unread, _) = hint.open_deferred(disk).unwrap();
         let mut checked = 0;
@@ -386,7 +386,7 @@ fn the_deferred_check_finds_damaged_records() {
 
 #[test]
 fn the_deferred_check_skips_released_segments() {
-    let (disk, hint, _) = long();
+    let (disk, hint, _) = journal_with_many_segments();
     let (journal, mut writer, mut unread, _) = hint.open_deferred(&disk).unwrap();
     let before = disk.list().unwrap().len();
     journal.release_before(hint.from);
