@@ -33,7 +33,7 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// Makes an authority in this folder, and certificates for the nodes from 1 to `nodes` and for an operator.
+    /// Creates a CA in this folder, and certificates for the nodes from 1 to `nodes` and for an operator.
     pub fn make(folder: PathBuf, cluster: &str, nodes: u64) -> Result<Self, CertificatesError> {
         let nodes = nodes.to_string();
         cert(&["init", "--cluster", cluster, "--nodes", &nodes], &folder)?;
@@ -75,7 +75,7 @@ impl Certificates {
         self.folder.join("operator")
     }
 
-    /// The certificate of the authority.
+    /// The path of the CA certificate.
     pub fn authority(&self) -> PathBuf {
         self.folder.join("authority/ca.crt")
     }

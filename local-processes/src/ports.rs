@@ -46,7 +46,7 @@ impl PortBlock {
         Err(NoFreePorts { source: failed })
     }
 
-    /// A second claim, which keeps the ports of a dropped server reserved while a test looks at them.
+    /// Clones the listener, which keeps the ports of a dropped server reserved while a test checks them.
     #[cfg(test)]
     pub(crate) fn claim_again(&self) -> io::Result<TcpListener> {
         self.claim.try_clone()

@@ -18,7 +18,7 @@ pub(crate) fn kill_tree(process: &mut Child, timeout: Duration) -> io::Result<()
     // A stopped process cannot start another child. On another processor it may still run briefly after the signal.
     kill(Pid::from_raw(process.id().cast_signed()), Signal::SIGSTOP)?;
     while state_of(process.id()).is_some_and(|(state, _)| !["T", "Z", "X"].contains(&state.as_str())) {
-        wait_until(deadline, "the process did not stop after SIGSTOP")?;
+        pause_before_poll(deadline, "the process did not stop after SIGSTOP")?;
     }
     let children = children_of(process.id())?;
     for child in &children {
@@ -28,13 +28,13 @@ pub(crate) fn kill_tree(process: &mut Child, timeout: Duration) -> io::Result<()
     process.kill()?;
     process.wait()?;
     while children.iter().any(|child| is_running(*child)) {
-        wait_until(deadline, "timed out waiting for child processes to exit")?;
+        pause_before_poll(deadline, "timed out waiting for child processes to exit")?;
     }
     Ok(())
 }
 
-/// Pauses before the next poll. After the deadline it fails with the reason.
-fn wait_until(deadline: Instant, reason: &'static str) -> io::Result<()> {
+/// Fails with `reason` after the deadline.
+fn pause_before_poll(deadline: Instant, reason: &'static str) -> io::Result<()> {
     if Instant::now() > deadline {
         return Err(io::Error::new(io::ErrorKind::TimedOut, reason));
     }

@@ -18,10 +18,10 @@ const SYSTEM_TABLES: [&str; 3] = [
     "mysql_system_tables_data.sql",
 ];
 
-/// The first statements of a new server, one in each line.
+/// The bootstrap statements before those of the system tables, one on each line.
 const BEGIN: &str = "create database mysql;\nuse mysql;\nset @auth_root_socket=null;\n";
 
-/// The last statement of a new server.
+/// The last bootstrap statement.
 const END: &str = "create database main;\n";
 
 /// A server with the empty database `main`. It listens on the loopback interface, where `root` has no password.
@@ -65,7 +65,7 @@ impl MariaDbServer {
         format!("mysql://root@{}/{database}", self.address())
     }
 
-    /// The server's program with its data.
+    /// The server's command line, with its data folder.
     fn command(&self) -> Command {
         let mut command = Command::new(&self.product.0);
         // This option has to come first.

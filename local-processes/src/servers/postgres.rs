@@ -63,7 +63,7 @@ impl PostgresServer {
             "--locale=C",
             "--no-sync",
         ]);
-        server.fill("initdb", create)
+        server.initialise_and_start("initdb", create)
     }
 
     /// Copies this server, and starts the copy as its asynchronous standby, with the same settings. `select pg_promote()` makes it a
@@ -80,7 +80,7 @@ impl PostgresServer {
             "--dbname",
         ]);
         copy.arg(self.url("postgres"));
-        standby.fill("pg_basebackup", copy)
+        standby.initialise_and_start("pg_basebackup", copy)
     }
 
     /// A server without data.
@@ -102,7 +102,11 @@ impl PostgresServer {
     }
 
     /// Runs a program that creates the server's data, and starts the server.
-    fn fill(mut self, program: &'static str, mut command: Command) -> Result<Self, ServerError> {
+    fn initialise_and_start(
+        mut self,
+        program: &'static str,
+        mut command: Command,
+    ) -> Result<Self, ServerError> {
         run(program, command.arg("--pgdata").arg(self.data()))?;
         self.start_again()?;
         Ok(self)

@@ -14,7 +14,7 @@ use crate::ServerError;
 /// Debian's folder with the scripts. The scripts in PATH run only as the package's own user.
 const DEBIAN: &str = "/usr/lib/rabbitmq/bin";
 
-/// The server's Erlang node name. Each server has its own name service, so equal names do not collide.
+/// The server's Erlang node name. Each server has its own `epmd`, so equal names do not collide.
 const NODE: &str = "unanimo@localhost";
 
 /// Keeps Erlang on the loopback interface, and from starting its own `epmd`, which would survive the server.

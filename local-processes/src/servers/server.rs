@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const GUARD: &str = r#"while read -r id; do ids="$ids $id"; done; kill -"$1" $ids
 for id in $ids; do while kill -0 "$id" 2>/dev/null; do sleep 0.1; done; done; rm -rf "$2""#;
 
-/// A product with private servers: how their programs start and end.
+/// How to start and stop one kind of server, such as PostgreSQL.
 pub trait Product: Sized {
     /// The server's program.
     const PROGRAM: &'static str;
