@@ -42,7 +42,7 @@ pub(crate) struct BrokerArguments {
     /// A file with the broker's password, for SQS with ACCESS_KEY_ID:SECRET_ACCESS_KEY. It is read for each connection.
     #[arg(long, value_name = "FILE")]
     broker_password_file: Option<PathBuf>,
-    /// A folder with the trusted issuers in ca.crt, and the relay's own certificate in tls.crt and tls.key if the broker asks for one.
+    /// A folder with the trusted CAs in ca.crt, and the relay's own certificate in tls.crt and tls.key if the broker asks for one.
     /// RabbitMQ's URL has cacertfile instead.
     #[arg(long, value_name = "FOLDER")]
     broker_certificates: Option<PathBuf>,

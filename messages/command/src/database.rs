@@ -14,7 +14,7 @@ pub(crate) struct DatabaseArguments {
     /// A file with the database's password. It is read for each connection.
     #[arg(long, global = true, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// A file with the issuers of certificates that are trusted (PEM), for MariaDB. PostgreSQL's URL has sslrootcert.
+    /// A file with the trusted CA certificates (PEM), for MariaDB. PostgreSQL's URL has sslrootcert.
     #[arg(long, global = true, value_name = "FILE")]
     issuers: Option<PathBuf>,
 }

@@ -125,7 +125,7 @@ impl<D: Database + Clone> Letters<D> {
         let letter = self.find(id).await?;
         let sagas = self.sagas(&letter);
         let found = sagas.zip(letter.saga);
-        found.ok_or_else(|| format!("{id} is not a saga's command: retry or drop it").into())
+        found.ok_or_else(|| format!("{id} is not a command of a saga in progress: retry or drop it").into())
     }
 
     /// Retries a message, and then the later messages of its key.
@@ -138,7 +138,7 @@ impl<D: Database + Clone> Letters<D> {
         is_known.then_some(()).ok_or_else(|| unknown(id))
     }
 
-    /// Retries all messages that wait for an operator. Returns their number.
+    /// Retries all messages that wait for an operator, except unreadable ones. Returns their number.
     pub(crate) async fn retry_all(&mut self) -> Result<u64, BoxError> {
         let mut count = 0;
         if let Some(inbox) = &self.inbox {

@@ -30,7 +30,7 @@ pub(crate) enum OperatorCommand {
         #[arg(long)]
         json: bool,
     },
-    /// List the sagas that have not ended: those that run, wait or are compensated, and those that need an operator.
+    /// List the sagas that have not ended: those that run, wait or are compensating, and those that need an operator.
     Sagas {
         /// Print a JSON object for each saga.
         #[arg(long)]
@@ -41,7 +41,7 @@ pub(crate) enum OperatorCommand {
         /// The message's id in the list, or saga/SAGA/ID.
         #[arg(required_unless_present = "all")]
         id: Option<SagaId>,
-        /// Retry all messages that wait for an operator.
+        /// Retry all messages that wait for an operator, except unreadable ones.
         #[arg(long, conflicts_with = "id")]
         all: bool,
     },

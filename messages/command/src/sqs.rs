@@ -1,4 +1,4 @@
-//! The client of SQS. The URL has the region; all other settings come from the environment variables and files that AWS's own tools read.
+//! The SQS client. The URL has the region; all other settings come from the environment variables and files that AWS's own tools read.
 
 use std::path::PathBuf;
 
@@ -18,7 +18,7 @@ pub(crate) async fn options(url: &str, key_file: Option<PathBuf>) -> Result<SqsO
         .trim_end_matches('/');
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-';
     if region.is_empty() || !region.chars().all(is_allowed) {
-        return Err("the URL of SQS is the region alone, such as sqs://eu-central-1".into());
+        return Err("invalid SQS URL: write only the region, such as sqs://eu-central-1".into());
     }
     // Passed explicitly, because the SDK's default client needs a second cryptographic provider.
     let tls = Provider::Rustls(CryptoMode::Ring);
