@@ -7,7 +7,7 @@ use krafka::Kafka;
 use krafka::auth::{AuthConfig, TlsConfig};
 use unanimo_messages::broker::{AUTHORITIES, CERTIFICATE, Failure, KEY, password, tls};
 
-use crate::failure::of_connecting;
+use crate::failure::connect_failure;
 use crate::options::{KafkaOptions, SaslMechanism, are_local};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,7 +27,7 @@ pub(crate) async fn connect(options: &KafkaOptions) -> Result<Kafka, Failure> {
         builder = builder.security(security);
     }
     let client = builder.connect().await;
-    let client = client.map_err(|error| of_connecting(&error, servers))?;
+    let client = client.map_err(|error| connect_failure(&error, servers))?;
     if !options.tls && !are_local(servers) {
         tracing::warn!(servers, "Kafka is used in plain text: set the option `tls`");
     }

@@ -26,11 +26,11 @@ pub(crate) fn no_topic(topic: &str) -> Failure {
 }
 
 /// Translates an error of a connection attempt.
-pub(crate) fn of_connecting(error: &KrafkaError, servers: &str) -> Failure {
+pub(crate) fn connect_failure(error: &KrafkaError, servers: &str) -> Failure {
     match error {
         KrafkaError::Auth { .. } => Failure::Refused(format!(
             "Kafka at {servers} refuses the connection ({error}): check the name and the password, and with TLS the brokers' \
-             certificates and their issuer in `certificates`"
+             certificates and their CA in `certificates`"
         )),
         KrafkaError::Config { .. } => Failure::Refused(format!("the Kafka options are invalid ({error})")),
         _ => Failure::Unavailable(format!(
@@ -41,7 +41,7 @@ pub(crate) fn of_connecting(error: &KrafkaError, servers: &str) -> Failure {
 }
 
 /// Translates an error of a request about a topic.
-pub(crate) fn of_topic(error: &KrafkaError, topic: &str) -> Failure {
+pub(crate) fn topic_failure(error: &KrafkaError, topic: &str) -> Failure {
     let code = match error {
         KrafkaError::Broker { code, .. } => *code,
         KrafkaError::UnknownTopic { .. } => ErrorCode::UnknownTopicOrPartition,
@@ -59,7 +59,7 @@ pub(crate) fn of_topic(error: &KrafkaError, topic: &str) -> Failure {
              group.min.session.timeout.ms and group.max.session.timeout.ms say otherwise"
         )),
         _ => Failure::Unavailable(format!(
-            "Kafka does not serve {topic} ({}): look at the brokers, their disks, and the in-sync replicas of the topic",
+            "a Kafka request for the topic {topic} failed ({}): look at the brokers, their disks, and the in-sync replicas of the topic",
             cause(error)
         )),
     }
@@ -122,7 +122,7 @@ mod tests {
     fn an_outage_has_the_same_text_after_any_number_of_attempts() {
         let [first, later] = [2, 70].map(|attempts| {
             let text = format!("no answer after {attempts} attempt(s); last error: the disk is full");
-            of_topic(&KrafkaError::delivery_timeout(true, text), "orders")
+            topic_failure(&KrafkaError::delivery_timeout(true, text), "orders")
         });
         assert_eq!(first, later);
         assert!(matches!(first, Failure::Unavailable(reason) if reason.contains("(the disk is full)")));

@@ -13,8 +13,8 @@ use unanimo_messages::Offset;
 use unanimo_messages::broker::Failure;
 
 use crate::client::connect;
-use crate::failure::{check_topic, is_lost, is_rebalance, of_connecting, of_topic};
-use crate::offsets::{assigned, check, find, partitions, store};
+use crate::failure::{check_topic, connect_failure, is_lost, is_rebalance, topic_failure};
+use crate::offsets::{assigned, check_subscription, commit_offsets, find, partitions};
 use crate::progress::{Position, Progress};
 use crate::source::Source;
 use crate::stored_offsets::StoredOffsets;
@@ -109,7 +109,7 @@ impl<'a> Member<'a> {
             .rebalance_listener(Arc::clone(&handover))
             .build();
         let consumer = consumer.await;
-        let consumer = consumer.map_err(|error| of_connecting(&error, &options.servers))?;
+        let consumer = consumer.map_err(|error| connect_failure(&error, &options.servers))?;
         let member = Self {
             source,
             consumer: Arc::new(consumer),
@@ -119,10 +119,10 @@ impl<'a> Member<'a> {
         };
         // The cell is set only here.
         let _ = handover.consumer.set(Arc::downgrade(&member.consumer));
-        let start = check(&member.consumer, source, member.stored.as_deref()).await?;
+        let start = check_subscription(&member.consumer, source, member.stored.as_deref()).await?;
         *member.start() = start;
         let joined = member.consumer.subscribe([topic]).await;
-        joined.map_err(|error| of_topic(&error, topic))?;
+        joined.map_err(|error| topic_failure(&error, topic))?;
         Ok(member)
     }
 
@@ -147,7 +147,7 @@ impl<'a> Member<'a> {
                 }
                 Ok(Vec::new())
             }
-            Err(error) => Err(of_topic(&error, &self.source.topic)),
+            Err(error) => Err(topic_failure(&error, &self.source.topic)),
         }
     }
 
@@ -168,7 +168,8 @@ impl<'a> Member<'a> {
             let next = stored.resume(&self.consumer, partition, position).await?;
             // The commit only serves Kafka's tools, which show the consumer lag.
             if next != position
-                && let Err(error) = store(&self.consumer, &self.source.topic, &[(partition, next)]).await
+                && let Err(error) =
+                    commit_offsets(&self.consumer, &self.source.topic, &[(partition, next)]).await
             {
                 tracing::debug!(%error, partition, "stored offset not committed to the group");
             }
@@ -200,7 +201,7 @@ impl<'a> Member<'a> {
     pub(crate) async fn commit(&self) -> Result<(), Failure> {
         let topic = &self.source.topic;
         match commit(&self.consumer, topic, &self.progress, self.stored.as_deref()).await {
-            Err(error) if !is_rebalance(&error) => Err(of_topic(&error, topic)),
+            Err(error) if !is_rebalance(&error) => Err(topic_failure(&error, topic)),
             _ => Ok(()),
         }
     }
@@ -210,7 +211,7 @@ impl<'a> Member<'a> {
         let topic = &self.source.topic;
         for (partition, offset) in self.progress.dropped() {
             let found = self.consumer.seek(topic, partition, offset).await;
-            found.map_err(|error| of_topic(&error, topic))?;
+            found.map_err(|error| topic_failure(&error, topic))?;
             if let Some(stored) = &self.stored {
                 stored.seek((partition, offset));
             }
@@ -220,7 +221,7 @@ impl<'a> Member<'a> {
 
     /// Returns when a broker cannot be reached. The client itself would only log that, and reconnect with stale passwords and
     /// certificates.
-    pub(crate) async fn watch(&self) -> Failure {
+    pub(crate) async fn monitor_connections(&self) -> Failure {
         let mut turn = 0_usize;
         loop {
             sleep(CHECK_EVERY).await;
@@ -249,7 +250,7 @@ impl<'a> Member<'a> {
             self.consumer.fetch_watermarks(topic, partition).await
         };
         match asked.await {
-            Err(error) if is_lost(&error) => Err(of_topic(&error, topic)),
+            Err(error) if is_lost(&error) => Err(topic_failure(&error, topic)),
             // Other errors are temporary, such as a partition without a leader.
             _ => Ok(()),
         }
@@ -284,7 +285,7 @@ async fn commit(
         offsets = stored.checkpoint(&offsets).await;
     }
     if !offsets.is_empty() {
-        store(consumer, topic, &offsets).await?;
+        commit_offsets(consumer, topic, &offsets).await?;
         progress.record_committed(&offsets);
     }
     Ok(())

@@ -8,7 +8,7 @@ use krafka::consumer::{CommittedPosition, Consumer, OffsetAndMetadata, TopicPart
 use tokio::time::sleep;
 use unanimo_messages::broker::{Failure, Start};
 
-use crate::failure::{is_rebalance, no_topic, of_topic};
+use crate::failure::{is_rebalance, no_topic, topic_failure};
 use crate::progress::Position;
 use crate::source::Source;
 use crate::stored_offsets::{StoredOffsets, report_lost};
@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The partitions of a topic.
 pub(crate) async fn partitions(consumer: &Consumer, topic: &str) -> Result<Vec<i32>, Failure> {
     let found = consumer.fetch_metadata(Some(topic)).await;
-    let found = found.map_err(|error| of_topic(&error, topic))?;
+    let found = found.map_err(|error| topic_failure(&error, topic))?;
     let topics = found.topics.iter();
     let partitions: Vec<i32> = topics
         .flat_map(|found| found.partitions.keys().copied())
@@ -37,7 +37,7 @@ pub(crate) async fn assigned(consumer: &Consumer, topic: &str) -> Vec<i32> {
 
 /// Returns the first offsets of a new group, and nothing if the group has offsets. Refuses a subscription that could reprocess messages.
 /// Called before the member joins the group, because each attempt to join causes a rebalance.
-pub(crate) async fn check(
+pub(crate) async fn check_subscription(
     consumer: &Consumer,
     source: &Source,
     stored: Option<&StoredOffsets>,
@@ -51,8 +51,8 @@ pub(crate) async fn check(
     Ok(Vec::new())
 }
 
-/// Commits offsets for partitions that have none, or whose next message was deleted. `start` is the result of [`check`], or empty if
-/// this member has received messages since.
+/// Commits offsets for partitions that have none, or whose next message was deleted. `start` is the result of
+/// [`check_subscription`], or empty if this member has received messages since.
 pub(crate) async fn find(
     consumer: &Consumer,
     source: &Source,
@@ -61,7 +61,7 @@ pub(crate) async fn find(
     start: Vec<Position>,
 ) -> Result<(), Failure> {
     let topic = &source.topic;
-    let fail = |error: KrafkaError| of_topic(&error, topic);
+    let fail = |error: KrafkaError| topic_failure(&error, topic);
     let partitions = partitions(consumer, topic).await?;
     let committed = committed(consumer, topic, &partitions).await?;
     let mut offsets = Vec::new();
@@ -91,7 +91,7 @@ pub(crate) async fn find(
         // All members of a new group find no offsets. The one with partition 0 commits them for all partitions, and the others wait.
         sleep(POLL_INTERVAL).await;
     }
-    match store(consumer, topic, &offsets).await {
+    match commit_offsets(consumer, topic, &offsets).await {
         Err(error) if is_rebalance(&error) => return Ok(()),
         stored => stored.map_err(fail)?,
     }
@@ -103,8 +103,11 @@ pub(crate) async fn find(
     Ok(())
 }
 
-/// Commits offsets.
-pub(crate) async fn store(consumer: &Consumer, topic: &str, offsets: &[Position]) -> krafka::Result<()> {
+pub(crate) async fn commit_offsets(
+    consumer: &Consumer,
+    topic: &str,
+    offsets: &[Position],
+) -> krafka::Result<()> {
     let offsets = offsets.iter().map(|(partition, offset)| {
         let partition = TopicPartition::new(topic, *partition);
         (partition, OffsetAndMetadata::new(*offset))
@@ -132,7 +135,7 @@ async fn committed(
 ) -> Result<HashMap<(String, i32), CommittedPosition>, Failure> {
     let partitions: Vec<(&str, i32)> = partitions.iter().map(|partition| (topic, *partition)).collect();
     let committed = consumer.committed(&partitions).await;
-    committed.map_err(|error| of_topic(&error, topic))
+    committed.map_err(|error| topic_failure(&error, topic))
 }
 
 /// The first offset of each partition, for a group without offsets.
@@ -146,7 +149,7 @@ async fn first_offsets(
     let mut ends = Vec::new();
     for partition in partitions {
         let found = consumer.fetch_watermarks(topic, *partition).await;
-        let (first, next) = found.map_err(|error| of_topic(&error, topic))?;
+        let (first, next) = found.map_err(|error| topic_failure(&error, topic))?;
         ends.push((*partition, first, next));
     }
     let has_messages = ends.iter().any(|(_, first, next)| first < next);

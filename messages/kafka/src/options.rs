@@ -13,7 +13,7 @@ pub struct KafkaOptions {
     /// Whether connections are encrypted, and the certificates of the brokers checked. Default: yes, unless all `servers` are on this
     /// machine.
     pub tls: bool,
-    /// A folder with the accepted issuers of the brokers' certificates in `ca.crt` (default: those that browsers accept), and with
+    /// A folder with the trusted CA certificates in `ca.crt` (default: Mozilla's root certificates), and with
     /// `tls.crt` and `tls.key` if the brokers ask for a certificate. It is read again when the connection is lost. Default none.
     pub certificates: Option<PathBuf>,
     /// The user for SASL. Default none.
@@ -22,7 +22,7 @@ pub struct KafkaOptions {
     pub password_file: Option<PathBuf>,
     /// The SASL mechanism for the password. Default SCRAM-SHA-512.
     pub mechanism: SaslMechanism,
-    /// How long the brokers may take to store a message, at least 10 s. Default 30 s.
+    /// Timeout of the brokers' confirmation of a message, clamped to between 10 s and 24 h. Default 30 s.
     pub confirm_timeout: Duration,
     /// The first message if neither the consumer group nor the service's database has offsets, and the topic has messages already.
     /// Default none: the subscription is refused.
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_brokers_on_this_machine_are_used_in_plain_text() {
+    fn tls_is_the_default_unless_all_brokers_are_local() {
         for (servers, tls) in [
             ("127.0.0.1:9092, localhost:9093", false),
             ("[::1]:9092", false),

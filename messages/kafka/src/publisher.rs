@@ -12,7 +12,7 @@ use unanimo_messages::broker::{Failure, Link, Session};
 use unanimo_messages::{Message, PublishError, Publisher};
 
 use crate::client::{REQUEST_TIMEOUT, connect};
-use crate::failure::{check_topic, is_lost, of_connecting, of_topic};
+use crate::failure::{check_topic, connect_failure, is_lost, topic_failure};
 use crate::{KafkaOptions, record};
 
 /// Maximum bytes of a batch for one partition. A larger message is sent alone.
@@ -76,7 +76,7 @@ impl Connection {
             .metrics_push(false)
             .build();
         let producer = producer.await;
-        let producer = producer.map_err(|error| of_connecting(&error, &options.servers))?;
+        let producer = producer.map_err(|error| connect_failure(&error, &options.servers))?;
         Ok(Self {
             sender: Arc::new(Sender(producer)),
             is_lost: Arc::default(),
@@ -132,7 +132,7 @@ fn refusal(error: &KrafkaError, topic: &str, size: usize) -> PublishError {
         // The client's own check, which concerns only this message.
         KrafkaError::Config { .. } => Failure::Refused(format!("the client cannot send it ({error})")).into(),
         // All other errors concern the whole topic, so the message is not at fault.
-        _ => of_topic(error, topic).of_unsent(),
+        _ => topic_failure(error, topic).of_unsent(),
     }
 }
 

@@ -44,7 +44,7 @@ impl Reader {
     async fn follow(&self) -> Result<Infallible, Failure> {
         let member = Member::join(&self.source).await?;
         select! {
-            failure = member.watch() => Err(failure),
+            failure = member.monitor_connections() => Err(failure),
             ended = self.read(&member) => ended,
         }
     }

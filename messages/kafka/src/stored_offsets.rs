@@ -7,7 +7,7 @@ use krafka::consumer::Consumer;
 use unanimo_messages::broker::{Failure, error_chain};
 use unanimo_messages::{BoxError, Offset, OffsetStore};
 
-use crate::failure::{no_topic, of_topic};
+use crate::failure::{no_topic, topic_failure};
 use crate::progress::Position;
 
 /// The stored offsets of one member's partitions.
@@ -64,9 +64,9 @@ impl StoredOffsets {
 
     /// Whether any of these partitions has a stored offset.
     pub(crate) async fn has_any(&self, consumer: &Consumer, partitions: &[i32]) -> Result<bool, Failure> {
-        let logs = self.logs(consumer).await?;
+        let log_prefix = self.log_prefix(consumer).await?;
         for partition in partitions {
-            let stored = self.store.has(&format!("{logs}{partition}")).await;
+            let stored = self.store.has(&format!("{log_prefix}{partition}")).await;
             if stored.map_err(unavailable)? {
                 return Ok(true);
             }
@@ -83,10 +83,10 @@ impl StoredOffsets {
         position: i64,
     ) -> Result<i64, Failure> {
         let topic = &self.topic;
-        let log = format!("{}{partition}", self.logs(consumer).await?);
+        let log = format!("{}{partition}", self.log_prefix(consumer).await?);
         let stored = self.store.resume_at(&log).await.map_err(unavailable)?;
         let watermarks = consumer.fetch_watermarks(topic, partition).await;
-        let (first, end) = watermarks.map_err(|error| of_topic(&error, topic))?;
+        let (first, end) = watermarks.map_err(|error| topic_failure(&error, topic))?;
         let mut next = stored.unwrap_or(position);
         if !(first..=end).contains(&next) {
             report_lost(topic, (partition, next), first);
@@ -96,7 +96,7 @@ impl StoredOffsets {
             self.store.reset(&log, next).await.map_err(unavailable)?;
         }
         let sought = consumer.seek(topic, partition, next).await;
-        sought.map_err(|error| of_topic(&error, topic))?;
+        sought.map_err(|error| topic_failure(&error, topic))?;
         let mut partitions = self.partitions();
         partitions.unread.remove(&partition);
         partitions
@@ -142,10 +142,10 @@ impl StoredOffsets {
 
     /// The prefix of the partitions' names in the store. It has the topic's id, because offsets begin at zero again in a topic that is
     /// deleted and created, and differ in a mirror on another cluster.
-    async fn logs(&self, consumer: &Consumer) -> Result<String, Failure> {
+    async fn log_prefix(&self, consumer: &Consumer) -> Result<String, Failure> {
         let topic = &self.topic;
         let found = consumer.fetch_metadata(Some(topic)).await;
-        let found = found.map_err(|error| of_topic(&error, topic))?;
+        let found = found.map_err(|error| topic_failure(&error, topic))?;
         let id = found.topics.first().ok_or_else(|| no_topic(topic))?.topic_id;
         Ok(format!("{topic}/{:032x}/", u128::from_be_bytes(id)))
     }

@@ -11,13 +11,13 @@ use unanimo_messages_kafka::{KafkaPublisher, KafkaSubscriber};
 
 use crate::outcomes::publish;
 use crate::promises;
-use crate::server::{client, network, options, subscribe, topic, until_committed};
+use crate::server::{client, create_topic, network, options, subscribe, until_committed};
 use crate::support::{TIMEOUT, message, next_delivery, number, receive};
 
 #[tokio::test]
 async fn a_message_arrives_as_it_was_sent() {
     let (name, network) = ("whole", network().await);
-    topic(name, 3).await;
+    create_topic(name, 3).await;
     let sent = promises::whole_message(name);
     let mut options_without_timeout = options(&network);
     options_without_timeout.confirm_timeout = Duration::MAX;
@@ -47,7 +47,7 @@ async fn a_message_arrives_as_it_was_sent() {
 #[tokio::test]
 async fn redelivery_starts_at_the_first_unacknowledged_message() {
     let (name, network) = ("again", network().await);
-    topic(name, 1).await;
+    create_topic(name, 1).await;
     let publisher = KafkaPublisher::new(options(&network));
     let (mut first, mut receipts) = (subscribe(options(&network), name), Vec::new());
     for n in 0..4 {
@@ -76,7 +76,7 @@ async fn redelivery_starts_at_the_first_unacknowledged_message() {
 #[tokio::test]
 async fn a_dropped_receipt_causes_redelivery() {
     let (name, network) = ("dropped", network().await);
-    topic(name, 1).await;
+    create_topic(name, 1).await;
     let publisher = KafkaPublisher::new(options(&network));
     let subscriber = subscribe(options(&network), name);
     promises::a_dropped_receipt_causes_redelivery(name, &publisher, subscriber).await;
@@ -85,7 +85,7 @@ async fn a_dropped_receipt_causes_redelivery() {
 #[tokio::test]
 async fn messages_published_while_a_group_forms_are_delivered() {
     let (name, network) = ("forming", network().await);
-    topic(name, 1).await;
+    create_topic(name, 1).await;
     let publisher = KafkaPublisher::new(options(&network));
     let mut careful = options(&network);
     careful.start = None;
@@ -101,7 +101,7 @@ async fn messages_published_while_a_group_forms_are_delivered() {
 #[tokio::test]
 async fn joining_a_group_may_outlast_the_request_timeout() {
     let (name, network) = ("waiting", network().await);
-    topic(name, 1).await;
+    create_topic(name, 1).await;
     let closed = network.groups.gate.lock().await;
     let mut subscriber = subscribe(options(&network), name);
     // Longer than the interval of connection checks (5 s) plus the timeout of a request (10 s). A stall of the machine may cause a
@@ -120,7 +120,7 @@ async fn joining_a_group_may_outlast_the_request_timeout() {
 #[tokio::test]
 async fn a_new_process_gets_partitions_long_before_redeliver_after() {
     let (name, network) = ("soon", network().await);
-    topic(name, 2).await;
+    create_topic(name, 2).await;
     let publisher = KafkaPublisher::new(options(&network));
     for key in 0..16 {
         publish(&publisher, &message(name, &key.to_string(), 0)).await;
@@ -138,7 +138,7 @@ async fn a_new_process_gets_partitions_long_before_redeliver_after() {
 async fn processes_share_a_topic_and_keep_the_order_of_each_key() {
     const KEYS: usize = 16;
     let (name, network) = ("shared", network().await);
-    topic(name, 8).await;
+    create_topic(name, 8).await;
     let publisher = KafkaPublisher::new(options(&network));
     let mut first = subscribe(options(&network), name);
     let mut second: Option<KafkaSubscriber> = None;
@@ -179,7 +179,7 @@ async fn processes_share_a_topic_and_keep_the_order_of_each_key() {
 #[tokio::test]
 async fn foreign_messages_are_parsed_or_delivered_as_unreadable() {
     let (name, network) = ("foreign", network().await);
-    topic(name, 1).await;
+    create_topic(name, 1).await;
     let producer = client().await.producer().build().await.unwrap();
     let event = [("ce_id", "7"), ("ce_source", "/shop"), ("ce_type", "OrderPlaced")];
     let event = event
@@ -207,7 +207,7 @@ async fn foreign_messages_are_parsed_or_delivered_as_unreadable() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_confirmed_is_lost_or_out_of_order_when_connections_are_cut() {
     let (name, network) = ("cut", network().await);
-    topic(name, 4).await;
+    create_topic(name, 4).await;
     let publisher = KafkaPublisher::new(options(&network));
     let subscriber = subscribe(options(&network), name);
     promises::nothing_confirmed_is_lost_or_out_of_order_when_the_server_is_killed(

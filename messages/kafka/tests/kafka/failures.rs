@@ -11,7 +11,7 @@ use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, Start};
 
 use crate::log;
 use crate::outcomes::{assert_says, publish, publish_until, refusal, subscription_refusal};
-use crate::server::{client, network, options, subscribe, topic, until_committed};
+use crate::server::{client, create_topic, network, options, subscribe, until_committed};
 use crate::support::{message, number, receive};
 
 async fn refused_subscription(options: KafkaOptions, topic: &str) -> (bool, String) {
@@ -21,7 +21,7 @@ async fn refused_subscription(options: KafkaOptions, topic: &str) -> (bool, Stri
 #[tokio::test]
 async fn an_invalid_message_is_refused_with_the_reason() {
     let network = network().await;
-    topic("small", 1).await;
+    create_topic("small", 1).await;
     let publisher = KafkaPublisher::new(options(&network));
     let large = Message {
         payload: vec![0; 2_000_000].into(),
@@ -45,7 +45,7 @@ async fn messages_wait_for_their_topic() {
         refusal(&publisher, &message).await,
         (false, "kafka-topics.sh --create --topic later"),
     );
-    topic("later", 1).await;
+    create_topic("later", 1).await;
     publish(&publisher, &message).await;
 }
 
@@ -96,7 +96,7 @@ async fn a_subscription_that_would_lose_or_repeat_messages_is_refused() {
     let refused = refused_subscription(options(&network), name).await;
     assert_says(refused, (true, "Kafka has no topic guarded"));
 
-    topic(name, 1).await;
+    create_topic(name, 1).await;
     let mut short = options(&network);
     short.redeliver_after = Duration::from_secs(1);
     assert_says(
@@ -121,7 +121,7 @@ async fn a_subscription_that_would_lose_or_repeat_messages_is_refused() {
 async fn messages_that_were_removed_unread_are_reported() {
     log::start();
     let (name, network) = ("trimmed", network().await);
-    topic(name, 1).await;
+    create_topic(name, 1).await;
     let publisher = KafkaPublisher::new(options(&network));
     for n in 0..3 {
         publish(&publisher, &message(name, "a", n)).await;

@@ -11,7 +11,7 @@ use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, SaslMechanism, Start}
 use crate::network::Network;
 use crate::outcomes::publish_until;
 use crate::passwords::{wait_for_delivery, wait_for_error};
-use crate::server::{SERVER, subscribe, topic};
+use crate::server::{SERVER, create_topic, subscribe};
 use crate::support::message;
 use crate::tls::acceptor;
 
@@ -47,7 +47,7 @@ async fn a_changed_password_needs_no_restart() {
 
 #[tokio::test]
 async fn brokers_and_clients_authenticate_with_certificates() {
-    topic("secure", 1).await;
+    create_topic("secure", 1).await;
     let folder_of_all = SERVER.folder();
     make_certificates(folder_of_all).unwrap();
     for (asks_clients, cases) in [

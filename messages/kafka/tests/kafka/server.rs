@@ -43,8 +43,7 @@ pub(crate) async fn client() -> Kafka {
     Kafka::builder(SERVER.address()).connect().await.unwrap()
 }
 
-/// Creates a topic.
-pub(crate) async fn topic(name: &str, partitions: i32) {
+pub(crate) async fn create_topic(name: &str, partitions: i32) {
     let admin = client().await.admin();
     let topic = NewTopic::new(name, partitions, 1).unwrap();
     let created = admin.create_topics([topic], CreateTopicsOptions::default());

@@ -14,7 +14,7 @@ use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, KafkaReceipt, KafkaSu
 use crate::log;
 use crate::network::Network;
 use crate::outcomes::publish;
-use crate::server::{client, network, options, topic, until_committed};
+use crate::server::{client, create_topic, network, options, until_committed};
 use crate::support::{TIMEOUT, fresh_folder, message, number, receive};
 
 static POSTGRES: LazyLock<PostgresServer> =
@@ -32,7 +32,7 @@ struct Service {
 impl Service {
     async fn new(name: &'static str) -> Self {
         let network = network().await;
-        topic(name, 1).await;
+        create_topic(name, 1).await;
         let publisher = KafkaPublisher::new(options(&network));
         for n in 0..5 {
             publish(&publisher, &message(name, &n.to_string(), n)).await;
