@@ -33,7 +33,7 @@ pub(crate) async fn find(connection: &Connection, source: &Source) -> Result<Pul
             create(connection, &stream, new_config(source, start)).await
         }
         None | Some(ConsumerInfoErrorKind::InvalidName) => Err(Failure::Refused(format!(
-            "{name:?} is not a valid consumer name ({error}): choose another name"
+            "cannot use {name:?} as a pull consumer ({error}): choose another name"
         ))),
         Some(_) => Err(unavailable(&*error)),
     }
@@ -71,11 +71,11 @@ async fn adjust(
         max_ack_pending: wanted.max_ack_pending,
         ..current.clone()
     };
-    let is_fit = config.ack_policy == wanted.ack_policy
+    let is_compatible = config.ack_policy == wanted.ack_policy
         && config.max_waiting == wanted.max_waiting
         && config.filter_subject == wanted.filter_subject
         && config.max_deliver <= 0;
-    if !is_fit {
+    if !is_compatible {
         return Err(Failure::Refused(format!(
             "the consumer {} needs other settings: ack explicit, max-waiting 1, no max-deliver, and the filter {}. Let the subscriber \
              create it, or choose another name",
@@ -116,5 +116,5 @@ fn warn_of_loss(stream: &Stream) {
 }
 
 fn unavailable(error: &(dyn std::error::Error + 'static)) -> Failure {
-    Failure::Unavailable(format!("JetStream does not answer: {error}"))
+    Failure::Unavailable(format!("JetStream request failed: {error}"))
 }

@@ -24,7 +24,8 @@ pub(crate) fn write(message: &Message) -> HeaderMap {
     headers
 }
 
-/// Reads a message of this library, or of another producer that follows CloudEvents. If the message has no id, it gets `id`.
+/// Reads a message of this library, or of another producer that follows CloudEvents. `id` identifies the message only if it is
+/// unreadable.
 pub(crate) fn read(message: async_nats::Message, id: String) -> Result<Message, Unreadable> {
     let undecodable = Cell::new(None);
     let header = |name: &str| {

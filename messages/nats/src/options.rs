@@ -15,7 +15,7 @@ pub struct NatsOptions {
     /// A file with the password, or with the token if the URL has no user. It is read for each new connection, so that a changed one needs
     /// no restart. Default none.
     pub password_file: Option<PathBuf>,
-    /// A folder with the accepted issuers of the server's certificate in `ca.crt` (default: those of the operating system), and with
+    /// A folder with the trusted CA certificates in `ca.crt` (default: those of the operating system), and with
     /// `tls.crt` and `tls.key` if the server asks for a certificate. It is read for each new connection. Default none.
     pub certificates: Option<PathBuf>,
     /// How long the server may take to store a message. Default 30 s.

@@ -10,7 +10,7 @@ pub(crate) struct Order {
 
 impl Order {
     /// Checks the number of a delivery. A gap means that a delivery was lost in transit: the server will redeliver it after later messages.
-    pub(crate) fn note(&mut self, number: u64) {
+    pub(crate) fn record(&mut self, number: u64) {
         let has_gap = self.last.is_some_and(|last| number != last + 1);
         self.is_intact &= !has_gap;
         self.last = Some(number);
@@ -24,12 +24,12 @@ mod tests {
     #[test]
     fn a_gap_in_deliveries_is_detected() {
         let mut order = Order::default();
-        order.note(7);
+        order.record(7);
         assert!(!order.is_intact, "earlier messages may be with another process");
         order.is_intact = true;
-        order.note(8);
+        order.record(8);
         assert!(order.is_intact);
-        order.note(10);
+        order.record(10);
         assert!(!order.is_intact);
     }
 }

@@ -69,7 +69,7 @@ impl NatsPublisher {
                 "the stream of {topic} is full ({error}): consume its messages, or raise its limits"
             )),
             (PublishErrorKind::TimedOut, _) => Failure::Unavailable(format!(
-                "NATS has not confirmed a message within {:?}: look at the server's log and its disk",
+                "publish to NATS timed out after {:?}: look at the server's log and its disk",
                 self.options.confirm_timeout
             )),
             _ => Failure::Unavailable(format!("cannot publish to NATS: {error}")),
@@ -111,7 +111,7 @@ pub(crate) async fn stream_of(connection: &Connection, topic: &str) -> Result<St
             "no NATS stream stores the subject {topic}: create one, for example with nats stream add NAME --subjects {topic}"
         )),
         _ => Failure::Unavailable(format!(
-            "JetStream does not answer ({error}): enable it with jetstream {{}} in the server's configuration, and for the account"
+            "JetStream request failed ({error}): enable it with jetstream {{}} in the server's configuration, and for the account"
         )),
     })
 }

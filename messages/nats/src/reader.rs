@@ -39,9 +39,9 @@ const GAP_CHECK_DELAY: Duration = Duration::from_millis(20);
 pub(crate) struct Reader {
     source: Arc<Source>,
     deliveries: DeliverySender<NatsReceipt>,
-    /// Reorder buffer, by position in the stream. Missing earlier messages may have been delivered to a process that has crashed. Then the
+    /// Messages by position in the stream. Missing earlier messages may have been delivered to a process that has crashed. Then the
     /// server redelivers them after their deadline.
-    early: BTreeMap<u64, Delivery<NatsReceipt>>,
+    reorder_buffer: BTreeMap<u64, Delivery<NatsReceipt>>,
     /// The number of the latest lease.
     epoch: u64,
     /// Whether no process was reading at the last check.
@@ -63,7 +63,7 @@ impl Reader {
         Self {
             source,
             deliveries,
-            early: BTreeMap::new(),
+            reorder_buffer: BTreeMap::new(),
             epoch: 0,
             was_vacant: false,
             stands_by: false,
@@ -100,7 +100,7 @@ impl Reader {
                     }
                     (self.stands_by, self.was_vacant) = (true, false);
                     // The other process also receives these messages, and delivers them.
-                    self.early.clear();
+                    self.reorder_buffer.clear();
                 }
                 Err(failure) => {
                     if self.deliveries.send(Err(failure.into())).await.is_err() {
@@ -120,25 +120,25 @@ impl Reader {
             return Ok(PullOutcome::Vacant);
         }
         let mut messages = request(&connection, &consumer).await?;
-        let (mut order, mut heard_at) = (Order::default(), Instant::now());
+        let (mut order, mut last_received) = (Order::default(), Instant::now());
         loop {
-            let is_waiting = !order.is_intact && !self.early.is_empty();
+            let is_waiting = !order.is_intact && !self.reorder_buffer.is_empty();
             let message = tokio::select! {
                 biased;
                 message = messages.next() => message,
                 () = connection.wait_until_lost() => None,
-                () = sleep_until(heard_at + HEARTBEAT * 2) => {
+                () = sleep_until(last_received + HEARTBEAT * 2) => {
                     // Dropped before the new request, because the server accepts only one at a time. Dropping the stream ends its
                     // request.
                     drop(messages);
                     messages = request(&connection, &consumer).await?;
-                    heard_at = Instant::now();
+                    last_received = Instant::now();
                     continue;
                 }
                 () = sleep(GAP_CHECK_DELAY), if is_waiting => {
                     order.is_intact = self.holds_all_pending(&connection, &consumer).await?;
                     if order.is_intact {
-                        self.deliver_early().await;
+                        self.deliver_buffered().await;
                     }
                     continue;
                 }
@@ -146,14 +146,14 @@ impl Reader {
             let Some(message) = message else {
                 return Ok(PullOutcome::Lost);
             };
-            heard_at = Instant::now();
+            last_received = Instant::now();
             match (message.status, message.description.as_deref()) {
                 (None | Some(StatusCode::OK), _) => {
-                    if let Some(number) = self.take(&connection, message) {
-                        order.note(number);
+                    if let Some(number) = self.buffer(&connection, message) {
+                        order.record(number);
                     }
                     if order.is_intact {
-                        self.deliver_early().await;
+                        self.deliver_buffered().await;
                     }
                 }
                 (Some(StatusCode::IDLE_HEARTBEAT), _) => {}
@@ -204,8 +204,8 @@ impl Reader {
         Ok(info.num_ack_pending <= here)
     }
 
-    /// Adds a message to `early`, and returns the number of its delivery.
-    fn take(&mut self, connection: &Connection, message: async_nats::Message) -> Option<u64> {
+    /// Adds a message to `reorder_buffer`, and returns the number of its delivery.
+    fn buffer(&mut self, connection: &Connection, message: async_nats::Message) -> Option<u64> {
         let message = jetstream::Message {
             message,
             context: connection.jetstream.clone(),
@@ -223,13 +223,14 @@ impl Reader {
         if let Some(hold) = self.source.held.hold(position, delivery, bytes) {
             let receipt = NatsReceipt(hold);
             let message = headers::read(message.into(), id);
-            self.early.insert(position, Delivery { message, receipt });
+            self.reorder_buffer
+                .insert(position, Delivery { message, receipt });
         }
         Some(number)
     }
 
-    async fn deliver_early(&mut self) {
-        while let Some((_, delivery)) = self.early.pop_first() {
+    async fn deliver_buffered(&mut self) {
+        while let Some((_, delivery)) = self.reorder_buffer.pop_first() {
             // An error means that the subscriber was dropped, which ends this task.
             let _ = self.deliveries.send(Ok(delivery)).await;
         }

@@ -67,7 +67,7 @@ impl Connection {
             .max_reconnects(servers.len())
             .tls_client_config(tls(options.certificates.as_deref()).await?)
             .event_callback(move |event| {
-                sender.send_modify(|state| state.note(event));
+                sender.send_modify(|state| state.record(event));
                 ready(())
             });
         let asks_for_tls = servers.iter().any(ServerAddr::tls_required);
@@ -78,7 +78,7 @@ impl Connection {
         };
         let client = settings.connect(without_users(&servers)?).await;
         drop(credentials);
-        let client = client.map_err(|error| unreachable(&error, &addresses))?;
+        let client = client.map_err(|error| connect_failure(&error, &addresses))?;
         let is_plain = !asks_for_tls && !client.server_info().tls_required;
         if is_plain && !servers.iter().all(|server| is_local(server.host())) {
             tracing::warn!(
@@ -104,7 +104,7 @@ impl Connection {
             let failed = state.wait_for(|state| state.is_lost || is_refused(state)).await;
             match failed {
                 Ok(state) if !state.is_lost => Failure::Refused(format!(
-                    "NATS answers {}: give the user this permission",
+                    "NATS denied the request ({}): give the user this permission",
                     state.forbidden
                 )),
                 _ => Failure::Unavailable("the connection to NATS is lost".to_owned()),
@@ -142,7 +142,7 @@ impl Connection {
 }
 
 impl State {
-    fn note(&mut self, event: Event) {
+    fn record(&mut self, event: Event) {
         match event {
             Event::Disconnected | Event::Closed => self.is_lost = true,
             Event::ServerError(ServerError::Other(text)) => {
@@ -198,13 +198,13 @@ async fn credentials(servers: &[ServerAddr], options: &NatsOptions) -> Result<Au
     Ok(credentials)
 }
 
-fn unreachable(error: &ConnectError, addresses: &str) -> Failure {
+fn connect_failure(error: &ConnectError, addresses: &str) -> Failure {
     match error.kind() {
         ConnectErrorKind::AuthorizationViolation | ConnectErrorKind::Authentication => Failure::Refused(
             format!("NATS at {addresses} refuses the user: check the name and the password"),
         ),
         ConnectErrorKind::Tls => Failure::Unavailable(format!(
-            "cannot connect to NATS at {addresses} ({error}): check the server's certificate, and its issuer in `certificates`"
+            "cannot connect to NATS at {addresses} ({error}): check the server's certificate, and its CA in `certificates`"
         )),
         _ => Failure::Unavailable(format!(
             "cannot connect to NATS at {addresses} ({error}): check the address, and that the server runs"
@@ -222,7 +222,7 @@ pub(crate) mod tests {
     const INFO: &[u8] = b"INFO {\"max_payload\":1000}\r\n";
 
     /// Accepts a client as a server does, and then stays silent.
-    pub(crate) async fn greet(server: &TcpListener) -> BufStream<TcpStream> {
+    pub(crate) async fn accept_handshake(server: &TcpListener) -> BufStream<TcpStream> {
         let (client, _) = server.accept().await.unwrap();
         let mut client = BufStream::new(client);
         client.write_all(INFO).await.unwrap();
@@ -240,7 +240,7 @@ pub(crate) mod tests {
     async fn a_lost_connection_is_not_restored() {
         let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let options = NatsOptions::new(format!("nats://{}", server.local_addr().unwrap()));
-        let (connection, client) = tokio::join!(Connection::open(&options), greet(&server));
+        let (connection, client) = tokio::join!(Connection::open(&options), accept_handshake(&server));
         let connection = connection.unwrap();
         drop(client);
 

@@ -62,7 +62,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::session::tests::greet;
+    use crate::session::tests::accept_handshake;
     use crate::source::{LatestDelivery, Lease};
 
     #[tokio::test]
@@ -71,7 +71,7 @@ mod tests {
         let options = NatsOptions::new(format!("nats://{}", server.local_addr().unwrap()));
         let mut subscriber = NatsSubscriber::new(options, "orders", "billing");
         let source = Arc::clone(&subscriber.source);
-        let (connection, _client) = tokio::join!(source.connection(), greet(&server));
+        let (connection, _client) = tokio::join!(source.connection(), accept_handshake(&server));
         let connection = connection.unwrap();
         source.lease.send_replace(Some(Lease { epoch: 1, connection }));
         let delivery = LatestDelivery {
