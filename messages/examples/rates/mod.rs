@@ -29,7 +29,7 @@ const TIMED: &str = "Timed";
 
 const ACCOUNTS: u64 = 10_000;
 
-/// How the server logs a statement of the relay.
+/// The prefix of the relay's statements in the server's log.
 const RELAY_STATEMENT: &str = "unanimo-relay LOG:";
 
 /// The arguments of the command line.
@@ -172,7 +172,7 @@ async fn wait_until(sql: &Client, query: &str) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// Writes messages for a thousand keys, one for each key in a transaction.
+/// Writes the backlog in transactions of up to a thousand messages, each message with a different key.
 async fn fill(sql: &Client, messages: u64) -> Result<(), BoxError> {
     const KEYS: u64 = 1000;
     for first in (0..messages).step_by(KEYS as usize) {
