@@ -36,7 +36,7 @@ pub(crate) fn of_publishing(error: &Error) -> Failure {
         _ if matches!(error.kind(), ErrorKind::SerialisationError(_)) => {
             Failure::Refused(format!("AMQP cannot carry it ({error})"))
         }
-        _ => connection_lost(error),
+        _ => connection_failure(error),
     }
 }
 
@@ -47,12 +47,12 @@ pub(crate) fn of_consuming(error: &Error, queue: &str) -> Failure {
         Some((AMQPErrorKind::Soft(AMQPSoftError::ACCESSREFUSED), text)) => Failure::Refused(format!(
             "{text}. Permit reading the queue with rabbitmqctl set_permissions, and end its exclusive consumer if it has one"
         )),
-        _ => connection_lost(error),
+        _ => connection_failure(error),
     }
 }
 
-fn connection_lost(error: &Error) -> Failure {
-    Failure::Unavailable(format!("the connection to RabbitMQ is lost ({error})"))
+fn connection_failure(error: &Error) -> Failure {
+    Failure::Unavailable(format!("the connection or channel to RabbitMQ failed ({error})"))
 }
 
 /// Describes how to declare a queue. Without these arguments the processes of a service would share the queue and process its messages

@@ -18,7 +18,7 @@ use crate::{failure, sockets, tls};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const HEARTBEAT_SECONDS: u16 = 20;
 
-/// The setting of the URL with the accepted issuers, named as in RabbitMQ's own URLs.
+/// The URL parameter for the file of trusted CA certificates, named as in RabbitMQ's own URLs.
 const ROOT_FILE: &str = "cacertfile";
 
 /// The settings of the URL that the client supports.

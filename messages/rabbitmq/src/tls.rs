@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rustls::ClientConfig;
 use unanimo_messages::broker::{file_roots, system_roots, trust};
 
-/// Accepts the issuers in the file, or those that the operating system trusts.
+/// Trusts the CA certificates in the file, or those in the system trust store.
 pub(crate) fn client_config(root_file: Option<&Path>) -> Result<Arc<ClientConfig>, String> {
     let roots = match root_file {
         Some(file) => file_roots(file).map_err(|reason| {
@@ -17,7 +17,7 @@ pub(crate) fn client_config(root_file: Option<&Path>) -> Result<Arc<ClientConfig
     };
     if roots.is_empty() {
         return Err(
-            "this system has no certificates of issuers. Install them (Debian's package is ca-certificates), or name a file: \
+            "no CA certificates found in the system trust store. Install them (Debian's package is ca-certificates), or name a file: \
              cacertfile=/path/to/root.pem"
                 .to_owned(),
         );

@@ -96,7 +96,7 @@ async fn a_message_beyond_amqp_limits_is_refused() {
         let reason = refused(publisher.publish(&message).await);
         assert!(reason.contains(expected), "{reason}");
     }
-    // The largest accepted properties.
+    // The longest id, the largest payload and a long key are accepted.
     let key = "x".repeat(100_000);
     let largest = Message {
         payload: vec![7; MAX_MESSAGE].into(),
