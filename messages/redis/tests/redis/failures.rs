@@ -152,7 +152,7 @@ async fn settings_that_lose_messages_are_logged() {
 }
 
 #[tokio::test]
-async fn a_message_that_was_removed_unread_is_reported() {
+async fn a_trimmed_pending_message_is_logged_as_lost() {
     log::start();
     let (url, topic) = (SERVER.url(), "trimmed");
     let publisher = RedisPublisher::new(options(&url));
