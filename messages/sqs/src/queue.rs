@@ -60,23 +60,23 @@ where
     let Some(code) = error.code() else {
         let error = error_chain(error);
         return Failure::Unavailable(format!(
-            "SQS does not answer for the queue {queue} ({error}): check the client's region, endpoint and credentials, and the network"
+            "SQS request for the queue {queue} failed ({error}): check the client's region, endpoint and credentials, and the network"
         ));
     };
-    let said = error.message().unwrap_or(code);
+    let detail = error.message().unwrap_or(code);
     match code {
         "AWS.SimpleQueueService.NonExistentQueue" | "QueueDoesNotExist" => Failure::Refused(format!(
             "there is no queue {queue} in the account and the region of the SQS client, or its role may not use it. To create it: \
              aws sqs create-queue --queue-name {queue} --attributes FifoQueue=true"
         )),
         "AccessDenied" | "AccessDeniedException" => Failure::Refused(format!(
-            "SQS refuses the client's role: {said}. Permit the action on the queue {queue} in the role's policy"
+            "SQS refuses the client's role: {detail}. Permit the action on the queue {queue} in the role's policy"
         )),
         "RequestThrottled" | "ThrottlingException" => Failure::Unavailable(format!(
-            "SQS throttles requests for the queue {queue}: {said}. Set its attributes \
+            "SQS throttles requests for the queue {queue}: {detail}. Set its attributes \
              FifoThroughputLimit=perMessageGroupId and DeduplicationScope=messageGroup"
         )),
-        _ => Failure::Unavailable(format!("SQS answers {code} for the queue {queue}: {said}")),
+        _ => Failure::Unavailable(format!("SQS answers {code} for the queue {queue}: {detail}")),
     }
 }
 

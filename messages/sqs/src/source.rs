@@ -47,11 +47,11 @@ impl Source {
 
     /// Deletes messages, which acknowledges them.
     pub(crate) async fn delete(&self, handles: &[String]) -> Result<(), Failure> {
-        let deleted = join_all(handles.chunks(BATCH).map(|handles| self.delete_some(handles))).await;
+        let deleted = join_all(handles.chunks(BATCH).map(|handles| self.delete_batch(handles))).await;
         deleted.into_iter().collect()
     }
 
-    async fn delete_some(&self, handles: &[String]) -> Result<(), Failure> {
+    async fn delete_batch(&self, handles: &[String]) -> Result<(), Failure> {
         let queue = self.queue().await?;
         let entries = handles.iter().enumerate().map(|(number, handle)| {
             DeleteMessageBatchRequestEntry::builder()

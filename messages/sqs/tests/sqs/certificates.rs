@@ -13,14 +13,14 @@ use unanimo_messages_sqs::{SqsOptions, SqsPublisher, SqsSubscriber};
 
 use crate::outcomes::{assert_says, publish, refusal};
 use crate::promises::a_message_arrives_as_it_was_sent;
-use crate::server::{SERVER, client, queue};
+use crate::server::{SERVER, client, create_queue};
 use crate::support::message;
 use crate::tls::acceptor;
 
 #[tokio::test]
 async fn the_server_certificate_is_verified() {
     let topic = "certificates";
-    queue(topic, &[]).await;
+    create_queue(topic, &[]).await;
     let port = start_proxy().await;
     let sent = message(topic, "a", 1);
     for (host, issuer, expected) in [

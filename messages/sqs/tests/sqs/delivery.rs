@@ -7,13 +7,13 @@ use unanimo_messages_sqs::{SqsOptions, SqsPublisher, SqsSubscriber};
 
 use crate::network::Network;
 use crate::promises;
-use crate::server::{SERVER, attribute, client, options, queue, redelivering_after};
+use crate::server::{SERVER, attribute, client, create_queue, options, redelivering_after};
 use crate::support::{message, number, receive};
 
 #[tokio::test]
 async fn a_message_arrives_as_it_was_sent() {
     let (topic, address) = ("whole", SERVER.address());
-    let url = queue(topic, &[]).await;
+    let url = create_queue(topic, &[]).await;
     let sent = promises::whole_message(topic);
     let publisher = SqsPublisher::new(options(&address));
     publisher.publish(&sent).await.unwrap();
@@ -43,7 +43,7 @@ async fn a_message_arrives_as_it_was_sent() {
 #[tokio::test]
 async fn unacknowledged_messages_are_redelivered_before_later_ones() {
     let (topic, options) = ("again", redelivering_after(&SERVER.address(), 3));
-    queue(topic, &[]).await;
+    create_queue(topic, &[]).await;
     let publisher = SqsPublisher::new(options.clone());
     let subscribe = || SqsSubscriber::new(options.clone(), topic);
     promises::unacknowledged_messages_are_redelivered_before_later_ones(topic, &publisher, subscribe).await;
@@ -52,7 +52,7 @@ async fn unacknowledged_messages_are_redelivered_before_later_ones() {
 #[tokio::test]
 async fn a_key_waits_for_its_earlier_messages_at_another_process() {
     let topic = "shared";
-    queue(topic, &[]).await;
+    create_queue(topic, &[]).await;
     let options = SqsOptions {
         prefetch: 1,
         ..options(&SERVER.address())
@@ -80,7 +80,7 @@ async fn a_key_waits_for_its_earlier_messages_at_another_process() {
 #[tokio::test]
 async fn the_deadline_of_a_slow_handler_is_extended() {
     let topic = "slow";
-    let url = queue(topic, &[]).await;
+    let url = create_queue(topic, &[]).await;
     let options = SqsOptions {
         // With one unacknowledged message the subscriber receives nothing else, so the server shows the message as visible if its
         // deadline is missed.
@@ -106,7 +106,7 @@ async fn the_deadline_of_a_slow_handler_is_extended() {
 #[tokio::test]
 async fn a_dropped_receipt_causes_redelivery() {
     let (topic, options) = ("dropped", redelivering_after(&SERVER.address(), 3));
-    queue(topic, &[]).await;
+    create_queue(topic, &[]).await;
     let subscriber = SqsSubscriber::new(options.clone(), topic);
     let publisher = SqsPublisher::new(options);
     promises::a_dropped_receipt_causes_redelivery(topic, &publisher, subscriber).await;
@@ -115,7 +115,7 @@ async fn a_dropped_receipt_causes_redelivery() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_confirmed_is_lost_or_out_of_order_when_connections_are_cut() {
     let topic = "cut";
-    queue(topic, &[]).await;
+    create_queue(topic, &[]).await;
     let network = Network::to(SERVER.address()).await;
     let options = redelivering_after(&network.address, 1);
     let publisher = SqsPublisher::new(options.clone());

@@ -11,7 +11,7 @@ use unanimo_messages::{Message, Publisher as _, Subscriber as _};
 use unanimo_messages_sqs::{SqsOptions, SqsPublisher, SqsSubscriber};
 
 use crate::outcomes::{assert_says, publish_until, refusal, subscription_refusal};
-use crate::server::{SERVER, client, options, queue};
+use crate::server::{SERVER, client, create_queue, options};
 use crate::support::{TIMEOUT, message, number, receive};
 
 async fn refused_subscription(options: SqsOptions, topic: &str) -> (bool, String) {
@@ -20,7 +20,7 @@ async fn refused_subscription(options: SqsOptions, topic: &str) -> (bool, String
 
 #[tokio::test]
 async fn an_invalid_message_is_refused_with_the_reason() {
-    queue("small", &[(QueueAttributeName::MaximumMessageSize, "1024")]).await;
+    create_queue("small", &[(QueueAttributeName::MaximumMessageSize, "1024")]).await;
     let publisher = SqsPublisher::new(options(&SERVER.address()));
     let large = |bytes| Message {
         payload: vec![b'x'; bytes].into(),
@@ -47,7 +47,7 @@ async fn a_topic_waits_for_its_queue() {
     assert!(subscriber.receive().await.is_err());
     assert_says(refused_subscription(options, "orders").await, (true, expected));
 
-    queue("orders", &[]).await;
+    create_queue("orders", &[]).await;
     publish_until(&publisher, Result::is_ok).await;
     let received = async {
         loop {
@@ -71,7 +71,7 @@ async fn a_throttled_publish_can_be_retried() {
         refused = refusal(&publisher, &message) => assert_says(refused, (false, "FifoThroughputLimit")),
         () = throttle_calls(&listener) => {}
     }
-    queue("busy", &[]).await;
+    create_queue("busy", &[]).await;
     tokio::select! {
         published = publisher.publish(&message) => published.unwrap(),
         () = forward_calls(&listener) => {}
@@ -132,7 +132,7 @@ async fn an_unresponsive_server_is_a_retryable_error() {
 #[tokio::test]
 async fn an_unreadable_message_is_delivered_as_such() {
     let (topic, address) = ("foreign", SERVER.address());
-    let url = queue(topic, &[]).await;
+    let url = create_queue(topic, &[]).await;
     let send = client(&address).send_message().queue_url(url);
     let sent = send
         .message_body("hello")

@@ -11,7 +11,7 @@ use unanimo_messages_sqs::{SqsOptions, SqsPublisher, SqsSubscriber};
 
 use crate::outcomes::publish;
 use crate::passwords::{wait_for_delivery, wait_for_error};
-use crate::server::{SERVER, client, options, queue};
+use crate::server::{SERVER, client, create_queue, options};
 use crate::support::message;
 
 /// The signature and the session token of the last request.
@@ -38,7 +38,7 @@ impl Intercept for LastSignature {
 #[tokio::test]
 async fn a_changed_access_key_needs_no_restart() {
     let (topic, last) = ("keys", LastSignature::default());
-    queue(topic, &[]).await;
+    create_queue(topic, &[]).await;
     let config = client(&SERVER.address()).config().to_builder();
     let client = Client::from_conf(config.interceptor(last.clone()).build());
     let file = SERVER.folder().join("access-key");
@@ -71,7 +71,7 @@ async fn a_changed_access_key_needs_no_restart() {
 #[tokio::test]
 async fn a_subscriber_reads_a_changed_access_key() {
     let (topic, options) = ("subscribers-keys", options(&SERVER.address()));
-    queue(topic, &[]).await;
+    create_queue(topic, &[]).await;
     let publisher = SqsPublisher::new(options.clone());
     let file = SERVER.folder().join("subscribers-key");
     fs::write(&file, "hidden").unwrap();

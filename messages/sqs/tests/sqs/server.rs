@@ -30,7 +30,7 @@ pub(crate) fn redelivering_after(address: &str, seconds: u64) -> SqsOptions {
 }
 
 /// Creates the queue of a topic, and returns its URL.
-pub(crate) async fn queue(topic: &str, settings: &[(QueueAttributeName, &str)]) -> String {
+pub(crate) async fn create_queue(topic: &str, settings: &[(QueueAttributeName, &str)]) -> String {
     let create = client(&SERVER.address()).create_queue();
     let mut create = create
         .queue_name(format!("{topic}.fifo"))
