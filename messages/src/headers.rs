@@ -37,12 +37,12 @@ impl Message {
         attributes.into_iter().chain(ours).collect()
     }
 
-    /// Reads a message from its headers, which `header` looks up by name. A message without a subject gets a unique key, because its
+    /// Reads a message from its headers, which `header` looks up by name. A message without a subject gets its id as key, because its
     /// order is undefined.
     ///
     /// # Errors
     ///
-    /// The name of the header that is missing or unreadable.
+    /// A header is missing or invalid. The text names it.
     pub fn from_headers(
         prefix: &str,
         topic: &str,

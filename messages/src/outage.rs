@@ -25,7 +25,7 @@ impl Outage {
         }
     }
 
-    pub(crate) fn lasts(&self) -> bool {
+    pub(crate) fn is_ongoing(&self) -> bool {
         !self.causes().is_empty()
     }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
-/// Total size of the held deliveries at which the subscription stops receiving. The last one may exceed it.
+/// Total size of the held deliveries at which the subscription stops receiving. The last receive may exceed it.
 const BYTES: usize = 32 << 20;
 
 /// Deliveries by their position at the broker. Each is removed when its [`Hold`] is dropped. Until then the subscription extends its
@@ -26,7 +26,7 @@ struct HeldDelivery<V> {
 /// The remaining capacity of a [`HeldDeliveries`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Room {
-    /// Deliveries.
+    /// Remaining deliveries.
     pub messages: usize,
     /// Remaining bytes. The last delivery may exceed this limit.
     pub bytes: usize,

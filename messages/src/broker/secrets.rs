@@ -13,7 +13,7 @@ use unanimo_core::trim_secret;
 
 use super::Failure;
 
-/// The file with the accepted issuers in a certificate folder. The file names are those of Kubernetes and `unanimo cert`.
+/// The file with the trusted CA certificates in a certificate folder. The file names are those of Kubernetes and `unanimo cert`.
 pub const AUTHORITIES: &str = "ca.crt";
 /// The file with the client's certificate.
 pub const CERTIFICATE: &str = "tls.crt";
@@ -74,7 +74,7 @@ fn client_config(folder: Option<&Path>) -> Result<ClientConfig, String> {
     }
     let roots = match authorities {
         Some(file) => file_roots(&file).map_err(|reason| format!("{}: {reason}", file.display()))?,
-        // With no issuers at all every certificate is refused.
+        // With an empty trust store every certificate is refused.
         None => system_roots(),
     };
     let config = trust(roots)?;
@@ -91,7 +91,7 @@ fn client_config(folder: Option<&Path>) -> Result<ClientConfig, String> {
     config.map_err(|reason| format!("{}: {reason}", file.display()))
 }
 
-/// The issuers in a PEM file.
+/// The CA certificates in a PEM file.
 ///
 /// # Errors
 ///
@@ -104,7 +104,7 @@ pub fn file_roots(file: &Path) -> Result<RootCertStore, String> {
     Ok(roots)
 }
 
-/// The issuers that the operating system trusts. May be empty.
+/// The CA certificates in the system trust store. May be empty.
 pub fn system_roots() -> RootCertStore {
     let mut roots = RootCertStore::empty();
     // System stores often have a few certificates that rustls cannot parse.

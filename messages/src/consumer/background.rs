@@ -33,7 +33,7 @@ pub(super) async fn keep_retrying<D: Database>(work: Arc<Work<D>>) {
     while work.pause(RETRY_EVERY).await {
         while keys.try_join_next().is_some() {}
         if let Some(blocked) = work.database.note(work.queue.count().await) {
-            work.metrics.show_blocked(blocked);
+            work.metrics.set_blocked(blocked);
         }
         let room = work.options.parallel.saturating_sub(keys.len());
         if room > 0 {
@@ -97,11 +97,14 @@ pub(super) async fn keep_cleaning_up<D: Database>(work: Arc<Work<D>>) {
         "old marks of the inbox not deleted; retrying every hour",
     );
     // Separate from `work.database`: a successful call that does not use this table would otherwise log the end of the outage.
-    let unnoted = Outage::new(
+    let window_outage = Outage::new(
         work.inbox.consumer(),
         "cannot store the inbox's retention window (consumer_tables), so its marks may be forgotten early; retrying",
     );
-    while unnoted.note(work.queue.keep_marks(&work.inbox).await).is_none() {
+    while window_outage
+        .note(work.queue.keep_marks(&work.inbox).await)
+        .is_none()
+    {
         if !work.pause(RETRY_EVERY).await {
             return;
         }

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use crate::sql::BoxError;
 
-/// Runs `work` for at most `limit`. Errors contain `name`.
+/// Runs `work` for at most `limit`. The error for a panic or a timeout contains `name`.
 pub(crate) async fn guard<T>(
     name: &str,
     limit: Duration,

@@ -89,7 +89,7 @@ impl ConsumerMetrics {
         self.set_aside.increment(1);
     }
 
-    pub(super) fn show_blocked(&self, keys: u64) {
+    pub(super) fn set_blocked(&self, keys: u64) {
         self.blocked.set(keys as f64);
     }
 

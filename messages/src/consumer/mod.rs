@@ -50,7 +50,7 @@ use work::Work;
 /// # }
 /// ```
 ///
-/// - **A message is acknowledged** to the broker when its handler has returned `Ok`, so the handler commits first. It does nothing after
+/// - **A message is acknowledged** to the broker when its handler has returned `Ok`, so the handler commits first. It must do nothing after
 ///   the commit: if the process dies then, a subscriber with [stored offsets](Inbox::offsets) does not redeliver the message.
 /// - **A message that fails** is retried in memory, and then as a [dead letter](crate::DeadLetters) in the service's database. Later
 ///   messages of its key wait behind it there, in order, and other keys continue.

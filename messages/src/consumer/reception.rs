@@ -80,7 +80,7 @@ impl<S: Subscriber, D: Database> ReceiveLoop<S, D> {
                     self.acknowledge().await;
                     received = 0;
                 }
-                () = sleep_until(resume_at + RECOVERED_AFTER), if may_receive && self.receiving.lasts() => {
+                () = sleep_until(resume_at + RECOVERED_AFTER), if may_receive && self.receiving.is_ongoing() => {
                     self.note(Ok(()));
                 }
             }

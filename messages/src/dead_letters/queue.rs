@@ -25,8 +25,8 @@ pub(crate) struct Queue<D: Database> {
     consumer: String,
     pool: Pool<D>,
     /// Number of calls of `is_any_blocked`.
-    asked: AtomicU64,
-    answer: Mutex<BlockedCheck>,
+    check_calls: AtomicU64,
+    last_check: Mutex<BlockedCheck>,
 }
 
 /// The latest result of the query whether any key is blocked.
@@ -66,8 +66,8 @@ impl<D: Database> Queue<D> {
         Self {
             consumer: consumer.to_owned(),
             pool: connections(database),
-            asked: AtomicU64::new(0),
-            answer: Mutex::default(),
+            check_calls: AtomicU64::new(0),
+            last_check: Mutex::default(),
         }
     }
 
@@ -94,7 +94,7 @@ impl<D: Database> Queue<D> {
     /// Deletes the marks that are older than the windows of all inboxes.
     pub(crate) async fn clean_up(&self, inbox: &Inbox) -> Result<usize, BoxError> {
         in_time(async {
-            // The connection does not return to the pool, because the clean-up shortens its lock timeout.
+            // The connection does not return to the pool, because on MariaDB the clean-up changes the session's lock timeout.
             let mut lease = self.pool.take().await?;
             inbox.clean_up(&mut lease.connection).await
         })
@@ -142,15 +142,15 @@ impl<D: Database> Queue<D> {
 
     /// Whether any key is blocked. Usually none is, so concurrent messages share this query.
     async fn is_any_blocked(&self) -> Result<bool, BoxError> {
-        let number = self.asked.fetch_add(1, Ordering::SeqCst);
-        let mut answer = self.answer.lock().await;
-        if number >= answer.until {
-            let until = self.asked.load(Ordering::SeqCst);
+        let number = self.check_calls.fetch_add(1, Ordering::SeqCst);
+        let mut last_check = self.last_check.lock().await;
+        if number >= last_check.until {
+            let until = self.check_calls.load(Ordering::SeqCst);
             let consumer = [Value::Text(&self.consumer)];
             let is_any = !self.pool.query(&tables::FIND_ANY, &consumer).await?.is_empty();
-            *answer = BlockedCheck { until, is_any };
+            *last_check = BlockedCheck { until, is_any };
         }
-        Ok(answer.is_any)
+        Ok(last_check.is_any)
     }
 
     /// Stores a dead letter, which blocks its key. If another process has already blocked the key, the message is queued behind the first

@@ -64,7 +64,8 @@ impl Database for MariaDbConnector {
 /// A connection of a [`MariaDbConnector`], in whose transactions a handler can also store its effects.
 pub struct MariaDbConnection {
     connection: Conn,
-    /// Whether a statement has failed since the transaction began. MariaDB would still commit the others.
+    /// Whether [`Sql::execute`] or [`Connection::query`] has failed since the transaction began: MariaDB would still commit the other
+    /// statements. Statements that run directly on the [`Conn`] are not tracked.
     has_failed: bool,
 }
 

@@ -60,8 +60,8 @@ impl Database for PostgresConnector {
 /// trip. The connection's next call returns the error of the message, instead of running. After an error, also of the
 /// commit, call [`rollback`](Connection::rollback), or drop the connection.
 pub struct PostgresConnection {
-    // Declared before `statements`, so that they are dropped first: the end of the session frees all prepared statements without a message
-    // for each.
+    // `pipeline` and `connection` are declared before `statements`, so that they are dropped first: the end of the session frees all
+    // prepared statements without a message for each.
     pipeline: Pipeline,
     connection: Arc<Branch>,
     /// The prepared statements. None through a pooler, which may run the next transaction in another session.

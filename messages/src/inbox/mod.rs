@@ -176,7 +176,7 @@ impl Inbox {
             }
             connection.begin().await?;
             connection.execute(wait, &[]).await?;
-            match connection.execute(&table.empty, &[]).await {
+            match connection.execute(&table.truncate, &[]).await {
                 Ok(_) => {
                     connection.commit().await?;
                     emptied += 1;

@@ -21,7 +21,7 @@ pub(super) struct DayTable {
     pub(super) count: Option<String>,
     /// Returns a row if the table is not empty.
     pub(super) find_any: String,
-    pub(super) empty: String,
+    pub(super) truncate: String,
 }
 
 static POSTGRES: LazyLock<Vec<DayTable>> = LazyLock::new(|| create(Dialect::Postgres));
@@ -104,7 +104,7 @@ impl DayTable {
             insert,
             count,
             find_any: format!("select 1 from {name} limit 1"),
-            empty: format!("truncate table {name}"),
+            truncate: format!("truncate table {name}"),
             name,
         }
     }

@@ -131,7 +131,7 @@ impl Gaps {
         }
     }
 
-    /// Merges neighbours if there are too many gaps, unless a row that was read lies between them.
+    /// Merges neighbours if there are too many gaps, unless a skipped or undeleted row lies between them.
     pub(crate) fn merge(&mut self) {
         let mut excess = self.gaps.len().saturating_sub(GAPS);
         self.gaps.dedup_by(|next, previous| {
