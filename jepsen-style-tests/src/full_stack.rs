@@ -59,37 +59,37 @@ pub enum FullStackError {
 /// # Errors
 ///
 /// [`FullStackError`] if there is no result.
-pub fn run(asked: &FullStack) -> Result<(Value, bool), FullStackError> {
+pub fn run(options: &FullStack) -> Result<(Value, bool), FullStackError> {
     let jobs = std::thread::available_parallelism().map_or(1, usize::from);
     let folder = tempfile::tempdir()?;
-    let mut command = match &asked.program {
+    let mut command = match &options.program {
         Some(program) => Command::new(program),
         None => build_and_run(std::env::var("RUSTFLAGS").ok().as_deref()),
     };
     command
         .args(["seeds", "--json"])
-        .args(["--first", &asked.first.to_string()])
-        .args(["--seeds", &asked.seeds.to_string()])
+        .args(["--first", &options.first.to_string()])
+        .args(["--seeds", &options.seeds.to_string()])
         .args(["--jobs", &jobs.to_string()])
         .arg("--folder")
         .arg(folder.path());
     let output = command.stderr(Stdio::inherit()).output()?;
     let text = String::from_utf8_lossy(&output.stdout);
     let mut report: Value = serde_json::from_str(text.lines().last().unwrap_or_default())?;
-    let mut fine = output.status.success();
-    for seed in asked.first..asked.first + asked.seeds {
-        let left = folder.path().join(seed.to_string());
-        fine &= judge(seed, &left, &mut report)?;
+    let mut passed = output.status.success();
+    for seed in options.first..options.first + options.seeds {
+        let seed_folder = folder.path().join(seed.to_string());
+        passed &= judge(seed, &seed_folder, &mut report)?;
     }
-    Ok((report, fine))
+    Ok((report, passed))
 }
 
 /// Runs the checkers on one seed and adds their findings. Every checker has to apply and to pass: an unknown verdict is a
 /// failure.
-fn judge(seed: u64, left: &Path, report: &mut Value) -> Result<bool, FullStackError> {
+fn judge(seed: u64, seed_folder: &Path, report: &mut Value) -> Result<bool, FullStackError> {
     let mut found = Vec::new();
     let mut find = |kind: String, what: &str| found.push(json!({ "seed": seed, "kind": kind, "what": what }));
-    match read(left)? {
+    match read(seed_folder)? {
         None => find("left_nothing".to_owned(), "the run left no history and evidence"),
         Some((history, evidence)) => {
             let case = Case {
@@ -121,20 +121,20 @@ fn judge(seed: u64, left: &Path, report: &mut Value) -> Result<bool, FullStackEr
             }
         }
     }
-    let fine = found.is_empty();
+    let passed = found.is_empty();
     if let Some(violations) = report["violations"].as_array_mut() {
         violations.extend(found);
     }
-    Ok(fine)
+    Ok(passed)
 }
 
 /// Reads the files of a seed. None if its process crashed.
-fn read(left: &Path) -> Result<Option<(History, Evidence)>, FullStackError> {
-    if !left.join("history.jsonl").exists() {
+fn read(seed_folder: &Path) -> Result<Option<(History, Evidence)>, FullStackError> {
+    if !seed_folder.join("history.jsonl").exists() {
         return Ok(None);
     }
-    let history = History::read(&left.join("history.jsonl"))?;
-    let evidence = serde_json::from_str(&std::fs::read_to_string(left.join("evidence.json"))?)?;
+    let history = History::read(&seed_folder.join("history.jsonl"))?;
+    let evidence = serde_json::from_str(&std::fs::read_to_string(seed_folder.join("evidence.json"))?)?;
     Ok(Some((history, evidence)))
 }
 
@@ -178,7 +178,7 @@ mod tests {
     }
 
     /// The files of a seed with one transfer of 5 from p1 to p2, reported as committed.
-    fn left(balances: (i64, i64)) -> tempfile::TempDir {
+    fn seed_folder(balances: (i64, i64)) -> tempfile::TempDir {
         let folder = tempfile::tempdir().unwrap();
         let tx = "00000000-0001-7000-8000-000000000001";
         let add = |participant: &str, delta: i64| {
@@ -225,24 +225,27 @@ mod tests {
     #[test]
     fn findings_of_the_checkers_are_added_to_those_of_the_program() {
         let mut report = json!({ "violations": [] });
-        assert!(judge(7, left((95, 105)).path(), &mut report).unwrap(), "{report}");
+        assert!(
+            judge(7, seed_folder((95, 105)).path(), &mut report).unwrap(),
+            "{report}"
+        );
         assert_eq!(report["violations"], json!([]));
         for name in CHECKERS {
             assert_eq!(report["judged"][name], 1);
         }
-        assert!(!judge(8, left((95, 106)).path(), &mut report).unwrap());
+        assert!(!judge(8, seed_folder((95, 106)).path(), &mut report).unwrap());
         assert_eq!(report["violations"][0]["seed"], 8);
     }
 
     /// The findings after this change of the evidence.
     fn found_with(change: impl Fn(&mut Value)) -> Value {
-        let left = left((95, 105));
-        let file = left.path().join("evidence.json");
+        let seed_folder = seed_folder((95, 105));
+        let file = seed_folder.path().join("evidence.json");
         let mut evidence = serde_json::from_str(&std::fs::read_to_string(&file).unwrap()).unwrap();
         change(&mut evidence);
         std::fs::write(file, evidence.to_string()).unwrap();
         let mut report = json!({ "violations": [] });
-        assert!(!judge(7, left.path(), &mut report).unwrap(), "{report}");
+        assert!(!judge(7, seed_folder.path(), &mut report).unwrap(), "{report}");
         report
     }
 

@@ -23,7 +23,7 @@ pub struct LateAnswers {
     pub ended: KnownOutcome,
     /// Whether the transaction was below the watermark, so that it may have expired.
     pub forgotten: bool,
-    /// How the participant reacted to each of these messages.
+    /// The receiver's reply to each of these messages.
     pub answer: Reaction,
     /// Number of such replies.
     pub times: u64,

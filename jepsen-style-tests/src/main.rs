@@ -189,7 +189,7 @@ struct MutantsArguments {
     /// Maximum number of simulator runs for each mutant.
     #[arg(long, default_value_t = 10_000)]
     seeds: u64,
-    /// Timeout of each run.
+    /// Time limit of each detector for one mutant. A run in progress at its end is completed.
     #[arg(long, default_value_t = 180)]
     seconds: u64,
     /// The folder for all runs.
@@ -305,12 +305,12 @@ fn simulate_stack(arguments: &SimulateArguments, program: Option<PathBuf>) -> Re
         seeds: arguments.seed.map_or(arguments.seeds, |_| 1),
         program,
     };
-    let (report, fine) = full_stack::run(&asked)?;
+    let (report, passed) = full_stack::run(&asked)?;
     match arguments.json {
         true => println!("{report}"),
         false => println!("{report:#}"),
     }
-    Ok(match fine {
+    Ok(match passed {
         true => ExitCode::SUCCESS,
         false => ExitCode::FAILURE,
     })

@@ -154,7 +154,7 @@ impl NodeLog {
         }
     }
 
-    /// Reports entries that differ between two logs.
+    /// Reports conflicting entries of two logs. Returns the number of entries compared.
     fn compare(&self, names: (u64, u64), other: &Self, disagree: &mut Vec<String>) -> u64 {
         let committed = self.committed.min(other.committed);
         let mut compared = 0;

@@ -67,8 +67,8 @@ impl fmt::Display for Victim {
 }
 
 impl World {
-    /// Kills one victim at each interval until this time, in rounds with one of each kind. Returns the number of kills when
-    /// everything runs again.
+    /// Kills one victim at each interval until this time, in rounds with one of each kind. Waits for the last restart, and returns the
+    /// number of kills of each kind.
     pub(super) async fn kill_in_turn(
         &mut self,
         every: Duration,

@@ -87,7 +87,7 @@ async fn retry_connect<T, E: Display>(connect: impl AsyncFn() -> Result<T, E>) -
     loop {
         match connect().await {
             Err(error) if Instant::now() < deadline => {
-                tracing::warn!(%error, "the database does not answer; retrying");
+                tracing::warn!(%error, "cannot connect; retrying");
             }
             connected => return connected,
         }

@@ -36,14 +36,14 @@ impl Report {
             true => *violations == Violations::default(),
             false => violations.twice > 0 && violations.lost == 0 && violations.never_sent == 0,
         };
-        is_expected && *left == Leftovers::default() && *messages > 0 && self.spared().is_empty()
+        is_expected && *left == Leftovers::default() && *messages > 0 && self.never_killed().is_empty()
     }
 
     /// The victims that were never killed, because the run was too short.
-    fn spared(&self) -> Vec<String> {
+    fn never_killed(&self) -> Vec<String> {
         let all = Victim::of(self.broker).into_iter();
-        let spared = all.filter(|victim| !self.kills.contains_key(victim));
-        spared.map(|victim| victim.to_string()).collect()
+        let never_killed = all.filter(|victim| !self.kills.contains_key(victim));
+        never_killed.map(|victim| victim.to_string()).collect()
     }
 }
 
@@ -87,12 +87,12 @@ impl fmt::Display for Report {
         let kills = self.kills.iter();
         let kills: Vec<String> = kills.map(|(victim, count)| format!("{victim} {count}")).collect();
         write!(f, "kills: {}", kills.join(", "))?;
-        let spared = self.spared();
-        if !spared.is_empty() {
+        let never_killed = self.never_killed();
+        if !never_killed.is_empty() {
             write!(
                 f,
                 "\nnever killed, as the run is too short: {}",
-                spared.join(", ")
+                never_killed.join(", ")
             )?;
         }
         Ok(())

@@ -76,7 +76,7 @@ impl FakeClock {
     }
 
     /// Adds a process that uses this clock.
-    pub(super) fn belongs_to(&mut self, process: u32) {
+    pub(super) fn add_process(&mut self, process: u32) {
         self.processes.push(process);
     }
 

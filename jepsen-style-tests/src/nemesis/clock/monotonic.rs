@@ -17,12 +17,14 @@ use crate::nemesis::target::{Target, names};
 use crate::nemesis::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
 
 pub(super) struct MonotonicOffset {
-    moved: Vec<Member>,
+    restarted: Vec<Member>,
 }
 
 impl MonotonicOffset {
     pub(super) fn new() -> Self {
-        Self { moved: Vec::new() }
+        Self {
+            restarted: Vec::new(),
+        }
     }
 }
 
@@ -99,7 +101,7 @@ impl Fault for MonotonicOffset {
                 "kill -9 of {}, back with a monotonic clock {seconds:+} s off",
                 names(&members)
             );
-            self.moved = members;
+            self.restarted = members;
             Ok(what)
         }
         .boxed()
@@ -110,8 +112,8 @@ impl Fault for MonotonicOffset {
         cluster: &'a mut Cluster,
     ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
-            let members = std::mem::take(&mut self.moved);
-            let seen: Option<Vec<String>> = members
+            let members = std::mem::take(&mut self.restarted);
+            let evidence: Option<Vec<String>> = members
                 .iter()
                 .map(|member| {
                     let process = cluster.process(*member)?;
@@ -127,9 +129,9 @@ impl Fault for MonotonicOffset {
             }
             cluster.note_healed();
             cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
-            Ok(seen
-                .filter(|seen| !seen.is_empty())
-                .map(|seen| seen.join(", ").into()))
+            Ok(evidence
+                .filter(|evidence| !evidence.is_empty())
+                .map(|evidence| evidence.join(", ").into()))
         }
         .boxed()
     }

@@ -22,7 +22,7 @@ const READINGS: u32 = 100;
 /// it; leadership is transferred back to a restarted leader before its clock changes.
 pub(super) struct Clock {
     what: ClockFault,
-    moved: Option<WrongClock>,
+    active: Option<WrongClock>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,7 +64,7 @@ impl Drop for Strobe {
 pub(super) fn all() -> Vec<Box<dyn Fault>> {
     [ClockFault::Jump, ClockFault::Strobe, ClockFault::Drift]
         .into_iter()
-        .map(|what| Box::new(Clock { what, moved: None }) as Box<dyn Fault>)
+        .map(|what| Box::new(Clock { what, active: None }) as Box<dyn Fault>)
         .collect()
 }
 
@@ -93,12 +93,12 @@ impl Fault for Clock {
         async move {
             let target = Target::any_one(cluster.layout(), random);
             let member = target.member(cluster, random).await?;
-            let clock = restart_under(cluster, member).await?;
+            let clock = restart_with_fake_clock(cluster, member).await?;
             if let (Target::Leader, Member::Coordinator(node)) = (target, member) {
                 cluster.transfer_leader(node).await?;
             }
-            let (what, moved) = self.what.inject(member, clock, random)?;
-            self.moved = Some(moved);
+            let (what, active) = self.what.inject(member, clock, random)?;
+            self.active = Some(active);
             Ok(match target {
                 Target::Leader => format!("{member}, the leader: {what}"),
                 _ => format!("{member}: {what}"),
@@ -112,28 +112,28 @@ impl Fault for Clock {
         cluster: &'a mut Cluster,
     ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
-            let Some(moved) = self.moved.take() else {
+            let Some(active) = self.active.take() else {
                 return Ok(None);
             };
-            let member = moved.member;
-            let seen = moved.seen(cluster).await;
+            let member = active.member;
+            let evidence = active.evidence(cluster).await;
             let ended = cluster.restart(member).await?;
             cluster.note_healed();
-            moved.over();
+            active.release();
             if !ended.success() {
                 return Err(NemesisError::Other(format!(
                     "{member} ended with {ended} after SIGTERM"
                 )));
             }
             cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
-            Ok(seen.map(FaultEffect::from))
+            Ok(evidence.map(FaultEffect::from))
         }
         .boxed()
     }
 }
 
 /// Restarts a process under libfaketime, and waits for a healthy cluster.
-async fn restart_under(cluster: &mut Cluster, member: Member) -> Result<FakeClock, NemesisError> {
+async fn restart_with_fake_clock(cluster: &mut Cluster, member: Member) -> Result<FakeClock, NemesisError> {
     let unusable = |error| NemesisError::Other(format!("cannot set the clock of {member}: {error}"));
     let file = cluster.log(member).with_extension("clock");
     let mut clock = FakeClock::new(file).map_err(unusable)?;
@@ -147,7 +147,7 @@ async fn restart_under(cluster: &mut Cluster, member: Member) -> Result<FakeCloc
     cluster
         .process(member)
         .into_iter()
-        .for_each(|process| clock.belongs_to(process));
+        .for_each(|process| clock.add_process(process));
     cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
     Ok(clock)
 }
@@ -168,7 +168,7 @@ impl ClockFault {
                 let what = format!("its clock jumps by {:+.3} s", ms as f64 / 1000.0);
                 (
                     what,
-                    WrongClock::new(member, ClockState::Steady(clock), shown(ms)),
+                    WrongClock::new(member, ClockState::Steady(clock), min_offset(ms)),
                 )
             }
             Self::Strobe => {
@@ -181,7 +181,7 @@ impl ClockFault {
                 let task = tokio::spawn(strobe(clock, ms, every));
                 (
                     what,
-                    WrongClock::new(member, ClockState::Strobing(Strobe { task }), shown(ms)),
+                    WrongClock::new(member, ClockState::Strobing(Strobe { task }), min_offset(ms)),
                 )
             }
             Self::Drift => {
@@ -210,7 +210,7 @@ fn jump(random: &mut StdRng) -> i64 {
 }
 
 /// The minimum observable offset of a jump.
-fn shown(ms: i64) -> i64 {
+fn min_offset(ms: i64) -> i64 {
     ms - 200 * ms.signum()
 }
 
@@ -253,7 +253,7 @@ impl WrongClock {
     }
 
     /// Releases the clock, once its process has restarted without it.
-    fn over(self) {
+    fn release(self) {
         match self.clock {
             ClockState::Steady(clock) => drop(clock),
             ClockState::Strobing(strobe) => drop(strobe),
@@ -261,7 +261,7 @@ impl WrongClock {
     }
 
     /// The process's own time, if its offset proves the fault.
-    async fn seen(&self, cluster: &Cluster) -> Option<String> {
+    async fn evidence(&self, cluster: &Cluster) -> Option<String> {
         let (mut wrong, mut right) = (None, None);
         for _ in 0..READINGS {
             match cluster.ahead(self.member).await {
@@ -282,11 +282,11 @@ impl WrongClock {
         let member = self.member;
         match (&self.clock, wrong, right) {
             (ClockState::Steady(_), Some(wrong), _) => {
-                let off = off(&wrong);
-                Some(format!("{member} reported a time that was {off} ms off"))
+                let offsets = format_offsets(&wrong);
+                Some(format!("{member} reported a time that was {offsets} ms off"))
             }
             (ClockState::Strobing(_), Some(wrong), Some(right)) => {
-                let (wrong, right) = (off(&wrong), off(&right));
+                let (wrong, right) = (format_offsets(&wrong), format_offsets(&right));
                 Some(format!(
                     "{member} reported times that were {wrong} ms and {right} ms off"
                 ))
@@ -297,7 +297,7 @@ impl WrongClock {
 }
 
 /// Formats a range of offsets.
-fn off(ahead: &RangeInclusive<i64>) -> String {
+fn format_offsets(ahead: &RangeInclusive<i64>) -> String {
     format!("{:+} to {:+}", ahead.start(), ahead.end())
 }
 
@@ -320,6 +320,6 @@ mod tests {
             !is_right(&slow, -100),
             "an inconclusive reading does not prove a correct clock"
         );
-        assert_eq!([shown(1000), shown(-1000)], [800, -800]);
+        assert_eq!([min_offset(1000), min_offset(-1000)], [800, -800]);
     }
 }

@@ -35,7 +35,7 @@ const POLL_EVERY: Duration = Duration::from_millis(20);
 /// The fault submits the transaction itself, and no other transaction uses its cell, so the loss has no further effect.
 #[derive(Default)]
 pub(super) struct ManualRollback {
-    taken: Option<(Member, Tx)>,
+    rolled_back: Option<(Member, Tx)>,
 }
 
 impl Fault for ManualRollback {
@@ -60,9 +60,9 @@ impl Fault for ManualRollback {
                 ..HoldRequest::default()
             };
             send_hold(cluster, member, hold).await?;
-            let taken = commit_and_roll_back(cluster, member).await;
+            let rolled_back = commit_and_roll_back(cluster, member).await;
             send_hold(cluster, member, HoldRequest::default()).await?;
-            self.taken = Some((member, taken?));
+            self.rolled_back = Some((member, rolled_back?));
             Ok(format!(
                 "an administrator manually rolls back the prepared branch of a committed transaction at {member}"
             ))
@@ -75,7 +75,7 @@ impl Fault for ManualRollback {
         cluster: &'a mut Cluster,
     ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
-            let Some((member, transaction)) = self.taken.take() else {
+            let Some((member, transaction)) = self.rolled_back.take() else {
                 return Ok(None);
             };
             cluster.note_healed();

@@ -5,7 +5,7 @@ use std::io;
 
 use tokio::process::Command;
 
-/// Runs a program and returns its output. On failure the error contains its output.
+/// Runs a program and returns its output. On failure the error contains its standard error.
 pub(super) async fn run<A: AsRef<OsStr>>(
     program: &str,
     arguments: impl IntoIterator<Item = A>,

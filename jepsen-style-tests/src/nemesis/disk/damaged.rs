@@ -99,7 +99,10 @@ impl DamagedProcess {
     async fn outcome(&self, cluster: &mut Cluster) -> Result<FaultEffect, NemesisError> {
         let member = self.member;
         let outcome = self.start.outcome(cluster).await?;
-        let said = self.start.said().map_err(failed("cannot read the process log"))?;
+        let output = self
+            .start
+            .output()
+            .map_err(failed("cannot read the process log"))?;
         match outcome {
             StartOutcome::Refused {
                 why,
@@ -117,7 +120,7 @@ impl DamagedProcess {
                 "{member} served, and exited when it found the damage: {why}"
             ))),
             StartOutcome::Refused { why, .. } => {
-                self.saved.put_back().await.map_err(failed(member))?;
+                self.saved.restore().await.map_err(failed(member))?;
                 let (response, named) = match self.damage.is_named_in(&why) {
                     true => (Response::Refused, ""),
                     false => (Response::RefusedWithoutFile, ", but does not name the file"),
@@ -127,13 +130,13 @@ impl DamagedProcess {
             // Damage that has not been read yet may be found later.
             StartOutcome::Served => {
                 cluster.let_end_some_time(member);
-                Ok(Response::Served.described_as(match said.contains(REBUILDING) {
+                Ok(Response::Served.described_as(match output.contains(REBUILDING) {
                     true => format!("{member} served: it has rebuilt the table"),
                     false => format!("{member} served, and its data agrees with the others"),
                 }))
             }
             StartOutcome::TimedOut => {
-                let last = said.lines().last().unwrap_or("nothing");
+                let last = output.lines().last().unwrap_or("nothing");
                 Err(NemesisError::Other(format!(
                     "{member} neither serves nor refuses to start; its last log line is: {last}"
                 )))

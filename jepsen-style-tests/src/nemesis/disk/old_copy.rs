@@ -83,7 +83,7 @@ impl Fault for OldCopy {
     ) -> BoxFuture<'a, Result<String, NemesisError>> {
         async move {
             let (member, process) = one_of(cluster, self.target, random).await?;
-            let then = reached(cluster, member).await?;
+            let then = progress_of(cluster, member).await?;
             cluster.kill_together(&[member])?;
             let old = FolderCopy::of(cluster, member, part(member)).await;
             let old = old.map_err(failed(format!("cannot copy the data of {member}")))?;
@@ -126,7 +126,7 @@ impl NodeCopy {
         cluster.wait_for_end(member, END).await?;
         let newest = FolderCopy::of(cluster, member, part(member)).await;
         let newest = newest.map_err(failed(format!("cannot copy the data of {member}")))?;
-        self.old.put_back().await.map_err(failed(member))?;
+        self.old.restore().await.map_err(failed(member))?;
         let Member::Coordinator(_) = member else {
             let start = Start::of(cluster, member)?;
             return outcome(cluster, member, &start, Some(&self.old), &newest)
@@ -134,7 +134,7 @@ impl NodeCopy {
                 .map(Some);
         };
         if !self.is_outdated(now) {
-            newest.put_back().await.map_err(failed(member))?;
+            newest.restore().await.map_err(failed(member))?;
             return Ok(None);
         }
         cluster.network().set_all(Host::Member(member), Rule::cut());
@@ -155,7 +155,7 @@ impl NodeCopy {
     async fn wait_for_progress(&self, cluster: &Cluster) -> Result<Progress, NemesisError> {
         let deadline = Instant::now() + ELECTION;
         loop {
-            let now = reached(cluster, self.member).await?;
+            let now = progress_of(cluster, self.member).await?;
             let is_participant = matches!(self.member, Member::Participant(_));
             if is_participant || self.is_outdated(now) || Instant::now() >= deadline {
                 return Ok(now);
@@ -186,7 +186,7 @@ pub(super) async fn outcome(
         Member::Participant(_) => written_since(old.map(FolderCopy::copied), &cluster.data(member)),
         Member::Coordinator(_) => Ok(None),
     };
-    newest.put_back().await.map_err(failed(member))?;
+    newest.restore().await.map_err(failed(member))?;
     let (response, description) = match (
         outcome,
         written.map_err(failed(format!("cannot read the journal of {member}")))?,
@@ -255,7 +255,7 @@ fn part(member: Member) -> &'static str {
     }
 }
 
-async fn reached(cluster: &Cluster, member: Member) -> Result<Progress, NemesisError> {
+async fn progress_of(cluster: &Cluster, member: Member) -> Result<Progress, NemesisError> {
     let Member::Coordinator(node) = member else {
         return Ok(Progress::default());
     };

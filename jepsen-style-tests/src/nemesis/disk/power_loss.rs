@@ -29,7 +29,7 @@ struct DeadDisk {
     member: Member,
     process: u32,
     /// The error of a write after the shutdown, and the program that shut the file system down.
-    write_said: String,
+    write_error: String,
     by: &'static str,
 }
 
@@ -66,7 +66,7 @@ impl Fault for PowerLoss {
                 false => vec![one_process(cluster, random).await?.0],
                 true => cluster.layout().members().collect(),
             };
-            let lost = self.lose(cluster, &members).await;
+            let lost = self.cut_power(cluster, &members).await;
             if lost.is_err() {
                 restore_power(cluster, &members).await?;
             }
@@ -87,11 +87,11 @@ impl Fault for PowerLoss {
             let lost = restore_power(cluster, &members).await?;
             let evidence = off.iter().zip(lost).map(|(off, lost)| {
                 let again = cluster.process(off.member)?;
-                let said = (lost && again != off.process).then_some(&off.write_said)?;
+                let write_error = (lost && again != off.process).then_some(&off.write_error)?;
                 let by = off.by;
                 Some(format!(
                     "{} was process {} and is process {again}; its file system was shut down by {by}, and a write failed with: \
-                     {said}",
+                     {write_error}",
                     off.member, off.process
                 ))
             });
@@ -106,7 +106,7 @@ impl Fault for PowerLoss {
 }
 
 impl PowerLoss {
-    async fn lose(&mut self, cluster: &mut Cluster, members: &[Member]) -> Result<(), NemesisError> {
+    async fn cut_power(&mut self, cluster: &mut Cluster, members: &[Member]) -> Result<(), NemesisError> {
         let mut processes = Vec::new();
         for member in members {
             let process = cluster.process(*member);
@@ -121,7 +121,7 @@ impl PowerLoss {
         for (member, process) in members.iter().zip(processes) {
             let disk = disk_of(cluster, *member)?;
             let by = shut_down(disk.folder()).await.map_err(failed(member))?;
-            let Err(said) = write_once_more(disk.folder()) else {
+            let Err(write_error) = write_once_more(disk.folder()) else {
                 let what = format!("{member}: its file system accepts writes after it was shut down");
                 return Err(NemesisError::Other(what));
             };
@@ -129,7 +129,7 @@ impl PowerLoss {
             self.off.push(DeadDisk {
                 member: *member,
                 process,
-                write_said: said.to_string(),
+                write_error: write_error.to_string(),
                 by,
             });
         }

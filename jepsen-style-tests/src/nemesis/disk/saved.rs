@@ -41,7 +41,7 @@ impl FolderCopy {
     }
 
     /// Replaces the folder's content by the copy, and syncs it, as the process had done.
-    pub(super) async fn put_back(&self) -> io::Result<()> {
+    pub(super) async fn restore(&self) -> io::Result<()> {
         clear(&self.folder)?;
         // Not sparse: preallocated space must be available on a full disk.
         copy_all("never", self.copy.path(), &self.folder).await?;
@@ -99,7 +99,7 @@ mod tests {
         fs::write(folder.join("journal/segment"), "damaged").unwrap();
         fs::write(folder.join("journal/more"), "new").unwrap();
         fs::create_dir(folder.join("table.damaged-1")).unwrap();
-        saved.put_back().await.unwrap();
+        saved.restore().await.unwrap();
         let mut names: Vec<_> = fs::read_dir(&folder)
             .unwrap()
             .map(|entry| entry.unwrap().file_name())

@@ -33,9 +33,9 @@ pub(super) struct Start {
 }
 
 pub(super) enum StartOutcome {
-    /// It exited with a reason.
+    /// It exited.
     Refused {
-        /// Why the process refused to start.
+        /// The reason that it logged; otherwise `NO_REASON` and its exit status.
         why: String,
         /// Whether it had served before.
         after_serving: bool,
@@ -61,17 +61,17 @@ impl Start {
         loop {
             // One call with the whole timeout, because each call waits until the followers have the leader's log as of its start.
             let left = deadline.saturating_duration_since(Instant::now());
-            let whole = cluster.wait_until_healthy(left).await;
+            let healthy = cluster.wait_until_healthy(left).await;
             // Checked first, because a process that exited may have served before.
             if let Some(status) = cluster.end_of(self.member)? {
-                let said = self.said().map_err(failed(self.log.display()))?;
-                let why = said.lines().rev().find_map(|line| line.strip_prefix(REASON));
+                let output = self.output().map_err(failed(self.log.display()))?;
+                let why = output.lines().rev().find_map(|line| line.strip_prefix(REASON));
                 return Ok(StartOutcome::Refused {
                     why: why.map_or_else(|| format!("{NO_REASON}, {status}"), str::to_owned),
-                    after_serving: said.contains(SERVING),
+                    after_serving: output.contains(SERVING),
                 });
             }
-            match whole {
+            match healthy {
                 Ok(()) => return Ok(StartOutcome::Served),
                 Err(ClusterError::Late { .. }) => return Ok(StartOutcome::TimedOut),
                 // An earlier fault may have caused this exit.
@@ -84,23 +84,24 @@ impl Start {
     }
 
     /// Its log output since this start.
-    pub(super) fn said(&self) -> io::Result<String> {
+    pub(super) fn output(&self) -> io::Result<String> {
         let mut file = File::open(&self.log)?;
         file.seek(SeekFrom::Start(self.from))?;
-        let mut said = Vec::new();
-        file.read_to_end(&mut said)?;
-        Ok(String::from_utf8_lossy(&said).into_owned())
+        let mut output = Vec::new();
+        file.read_to_end(&mut output)?;
+        Ok(String::from_utf8_lossy(&output).into_owned())
     }
 
     /// The expected panics in sled, in the form that checkers recognise; empty if there were none.
     pub(super) fn expected_panics(&self) -> io::Result<String> {
-        Ok(expected_panics(&self.said()?))
+        Ok(expected_panics(&self.output()?))
     }
 }
 
 /// As [`Start::expected_panics`], for any log output.
-pub(super) fn expected_panics(said: &str) -> String {
-    said.lines()
+pub(super) fn expected_panics(output: &str) -> String {
+    output
+        .lines()
         .filter(|line| line.contains(PANIC) && line.contains(SLED))
         .map(|line| format!("{EXPECTED_PANIC}{}", quote_log_line(line)))
         .collect()
@@ -114,8 +115,8 @@ mod tests {
     fn only_panics_inside_sled_are_expected() {
         let ours = "thread 'main' (7) panicked at participant/src/storage/store.rs:1:2:";
         let sled = "thread 'main' (7) panicked at /cargo/sled-0.34.7/src/pagecache/mod.rs:1:2:";
-        let said = format!("recovered\n{ours}\n{sled}\nno\n");
-        assert_eq!(expected_panics(&said), format!("; expected panic: {sled}"));
+        let output = format!("recovered\n{ours}\n{sled}\nno\n");
+        assert_eq!(expected_panics(&output), format!("; expected panic: {sled}"));
         assert_eq!(expected_panics(ours), "");
     }
 }

@@ -27,9 +27,9 @@ pub(super) fn unavailable() -> Option<String> {
         if !exists("strace") {
             return Some("strace is not installed".to_owned());
         }
-        let said = attach_to_a_process().unwrap_or_else(|error| error.to_string());
-        (!said.contains("attached"))
-            .then(|| format!("cannot attach strace, which needs root: {}", said.trim()))
+        let output = attach_to_a_process().unwrap_or_else(|error| error.to_string());
+        (!output.contains("attached"))
+            .then(|| format!("cannot attach strace, which needs root: {}", output.trim()))
     });
     tried.clone()
 }
@@ -42,18 +42,18 @@ fn attach_to_a_process() -> io::Result<String> {
         .args(["-o", "/dev/null", "-p", &traced.id().to_string()])
         .stderr(Stdio::piped())
         .spawn();
-    let said = strace.and_then(|mut strace| {
-        let mut said = String::new();
+    let output = strace.and_then(|mut strace| {
+        let mut output = String::new();
         if let Some(stderr) = strace.stderr.take() {
-            io::BufReader::new(stderr).read_line(&mut said)?;
+            io::BufReader::new(stderr).read_line(&mut output)?;
         }
         strace.kill()?;
         strace.wait()?;
-        Ok(said)
+        Ok(output)
     });
     traced.kill()?;
     traced.wait()?;
-    said
+    output
 }
 
 impl Injection {
@@ -75,12 +75,15 @@ impl Injection {
             return Err(io::Error::other("strace has no standard error"));
         };
         let mut stderr = BufReader::new(stderr);
-        let mut said = String::new();
+        let mut output = String::new();
         // strace reports when it has attached to all threads.
-        stderr.read_line(&mut said).await?;
-        if !said.contains("attached") {
+        stderr.read_line(&mut output).await?;
+        if !output.contains("attached") {
             strace.kill().await?;
-            return Err(io::Error::other(format!("cannot attach strace: {}", said.trim())));
+            return Err(io::Error::other(format!(
+                "cannot attach strace: {}",
+                output.trim()
+            )));
         }
         // Its messages about new threads are discarded, so that it never blocks on a full pipe.
         tokio::spawn(async move { tokio::io::copy(&mut stderr, &mut tokio::io::sink()).await });

@@ -28,7 +28,7 @@ struct SyncNemesis {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SyncFault {
-    /// One call fails, and later calls succeed. The process must not trust their success (R10).
+    /// Each thread's n-th call fails, and later calls succeed. The process must not trust their success (R10).
     Error,
     /// Every call is slow.
     Stall,
@@ -140,7 +140,7 @@ impl Fault for SyncNemesis {
             };
             let calls = begun.injection.detach().await.map_err(failed(member))?;
             let log = fs::read(cluster.log(member)).map_err(failed("cannot read the process log"))?;
-            let said = log.get(begun.log_from..).map(String::from_utf8_lossy);
+            let output = log.get(begun.log_from..).map(String::from_utf8_lossy);
             restore_health(cluster, Some(member)).await?;
             let Some(first) = calls.first() else {
                 return Ok(None);
@@ -150,8 +150,8 @@ impl Fault for SyncNemesis {
                 calls.len(),
                 file_of(first).unwrap_or(first)
             );
-            let said = said.unwrap_or_default();
-            let panics = expected_panics(&said);
+            let output = output.unwrap_or_default();
+            let panics = expected_panics(&output);
             Ok(Some(match (self.sync_fault, ended) {
                 (SyncFault::Error, Some(status)) => Response::Exited.described_as(format!(
                     "{files}; process {process} exited, as it must: {status}{panics}"

@@ -127,14 +127,14 @@ mod tests {
 
     #[test]
     fn only_replies_to_recorded_calls_prove_a_replay() {
-        let answer = |forgotten, kept: bool, answer| MessageAnswer {
+        let answer = |forgotten, recorded: bool, answer| MessageAnswer {
             to: Member::Participant(1),
             method: "Prepare",
             about: MessageSituation {
                 forgotten,
                 ..MessageSituation::nothing(DeliveryKind::Again)
             },
-            transaction: kept.then(|| Tx(TransactionId::new(Timestamp::from_unix_ms(1), 0))),
+            transaction: recorded.then(|| Tx(TransactionId::new(Timestamp::from_unix_ms(1), 0))),
             answer,
         };
         let mut answers = Answers::default();

@@ -27,7 +27,7 @@ use crate::nemesis::{Fault, FaultEffect, NemesisError};
 
 /// The name of a cluster that does not exist.
 const FOREIGN_CLUSTER: &str = "elsewhere";
-/// Number of calls sent in the name of another cluster.
+/// Maximum number of messages made from recorded calls, for participants and for coordinators each.
 const CALLS: usize = 30;
 /// A term above all others.
 const TERM: u64 = 1_000_000;
@@ -35,7 +35,7 @@ const TERM: u64 = 1_000_000;
 pub(super) struct OtherCluster {
     shared: SharedCalls,
     /// The shared recorded calls, while this fault is active.
-    memory: RecordedCalls,
+    call_log: RecordedCalls,
     answers: Answers,
     latest: Option<String>,
 }
@@ -44,18 +44,18 @@ impl OtherCluster {
     pub(super) fn new(shared: SharedCalls) -> Self {
         Self {
             shared,
-            memory: RecordedCalls::default(),
+            call_log: RecordedCalls::default(),
             answers: Answers::default(),
             latest: None,
         }
     }
 
-    async fn learn(&mut self, cluster: &Cluster) -> Result<(), NemesisError> {
+    async fn wait_for_commit(&mut self, cluster: &Cluster) -> Result<(), NemesisError> {
         let deadline = Instant::now() + FIRST_CALL_TIMEOUT;
         loop {
-            self.memory.refresh(cluster).await?;
-            let committed = |kept: &RecordedCall| matches!(kept.message, Message::Commit(_));
-            if self.memory.kept().iter().any(committed) || Instant::now() >= deadline {
+            self.call_log.refresh(cluster).await?;
+            let committed = |recorded: &RecordedCall| matches!(recorded.message, Message::Commit(_));
+            if self.call_log.recorded().iter().any(committed) || Instant::now() >= deadline {
                 return Ok(());
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -71,24 +71,24 @@ impl OtherCluster {
         Vec<to_participants::ParticipantEnvelope>,
         Vec<CoordinatorEnvelope>,
     ) {
-        let kept: Vec<&RecordedCall> = self.memory.kept().choose_multiple(random, CALLS).collect();
-        let to_participants = kept
+        let recorded: Vec<&RecordedCall> = self.call_log.recorded().choose_multiple(random, CALLS).collect();
+        let to_participants = recorded
             .iter()
-            .map(|kept| to_participants::from_another_cluster(FOREIGN_CLUSTER, kept))
+            .map(|recorded| to_participants::from_another_cluster(FOREIGN_CLUSTER, recorded))
             .collect();
         let about = MessageSituation::nothing(DeliveryKind::FromAnotherCluster);
-        let mut envelopes: Vec<CoordinatorEnvelope> = kept
+        let mut envelopes: Vec<CoordinatorEnvelope> = recorded
             .iter()
-            .flat_map(|kept| to_coordinators::about(&self.memory, kept, None))
+            .flat_map(|recorded| to_coordinators::about(&self.call_log, recorded, None))
             .take(CALLS)
             .collect();
-        if let Some(kept) = kept.first() {
+        if let Some(recorded) = recorded.first() {
             envelopes.push(CoordinatorEnvelope {
                 about,
-                transaction: Some(kept.transaction),
+                transaction: Some(recorded.transaction),
                 message: CoordinatorMessageKind::GetOutcome(GetOutcomeRequest {
                     cluster: String::new(),
-                    transaction: kept.transaction.to_string(),
+                    transaction: recorded.transaction.to_string(),
                 }),
             });
         }
@@ -111,7 +111,7 @@ impl OtherCluster {
     /// Sends all messages. Returns the description of the fault.
     async fn send(&mut self, cluster: &Cluster, random: &mut StdRng) -> Result<String, NemesisError> {
         self.latest = None;
-        self.learn(cluster).await?;
+        self.wait_for_commit(cluster).await?;
         let (to_participants, to_coordinators) = self.envelopes(cluster, random).await;
         let mut answers = Answers::default();
         answers.add(to_participants::send(cluster, to_participants, random).await?);
@@ -198,24 +198,27 @@ async fn to_node(to: Member, as_node: Channel, as_operator: Channel) -> Vec<Mess
         to: target % 3 + 1,
     };
     let answers = [
-        ("Raft.Append", within(appended).await),
+        ("Raft.Append", await_reaction(appended).await),
         (
             "Raft.PreVote",
-            within(raft.clone().pre_vote(request.clone())).await,
+            await_reaction(raft.clone().pre_vote(request.clone())).await,
         ),
-        ("Raft.Vote", within(raft.clone().vote(request)).await),
+        ("Raft.Vote", await_reaction(raft.clone().vote(request)).await),
         (
             "Raft.TransferLeader",
-            within(raft.transfer_leader(transfer)).await,
+            await_reaction(raft.transfer_leader(transfer)).await,
         ),
-        ("RemoveNode", within(admin.clone().remove_node(remove)).await),
+        (
+            "RemoveNode",
+            await_reaction(admin.clone().remove_node(remove)).await,
+        ),
         (
             "TransferLeader",
-            within(admin.clone().transfer_leader(lead)).await,
+            await_reaction(admin.clone().transfer_leader(lead)).await,
         ),
         (
             "TakeSnapshot",
-            within(admin.take_snapshot(TakeSnapshotRequest { cluster })).await,
+            await_reaction(admin.take_snapshot(TakeSnapshotRequest { cluster })).await,
         ),
     ];
     let answer = |(method, answer)| MessageAnswer {
@@ -229,7 +232,7 @@ async fn to_node(to: Member, as_node: Channel, as_operator: Channel) -> Vec<Mess
 }
 
 /// Classifies a reply as done or refused.
-async fn within<A>(call: impl Future<Output = Result<A, tonic::Status>>) -> Reaction {
+async fn await_reaction<A>(call: impl Future<Output = Result<A, tonic::Status>>) -> Reaction {
     match tokio::time::timeout(TIMEOUT, call).await {
         Ok(Ok(_)) => Reaction::Done,
         Ok(Err(status)) => Reaction::refusal(&status),
@@ -252,9 +255,9 @@ impl Fault for OtherCluster {
         random: &'a mut StdRng,
     ) -> BoxFuture<'a, Result<String, NemesisError>> {
         async move {
-            self.shared.swap(&mut self.memory);
+            self.shared.swap(&mut self.call_log);
             let begun = self.send(cluster, random).await;
-            self.shared.swap(&mut self.memory);
+            self.shared.swap(&mut self.call_log);
             begun
         }
         .boxed()

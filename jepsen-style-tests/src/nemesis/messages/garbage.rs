@@ -76,7 +76,7 @@ impl Fault for Garbage {
             random.fill_bytes(&mut noise);
             let noise = Bytes::from(noise);
             let members = nodes(cluster).into_iter().chain(participants(cluster));
-            let sent = members.map(|member| attack(cluster, member, noise.clone()));
+            let sent = members.map(|member| send_garbage(cluster, member, noise.clone()));
             let mut answers = Answers::default();
             for answered in futures::future::join_all(sent).await {
                 answers.add(answered?);
@@ -99,7 +99,11 @@ impl Fault for Garbage {
     }
 }
 
-async fn attack(cluster: &Cluster, to: Member, noise: Bytes) -> Result<Vec<MessageAnswer>, NemesisError> {
+async fn send_garbage(
+    cluster: &Cluster,
+    to: Member,
+    noise: Bytes,
+) -> Result<Vec<MessageAnswer>, NemesisError> {
     let answer = |(method, answer)| MessageAnswer {
         to,
         method,

@@ -34,7 +34,7 @@ struct ActiveHold {
     /// Randomises the order of delivery.
     random: StdRng,
     restart: bool,
-    memory: RecordedCalls,
+    call_log: RecordedCalls,
     held: Vec<RecordedCall>,
 }
 
@@ -65,7 +65,7 @@ impl Fault for Hold {
                 at,
                 random,
                 restart,
-                memory: RecordedCalls::default(),
+                call_log: RecordedCalls::default(),
                 held: Vec::new(),
             };
             send_hold(cluster, at, hold).await?;
@@ -127,11 +127,11 @@ impl Fault for Hold {
 
 impl ActiveHold {
     async fn collect_held(&mut self, cluster: &Cluster) -> Result<(), NemesisError> {
-        for kept in super::recorded_calls::take(cluster, self.at).await? {
-            if kept.held {
-                self.held.push(kept);
+        for recorded in super::recorded_calls::take(cluster, self.at).await? {
+            if recorded.held {
+                self.held.push(recorded);
             } else {
-                self.memory.add(kept);
+                self.call_log.add(recorded);
             }
         }
         Ok(())
@@ -143,11 +143,11 @@ impl ActiveHold {
         let mut answers = Answers::default();
         loop {
             let mut envelopes = Vec::new();
-            for kept in &self.held {
+            for recorded in &self.held {
                 envelopes.extend(to_participants::again(
-                    &self.memory,
+                    &self.call_log,
                     process,
-                    kept,
+                    recorded,
                     DeliveryKind::Late,
                     &mut self.random,
                 ));
@@ -169,11 +169,11 @@ impl ActiveHold {
             .map_err(|error: unanimo_core::IdError| other(&error))?;
         let client = cluster.client(name).map_err(|error| other(&error))?;
         let mut transactions = BTreeSet::new();
-        for kept in &self.held {
-            if let Message::Prepare(prepare) = &kept.message
+        for recorded in &self.held {
+            if let Message::Prepare(prepare) = &recorded.message
                 && self.random.random_bool(0.6)
             {
-                transactions.insert((kept.transaction, members_of(prepare)));
+                transactions.insert((recorded.transaction, members_of(prepare)));
             }
         }
         // The answer does not matter: the message is late in any case.

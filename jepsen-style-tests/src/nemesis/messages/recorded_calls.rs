@@ -74,12 +74,12 @@ impl Message {
 pub(super) struct SharedCalls(Arc<Mutex<RecordedCalls>>);
 
 impl SharedCalls {
-    /// Swaps the recorded calls with `memory`. A fault calls this twice: to borrow the calls and to return them.
-    pub(super) fn swap(&self, memory: &mut RecordedCalls) {
+    /// Swaps the recorded calls with `call_log`. A fault calls this twice: to borrow the calls and to return them.
+    pub(super) fn swap(&self, call_log: &mut RecordedCalls) {
         // Each swap is atomic, so a panic elsewhere leaves a consistent state.
         std::mem::swap(
             &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner),
-            memory,
+            call_log,
         );
     }
 }
@@ -87,7 +87,7 @@ impl SharedCalls {
 /// The recorded calls of all participants.
 #[derive(Default)]
 pub(super) struct RecordedCalls {
-    kept: Vec<RecordedCall>,
+    recorded: Vec<RecordedCall>,
     /// The outcome that each participant has acknowledged for a transaction, with its process id.
     ends: BTreeMap<(Member, Tx), (KnownOutcome, u32)>,
     /// The hash of each transaction's first request.
@@ -95,7 +95,7 @@ pub(super) struct RecordedCalls {
     /// Transactions with several requests under one id.
     contested: BTreeSet<Tx>,
     /// Read-only branches, which ignore decisions.
-    only_read: BTreeSet<(Member, Tx)>,
+    read_only: BTreeSet<(Member, Tx)>,
     /// Decisions that coordinators have sent.
     decisions: BTreeMap<Tx, KnownOutcome>,
     /// The highest watermark that each participant has received.
@@ -106,20 +106,20 @@ impl RecordedCalls {
     /// Fetches new calls from the participants. Fails at the first one that does not answer.
     pub(super) async fn refresh(&mut self, cluster: &Cluster) -> Result<(), NemesisError> {
         for member in participants(cluster) {
-            for kept in take(cluster, member).await? {
-                self.add(kept);
+            for recorded in take(cluster, member).await? {
+                self.add(recorded);
             }
         }
         Ok(())
     }
 
-    pub(super) fn add(&mut self, kept: RecordedCall) {
-        let (key, process) = ((kept.to, kept.transaction), kept.process);
-        let end = match (&kept.message, kept.answer.as_str()) {
+    pub(super) fn add(&mut self, recorded: RecordedCall) {
+        let (key, process) = ((recorded.to, recorded.transaction), recorded.process);
+        let end = match (&recorded.message, recorded.answer.as_str()) {
             (Message::Commit(_), "acknowledged") => Some(KnownOutcome::Committed),
             (Message::Abort(_), "acknowledged") | (Message::Prepare(_), "no") => Some(KnownOutcome::Aborted),
             (Message::Prepare(_), "read only") => {
-                self.only_read.insert(key);
+                self.read_only.insert(key);
                 None
             }
             _ => None,
@@ -127,29 +127,32 @@ impl RecordedCalls {
         if let Some(end) = end {
             self.ends.entry(key).or_insert((end, process));
         }
-        match &kept.message {
-            Message::Commit(_) => drop(self.decisions.insert(kept.transaction, KnownOutcome::Committed)),
-            Message::Abort(_) => drop(self.decisions.insert(kept.transaction, KnownOutcome::Aborted)),
+        match &recorded.message {
+            Message::Commit(_) => drop(
+                self.decisions
+                    .insert(recorded.transaction, KnownOutcome::Committed),
+            ),
+            Message::Abort(_) => drop(self.decisions.insert(recorded.transaction, KnownOutcome::Aborted)),
             Message::Prepare(prepare) => {
-                let first = self.requests.entry(kept.transaction);
+                let first = self.requests.entry(recorded.transaction);
                 let first = first.or_insert_with(|| prepare.request_hash.clone());
                 if *first != prepare.request_hash {
-                    self.contested.insert(kept.transaction);
+                    self.contested.insert(recorded.transaction);
                 }
             }
         }
-        if let Ok(watermark_sent) = kept.message.watermark().parse().map(Tx) {
-            let watermark = self.watermarks.entry(kept.to).or_insert(watermark_sent);
+        if let Ok(watermark_sent) = recorded.message.watermark().parse().map(Tx) {
+            let watermark = self.watermarks.entry(recorded.to).or_insert(watermark_sent);
             *watermark = (*watermark).max(watermark_sent);
         }
-        if self.kept.len() == MAX_CALLS {
-            self.kept.drain(..MAX_CALLS / 4);
+        if self.recorded.len() == MAX_CALLS {
+            self.recorded.drain(..MAX_CALLS / 4);
         }
-        self.kept.push(kept);
+        self.recorded.push(recorded);
     }
 
-    pub(super) fn kept(&self) -> &[RecordedCall] {
-        &self.kept
+    pub(super) fn recorded(&self) -> &[RecordedCall] {
+        &self.recorded
     }
 
     /// The decision that a coordinator has sent, if any.
@@ -170,13 +173,13 @@ impl RecordedCalls {
     ) -> MessageSituation {
         // If two requests have the same id, the refusal of one says nothing about the other's outcome.
         let key = (to, transaction);
-        let clear = !self.contested.contains(&transaction) && !self.only_read.contains(&key);
-        let (ended, said_by) = match self.ends.get(&key).filter(|_| clear) {
+        let clear = !self.contested.contains(&transaction) && !self.read_only.contains(&key);
+        let (ended, replied_by) = match self.ends.get(&key).filter(|_| clear) {
             Some((ended, process)) => (*ended, Some(*process)),
             None => (KnownOutcome::Open, None),
         };
-        let delivery = match said_by {
-            Some(said_by) if said_by != process => DeliveryKind::AfterRestart,
+        let delivery = match replied_by {
+            Some(replied_by) if replied_by != process => DeliveryKind::AfterRestart,
             _ => delivery,
         };
         MessageSituation {
@@ -190,8 +193,12 @@ impl RecordedCalls {
     pub(super) fn request(&self, transaction: Tx) -> Option<Vec<v1::Branch>> {
         let mut branches: BTreeMap<String, v1::Branch> = BTreeMap::new();
         let mut members = BTreeSet::new();
-        for kept in self.kept.iter().filter(|kept| kept.transaction == transaction) {
-            let Message::Prepare(prepare) = &kept.message else {
+        for recorded in self
+            .recorded
+            .iter()
+            .filter(|recorded| recorded.transaction == transaction)
+        {
+            let Message::Prepare(prepare) = &recorded.message else {
                 continue;
             };
             members.extend(members_of(prepare));
@@ -228,14 +235,14 @@ pub(super) async fn take(cluster: &Cluster, member: Member) -> Result<Vec<Record
         let mut tap = TapClient::new(channel.clone());
         async move { tap.take(request).await }
     };
-    let mut kept = Vec::new();
+    let mut recorded = Vec::new();
     loop {
         let page = call_tap(member, TakeRequest {}, send).await?;
         if page.calls.is_empty() {
-            return Ok(kept);
+            return Ok(recorded);
         }
         for call in page.calls {
-            kept.extend(read(member, page.process, call));
+            recorded.extend(read(member, page.process, call));
         }
     }
 }
@@ -278,7 +285,7 @@ mod tests {
         Tx(TransactionId::new(Timestamp::from_unix_ms(number), 0))
     }
 
-    fn kept(message: Message, number: u64, answer: &str) -> RecordedCall {
+    fn recorded(message: Message, number: u64, answer: &str) -> RecordedCall {
         RecordedCall {
             to: Member::Participant(1),
             process: 10,
@@ -292,19 +299,19 @@ mod tests {
     #[test]
     fn decisions_are_recorded_with_their_sources() {
         let p1 = Member::Participant(1);
-        let mut memory = RecordedCalls::default();
+        let mut call_log = RecordedCalls::default();
         let commit = v1::CommitRequest {
             watermark: tx(2).to_string(),
             ..v1::CommitRequest::default()
         };
-        memory.add(kept(Message::Commit(commit), 1, "acknowledged"));
-        memory.add(kept(Message::Prepare(v1::PrepareRequest::default()), 3, "no"));
-        memory.add(kept(
+        call_log.add(recorded(Message::Commit(commit), 1, "acknowledged"));
+        call_log.add(recorded(Message::Prepare(v1::PrepareRequest::default()), 3, "no"));
+        call_log.add(recorded(
             Message::Abort(v1::AbortRequest::default()),
             4,
             "nothing (Cancelled)",
         ));
-        let about = |number, process| memory.about(p1, tx(number), DeliveryKind::Again, process);
+        let about = |number, process| call_log.about(p1, tx(number), DeliveryKind::Again, process);
         assert_eq!(
             about(1, 10),
             MessageSituation {
@@ -317,8 +324,8 @@ mod tests {
         assert_eq!(about(3, 10).ended, KnownOutcome::Aborted);
         assert!(!about(3, 10).forgotten);
         assert_eq!(about(4, 10), MessageSituation::nothing(DeliveryKind::Again));
-        assert_eq!(memory.decision(tx(1)), KnownOutcome::Committed);
-        assert_eq!(memory.decision(tx(3)), KnownOutcome::Open);
-        assert_eq!(memory.decision(tx(4)), KnownOutcome::Aborted);
+        assert_eq!(call_log.decision(tx(1)), KnownOutcome::Committed);
+        assert_eq!(call_log.decision(tx(3)), KnownOutcome::Open);
+        assert_eq!(call_log.decision(tx(4)), KnownOutcome::Aborted);
     }
 }

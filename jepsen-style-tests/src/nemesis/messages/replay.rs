@@ -31,9 +31,9 @@ pub(super) struct Replay {
     after_forgetting: bool,
     shared: SharedCalls,
     /// The shared recorded calls, while this fault is active.
-    memory: RecordedCalls,
+    call_log: RecordedCalls,
     answers: Answers,
-    /// The replies of the current round.
+    /// The summary of the current round's replies.
     latest: Option<String>,
 }
 
@@ -43,7 +43,7 @@ impl Replay {
         Self {
             after_forgetting: false,
             shared,
-            memory: RecordedCalls::default(),
+            call_log: RecordedCalls::default(),
             answers: Answers::default(),
             latest: None,
         }
@@ -58,10 +58,12 @@ impl Replay {
     }
 
     fn choose(&self, cluster: &Cluster, random: &mut StdRng) -> Vec<RecordedCall> {
-        let kept = self.memory.kept();
-        let eligible: Vec<&RecordedCall> = kept
+        let recorded = self.call_log.recorded();
+        let eligible: Vec<&RecordedCall> = recorded
             .iter()
-            .filter(|kept| !self.after_forgetting || self.memory.is_closed(cluster, kept.transaction))
+            .filter(|recorded| {
+                !self.after_forgetting || self.call_log.is_closed(cluster, recorded.transaction)
+            })
             .collect();
         eligible
             .choose_multiple(random, ROUND)
@@ -70,8 +72,8 @@ impl Replay {
             .collect()
     }
 
-    /// Waits until there are recorded calls to replay.
-    async fn learn(&mut self, cluster: &Cluster) -> Result<(), NemesisError> {
+    /// Waits for a recorded Commit to replay. A timeout is no error.
+    async fn wait_for_commit(&mut self, cluster: &Cluster) -> Result<(), NemesisError> {
         let within = if self.after_forgetting {
             EXPIRY_TIMEOUT
         } else {
@@ -79,12 +81,12 @@ impl Replay {
         };
         let deadline = Instant::now() + within;
         loop {
-            self.memory.refresh(cluster).await?;
-            let ready = |kept: &RecordedCall| {
-                kept.message.method() == "Commit"
-                    && (!self.after_forgetting || self.memory.is_closed(cluster, kept.transaction))
+            self.call_log.refresh(cluster).await?;
+            let ready = |recorded: &RecordedCall| {
+                recorded.message.method() == "Commit"
+                    && (!self.after_forgetting || self.call_log.is_closed(cluster, recorded.transaction))
             };
-            if self.memory.kept().iter().any(ready) || Instant::now() >= deadline {
+            if self.call_log.recorded().iter().any(ready) || Instant::now() >= deadline {
                 return Ok(());
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -98,20 +100,20 @@ impl Replay {
         random: &mut StdRng,
     ) -> Result<Answers, NemesisError> {
         let mut envelopes = Vec::new();
-        for kept in chosen {
-            let Some(process) = cluster.process(kept.to) else {
+        for recorded in chosen {
+            let Some(process) = cluster.process(recorded.to) else {
                 continue;
             };
             envelopes.extend(to_participants::again(
-                &self.memory,
+                &self.call_log,
                 process,
-                kept,
+                recorded,
                 DeliveryKind::Again,
                 random,
             ));
-            envelopes.extend(to_participants::contradiction(&self.memory, process, kept));
+            envelopes.extend(to_participants::contradiction(&self.call_log, process, recorded));
             if random.random_bool(0.3) {
-                envelopes.extend(to_participants::misdirect(cluster, kept));
+                envelopes.extend(to_participants::misdirect(cluster, recorded));
             }
         }
         let mut answers = Answers::default();
@@ -128,10 +130,10 @@ impl Replay {
         let watermark = to_coordinators::watermark(cluster).await;
         let prepares = chosen
             .iter()
-            .filter(|kept| matches!(kept.message, Message::Prepare(_)));
+            .filter(|recorded| matches!(recorded.message, Message::Prepare(_)));
         let mut envelopes: Vec<_> = prepares
             .take(REPLAYED_TRANSACTIONS)
-            .flat_map(|kept| to_coordinators::about(&self.memory, kept, watermark))
+            .flat_map(|recorded| to_coordinators::about(&self.call_log, recorded, watermark))
             .collect();
         envelopes.extend(to_coordinators::earlier_registrations(cluster).await);
         let mut answers = Answers::default();
@@ -146,14 +148,14 @@ impl Replay {
         random: &mut StdRng,
     ) -> Result<String, NemesisError> {
         self.latest = None;
-        self.learn(cluster).await?;
+        self.wait_for_commit(cluster).await?;
         let chosen = self.choose(cluster, random);
         let mut answers = self.to_participants(cluster, &chosen, random).await?;
         answers.absorb(self.to_coordinators(cluster, &chosen, random).await?);
         let number = random.random_range(1..=participants(cluster).len() as u64);
         let restarted = Member::Participant(number);
         // The kill loses the calls that the participant has recorded.
-        self.memory.refresh(cluster).await?;
+        self.call_log.refresh(cluster).await?;
         cluster.kill_together(&[restarted])?;
         cluster.start_again(restarted)?;
         cluster.note_healed();
@@ -162,7 +164,7 @@ impl Replay {
             .choose(cluster, random)
             .into_iter()
             .chain(chosen)
-            .filter(|kept| kept.to == restarted)
+            .filter(|recorded| recorded.to == restarted)
             .collect();
         answers.absorb(self.to_participants(cluster, &chosen, random).await?);
         self.latest = answers
@@ -170,9 +172,9 @@ impl Replay {
             .then(|| answers.summary())
             .flatten();
         self.answers.absorb(answers);
-        let kept = self.memory.kept().len();
+        let recorded = self.call_log.recorded().len();
         Ok(format!(
-            "replayed some of {kept} recorded calls, also to wrong receivers; then killed and restarted {restarted}, and \
+            "replayed some of {recorded} recorded calls, also to wrong receivers; then killed and restarted {restarted}, and \
              replayed some to it"
         ))
     }
@@ -201,9 +203,9 @@ impl Fault for Replay {
         random: &'a mut StdRng,
     ) -> BoxFuture<'a, Result<String, NemesisError>> {
         async move {
-            self.shared.swap(&mut self.memory);
+            self.shared.swap(&mut self.call_log);
             let begun = self.replay_round(cluster, random).await;
-            self.shared.swap(&mut self.memory);
+            self.shared.swap(&mut self.call_log);
             begun
         }
         .boxed()
@@ -220,11 +222,11 @@ impl Fault for Replay {
             if !self.after_forgetting {
                 return;
             }
-            self.shared.swap(&mut self.memory);
-            if let Err(error) = self.memory.refresh(cluster).await {
+            self.shared.swap(&mut self.call_log);
+            if let Err(error) = self.call_log.refresh(cluster).await {
                 tracing::debug!(%error, "cannot fetch recorded calls");
             }
-            self.shared.swap(&mut self.memory);
+            self.shared.swap(&mut self.call_log);
         }
         .boxed()
     }

@@ -11,7 +11,7 @@ use unanimo_proto::never_sent;
 use crate::cluster::Member;
 use crate::nemesis::NemesisError;
 
-/// Deadline of a call, with its retries. On a busy machine a process may get no processor for seconds.
+/// Deadline of a call, with its retries. On a busy machine a process may be starved of CPU for seconds.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const BACKOFF: Duration = Duration::from_millis(50);
 

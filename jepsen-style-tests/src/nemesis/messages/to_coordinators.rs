@@ -166,18 +166,18 @@ async fn deliver(to: Member, channel: Channel, envelope: CoordinatorEnvelope) ->
 /// All messages that an initiator or participant may have sent about a decided transaction, unchanged and modified. Empty
 /// unless the transaction is known to be decided, because the messages could change its outcome.
 pub(super) fn about(
-    memory: &RecordedCalls,
-    kept: &RecordedCall,
+    call_log: &RecordedCalls,
+    recorded: &RecordedCall,
     watermark: Option<Tx>,
 ) -> Vec<CoordinatorEnvelope> {
-    let Message::Prepare(prepare) = &kept.message else {
+    let Message::Prepare(prepare) = &recorded.message else {
         return Vec::new();
     };
-    let ended = memory.decision(kept.transaction);
+    let ended = call_log.decision(recorded.transaction);
     if ended == KnownOutcome::Open {
         return Vec::new();
     }
-    let forgotten = watermark > Some(kept.transaction);
+    let forgotten = watermark > Some(recorded.transaction);
     let mut envelopes = Vec::new();
     let mut add = |delivery, message| {
         envelopes.push(CoordinatorEnvelope {
@@ -186,14 +186,14 @@ pub(super) fn about(
                 ended,
                 forgotten,
             },
-            transaction: Some(kept.transaction),
+            transaction: Some(recorded.transaction),
             message,
         });
     };
-    if let Some(branches) = memory.request(kept.transaction) {
+    if let Some(branches) = call_log.request(recorded.transaction) {
         let submit = v1::SubmitRequest {
             cluster: CLUSTER.to_owned(),
-            transaction: kept.transaction.to_string(),
+            transaction: recorded.transaction.to_string(),
             branches,
             ..v1::SubmitRequest::default()
         };
@@ -213,7 +213,7 @@ pub(super) fn about(
     };
     let commit = v1::CommitTransactionRequest {
         cluster: CLUSTER.to_owned(),
-        transaction: kept.transaction.to_string(),
+        transaction: recorded.transaction.to_string(),
         participants: members_to_wire(&members),
         voting_timeout_ms: 0,
     };
@@ -224,7 +224,7 @@ pub(super) fn about(
     };
     let abort = v1::AbortTransactionRequest {
         cluster: CLUSTER.to_owned(),
-        transaction: kept.transaction.to_string(),
+        transaction: recorded.transaction.to_string(),
         participants: members_to_wire(&members),
     };
     add(delivery, CoordinatorMessageKind::Abort(abort));
@@ -233,7 +233,7 @@ pub(super) fn about(
             cluster: CLUSTER.to_owned(),
             participant: prepare.participant.clone(),
             inquiries: vec![v1::Inquiry {
-                transaction: kept.transaction.to_string(),
+                transaction: recorded.transaction.to_string(),
                 request_hash,
                 members: prepare.members.clone(),
             }],

@@ -22,7 +22,7 @@ use crate::store::LATE;
 pub(super) struct ParticipantEnvelope {
     pub(super) to: Member,
     pub(super) about: MessageSituation,
-    pub(super) kept: RecordedCall,
+    pub(super) recorded: RecordedCall,
 }
 
 /// Sends all messages, in random order, with bounded concurrency. The replies are unordered.
@@ -42,9 +42,9 @@ pub(super) async fn send(
 
 async fn deliver(channel: Channel, envelope: ParticipantEnvelope) -> MessageAnswer {
     let mut client = ParticipantClient::new(channel);
-    let method = envelope.kept.message.method();
+    let method = envelope.recorded.message.method();
     let answered = tokio::time::timeout(TIMEOUT, async {
-        match envelope.kept.message {
+        match envelope.recorded.message {
             Message::Prepare(message) => Reaction::to_prepare(
                 &client
                     .prepare(late(message))
@@ -59,7 +59,7 @@ async fn deliver(channel: Channel, envelope: ParticipantEnvelope) -> MessageAnsw
         to: envelope.to,
         method,
         about: envelope.about,
-        transaction: Some(envelope.kept.transaction),
+        transaction: Some(envelope.recorded.transaction),
         answer: answered
             .await
             .unwrap_or_else(|_| Reaction::Nothing("silence".to_owned())),
@@ -76,59 +76,64 @@ pub(crate) fn late<M>(message: M) -> tonic::Request<M> {
     request
 }
 
-/// Replays the message to its original receiver, one to three times.
+/// One to three copies of the message, addressed to its original receiver.
 pub(super) fn again(
-    memory: &RecordedCalls,
+    call_log: &RecordedCalls,
     process: u32,
-    kept: &RecordedCall,
+    recorded: &RecordedCall,
     delivery: DeliveryKind,
     random: &mut StdRng,
 ) -> Vec<ParticipantEnvelope> {
-    let about = memory.about(kept.to, kept.transaction, delivery, process);
+    let about = call_log.about(recorded.to, recorded.transaction, delivery, process);
     (0..random.random_range(1..=3))
         .map(|_| ParticipantEnvelope {
-            to: kept.to,
+            to: recorded.to,
             about,
-            kept: kept.clone(),
+            recorded: recorded.clone(),
         })
         .collect()
 }
 
-/// Sends the message to every other participant.
-pub(super) fn misdirect(cluster: &Cluster, kept: &RecordedCall) -> Vec<ParticipantEnvelope> {
-    let others = participants(cluster).into_iter().filter(|to| *to != kept.to);
+/// Copies of the message, addressed to every other participant.
+pub(super) fn misdirect(cluster: &Cluster, recorded: &RecordedCall) -> Vec<ParticipantEnvelope> {
+    let others = participants(cluster).into_iter().filter(|to| *to != recorded.to);
     others
         .map(|to| ParticipantEnvelope {
             to,
             about: MessageSituation::nothing(DeliveryKind::ToTheWrongOne),
-            kept: kept.clone(),
+            recorded: recorded.clone(),
         })
         .collect()
 }
 
 /// The message with another cluster's name.
-pub(super) fn from_another_cluster(cluster: &str, kept: &RecordedCall) -> ParticipantEnvelope {
+pub(super) fn from_another_cluster(cluster: &str, recorded: &RecordedCall) -> ParticipantEnvelope {
     ParticipantEnvelope {
-        to: kept.to,
+        to: recorded.to,
         about: MessageSituation::nothing(DeliveryKind::FromAnotherCluster),
-        kept: RecordedCall {
-            message: kept.message.clone().of_cluster(cluster),
-            ..kept.clone()
+        recorded: RecordedCall {
+            message: recorded.message.clone().of_cluster(cluster),
+            ..recorded.clone()
         },
     }
 }
 
 /// A message with the opposite decision, if this process of the participant has confirmed the real outcome.
 pub(super) fn contradiction(
-    memory: &RecordedCalls,
+    call_log: &RecordedCalls,
     process: u32,
-    kept: &RecordedCall,
+    recorded: &RecordedCall,
 ) -> Option<ParticipantEnvelope> {
-    let Message::Prepare(prepare) = &kept.message else {
+    let Message::Prepare(prepare) = &recorded.message else {
         return None;
     };
-    let about = memory.about(kept.to, kept.transaction, DeliveryKind::Contradicting, process);
-    let voted = matches!(kept.answer.as_str(), "yes" | "no");
+    let about = call_log.about(
+        recorded.to,
+        recorded.transaction,
+        DeliveryKind::Contradicting,
+        process,
+    );
+    let voted = matches!(recorded.answer.as_str(), "yes" | "no");
     if about.delivery != DeliveryKind::Contradicting || !voted {
         return None;
     }
@@ -151,11 +156,11 @@ pub(super) fn contradiction(
         }),
     };
     Some(ParticipantEnvelope {
-        to: kept.to,
+        to: recorded.to,
         about,
-        kept: RecordedCall {
+        recorded: RecordedCall {
             message,
-            ..kept.clone()
+            ..recorded.clone()
         },
     })
 }

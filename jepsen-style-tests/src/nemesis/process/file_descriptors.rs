@@ -103,14 +103,14 @@ impl Fault for FileDescriptors {
             };
             let lifted = limited.lift(cluster).await;
             cluster.note_healed();
-            let served = lifted?;
+            let evidence = lifted?;
             if let Some(ended) = cluster
                 .wait_until_healthy_except(limited.member, HEALTHY_TIMEOUT)
                 .await?
             {
                 return Ok(Some(limited.ended(cluster, ended)?.into()));
             }
-            Ok(served.map(FaultEffect::from))
+            Ok(evidence.map(FaultEffect::from))
         }
         .boxed()
     }
@@ -142,8 +142,8 @@ impl LimitedProcess {
     /// Checks that the process exited because of the limit.
     fn ended(&self, cluster: &Cluster, ended: ExitStatus) -> Result<String, NemesisError> {
         let member = self.member;
-        let said = read_log_from(cluster, member, self.log_from)?;
-        let Some(reason) = said.lines().rev().find(|line| line.contains(REASON)) else {
+        let text = read_log_from(cluster, member, self.log_from)?;
+        let Some(reason) = text.lines().rev().find(|line| line.contains(REASON)) else {
             let what =
                 format!("{member} exited on its own ({ended}), and does not name the limit of open files");
             return Err(NemesisError::Other(what));
@@ -158,8 +158,8 @@ impl LimitedProcess {
 /// Its log output from this offset on.
 fn read_log_from(cluster: &Cluster, member: Member, from: usize) -> Result<String, NemesisError> {
     let log = cluster.log(member);
-    let said = fs::read(&log).map_err(|error| NemesisError::Other(format!("{}: {error}", log.display())))?;
-    Ok(String::from_utf8_lossy(said.get(from..).unwrap_or_default()).into_owned())
+    let text = fs::read(&log).map_err(|error| NemesisError::Other(format!("{}: {error}", log.display())))?;
+    Ok(String::from_utf8_lossy(text.get(from..).unwrap_or_default()).into_owned())
 }
 
 /// The reason why this machine does not support the fault. None if it does.
@@ -178,8 +178,8 @@ fn limit_files(process: u32, limit: &str) -> Result<(), NemesisError> {
     match output {
         Ok(output) if output.status.success() => Ok(()),
         Ok(output) => {
-            let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-            Err(NemesisError::Other(format!("prlimit failed: {said}")))
+            let text = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+            Err(NemesisError::Other(format!("prlimit failed: {text}")))
         }
         Err(error) => Err(NemesisError::Other(format!("cannot run prlimit: {error}"))),
     }

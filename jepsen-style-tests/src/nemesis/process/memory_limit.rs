@@ -56,7 +56,9 @@ pub(super) fn unavailable() -> Option<String> {
         Ok(group) => fs::remove_dir(&group.folder)
             .err()
             .map(|error| format!("cannot remove a control group: {error}")),
-        Err(error) => Some(format!("control groups for memory need root: {error}")),
+        Err(error) => Some(format!(
+            "cannot create a memory control group (needs root): {error}"
+        )),
     }
 }
 
