@@ -55,8 +55,8 @@ pub struct ParticipantOptions {
     /// Maximum backoff between two rounds of inquiry. Default 500 ms: it bounds the delay in finding a new leader, and a round costs few
     /// calls.
     pub inquiry_pause_max: Duration,
-    /// Maximum backoff after `Unavailable` from the resource manager, and between two attempts to register.
-    /// Default 1 s.
+    /// Maximum backoff after `Unavailable` from the resource manager, and between two attempts to register. A registered participant checks
+    /// its registration at intervals of 30 times this value. Default 1 s.
     pub retry_pause_max: Duration,
     /// How long a `Prepare` waits for the vote after the voting deadline. Then the caller receives a retryable error, and the
     /// branch continues. Default 200 ms, for messages in transit.

@@ -1,7 +1,7 @@
 //! A journal that several identical processes of one participant share, in the database of their service.
 //!
-//! For database adapters, which also commit or roll back what another process has prepared. Each call is retried after
-//! [`ResourceError::Unavailable`].
+//! For database adapters, which also commit or roll back what another process has prepared. Calls are retried after
+//! [`ResourceError::Unavailable`], except `promise`, `lock`, `unlock` and `leave`.
 
 use std::future::ready;
 use std::pin::Pin;

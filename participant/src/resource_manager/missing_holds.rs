@@ -30,17 +30,17 @@ pub(super) struct MissingHold {
 
 impl MissingHolds {
     /// Whether the fault lies with individual branches, and not with the storage.
-    pub(super) fn are_at_fault(&self) -> bool {
-        self.are_lost() || self.is_one_restored && self.failed_rounds >= MAX_FAILED_ROUNDS
+    pub(super) fn is_fault_per_branch(&self) -> bool {
+        self.are_all_lost_or_aborted() || self.is_one_restored && self.failed_rounds >= MAX_FAILED_ROUNDS
     }
 
-    fn are_lost(&self) -> bool {
+    fn are_all_lost_or_aborted(&self) -> bool {
         let is_free = |promise: &MissingHold| promise.is_lost || promise.is_aborted;
         self.promises.iter().all(is_free)
     }
 
     /// Whether another round may restore more.
     pub(super) fn may_be_restored(&self) -> bool {
-        !self.are_lost() && self.failed_rounds < MAX_FAILED_ROUNDS
+        !self.are_all_lost_or_aborted() && self.failed_rounds < MAX_FAILED_ROUNDS
     }
 }

@@ -136,7 +136,7 @@ impl HoldRestorer {
             self.stuck
                 .set_aside(promise.transaction, StuckCall::Restore, error);
         }
-        if !missing.are_at_fault() {
+        if !missing.is_fault_per_branch() {
             self.lifecycle.refuse_operations();
             tracing::error!(
                 promises = missing.promises.len(),
@@ -151,7 +151,7 @@ impl HoldRestorer {
         let mut backoff = self.supervisor.backoff();
         loop {
             let missing = self.missing_holds.lock().await;
-            if missing.are_at_fault() {
+            if missing.is_fault_per_branch() {
                 self.lifecycle.admit_operations();
             }
             if missing.promises.is_empty() {

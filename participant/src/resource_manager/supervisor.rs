@@ -32,9 +32,9 @@ pub(super) type BoxError = Box<dyn Error + Send + Sync>;
 
 /// Why a call to the resource manager failed.
 pub(super) enum CallFailure {
-    /// Temporary: the call is retried.
+    /// Temporary: a retry may succeed.
     Unavailable(String),
-    /// The call panicked. It is retried.
+    /// The call panicked. A retry may succeed.
     Panicked(String),
     /// Permanent, for this transaction only.
     PromiseLost(String),
@@ -85,7 +85,7 @@ impl CallSupervisor {
         }
     }
 
-    /// Retries a call that concerns all transactions until it succeeds or the participant stops.
+    /// Retries a call until it succeeds or the participant stops. Its failures are logged without a transaction id.
     pub(crate) async fn retry_until_done<'a, T>(
         &'a self,
         what: &'static str,
@@ -177,8 +177,8 @@ impl CallSupervisor {
             }
             Ok(Err(ResourceError::Failed { source })) => return Err(CallFailure::Failed(source)),
             Err(panic) => {
-                let said = panic_text(panic.as_ref());
-                CallFailure::Panicked(format!("the resource manager panicked: {said}"))
+                let message = panic_text(panic.as_ref());
+                CallFailure::Panicked(format!("the resource manager panicked: {message}"))
             }
         };
         self.counters.resource_manager_errors.increment();

@@ -159,7 +159,7 @@ struct EnlistedCall {
 struct JoinProgress {
     state: BranchState,
     /// Number of running operations. A dropped operation stays counted, because its result is unknown.
-    under_way: usize,
+    in_flight: usize,
     /// True once the reply is complete, and can report no further operation.
     closed: bool,
 }
@@ -168,7 +168,7 @@ impl Enlistment {
     fn new(participant: Participant, context: Context) -> Self {
         let progress = JoinProgress {
             state: BranchState::Untouched,
-            under_way: 0,
+            in_flight: 0,
             closed: false,
         };
         Self {
@@ -237,7 +237,7 @@ impl Enlistment {
                 participant.count_join(&late);
                 return late;
             }
-            progress.under_way += 1;
+            progress.in_flight += 1;
         }
         let context = Context {
             remaining,
@@ -245,7 +245,7 @@ impl Enlistment {
         };
         let joined = participant.join(&context, operation).await;
         let mut progress = self.lock();
-        progress.under_way -= 1;
+        progress.in_flight -= 1;
         let state = match &joined {
             Ok(()) => BranchState::Joined,
             Err(error) if error.changed_nothing() => BranchState::Untouched,
@@ -267,7 +267,7 @@ impl Enlistment {
     fn close(&self) -> HeaderValue {
         let mut progress = self.lock();
         progress.closed = true;
-        let state = if progress.under_way == 0 {
+        let state = if progress.in_flight == 0 {
             progress.state
         } else {
             BranchState::Refused

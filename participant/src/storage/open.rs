@@ -52,7 +52,7 @@ fn open_from(
     bookmark: Option<&Bookmark>,
 ) -> Result<(Journal, Writer, DeferredCheck, ReplayResult), StartError> {
     let mut replay = Replay::new(&options.cluster, &options.name, table, bookmark)?;
-    let ends_the_same = |payload: &[u8]| match decode_participant_record(payload) {
+    let matches_bookmark = |payload: &[u8]| match decode_participant_record(payload) {
         Ok((_, Record::Committed { transaction, .. } | Record::Aborted { transaction, .. })) => {
             bookmark.is_some_and(|bookmark| bookmark.transaction == transaction)
         }
@@ -64,7 +64,7 @@ fn open_from(
         also: bookmark.promises.iter().copied().map(position).collect(),
         released: position(bookmark.released),
         landmark: position(bookmark.position),
-        recognise: &ends_the_same,
+        recognise: &matches_bookmark,
     });
     // The journal passes the error of a callback on as text; the original is kept here.
     let mut refused = None;

@@ -232,7 +232,12 @@ impl Table for PanickingTable {
 }
 
 /// The participant stops without any further message, and the next generation resumes.
-async fn stops_and_recovers(world: &World, participant: Participant, peer: Peer, promised: TransactionId) {
+async fn assert_stops_and_recovers(
+    world: &World,
+    participant: Participant,
+    peer: Peer,
+    promised: TransactionId,
+) {
     let stopped = timeout(Duration::from_secs(60), participant.stopped()).await;
     assert!(matches!(stopped, Ok(StopReason::Broken)), "{stopped:?}");
     let status = peer.commit(promised).await.unwrap_err();
@@ -253,7 +258,7 @@ async fn an_inquiry_panic_stops_the_participant() {
     let (participant, peer) = world.start_with(options).await;
     peer.yes(transaction(1)).await;
     world.clock.panic_once();
-    stops_and_recovers(&world, participant, peer, transaction(1)).await;
+    assert_stops_and_recovers(&world, participant, peer, transaction(1)).await;
 }
 
 #[tokio::test]
@@ -262,7 +267,7 @@ async fn gauges_that_panic_stop_the_participant() {
     let (participant, peer) = world.start().await;
     peer.yes(transaction(1)).await;
     world.clock.panic_once();
-    stops_and_recovers(&world, participant, peer, transaction(1)).await;
+    assert_stops_and_recovers(&world, participant, peer, transaction(1)).await;
 }
 
 #[tokio::test]
@@ -278,7 +283,7 @@ async fn a_timer_that_panics_stops_the_participant() {
     };
     participant.join(&context, "yes".into()).await.unwrap();
     world.clock.panic_once();
-    stops_and_recovers(&world, participant, peer, transaction(1)).await;
+    assert_stops_and_recovers(&world, participant, peer, transaction(1)).await;
 }
 
 #[tokio::test]
@@ -303,7 +308,7 @@ async fn a_branch_table_that_panics_stops_the_participant() {
     panics.store(true, Ordering::SeqCst);
     // The commit may be acknowledged, because the journal has it.
     let _ = peer.commit(transaction(2)).await;
-    stops_and_recovers(&world, participant, peer, transaction(1)).await;
+    assert_stops_and_recovers(&world, participant, peer, transaction(1)).await;
 }
 
 #[tokio::test]
@@ -467,7 +472,7 @@ async fn a_participant_follows_a_restored_cluster_at_its_first_call() {
     let [lost, restored] = [1, 2].map(ClusterIdentity::from_u128);
     world.coordinator.belong_to(lost);
     let mut options = world.options();
-    // The participant does not register by itself in this time.
+    // No periodic registration runs during the test.
     options.retry_pause_max = Duration::from_secs(3600);
     let (_participant, peer) = world.start_with(options).await;
     let promised = transaction(1);

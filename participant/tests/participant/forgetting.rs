@@ -289,8 +289,8 @@ async fn check(world: &World, history: &SentAnswers, context: &str) -> bool {
     assert_eq!(participant.statistics().violations, 0, "{context}");
     assert!(recorder.wrong().is_empty(), "{context}: {:?}", recorder.wrong());
     // A promise whose vote was not received may be kept.
-    let heard = |tx: &TransactionId| history.promised.iter().any(|n| *tx == transaction(*n));
-    assert!(!recorder.holds().iter().any(heard), "{context}");
+    let is_vote_received = |tx: &TransactionId| history.promised.iter().any(|n| *tx == transaction(*n));
+    assert!(!recorder.holds().iter().any(is_vote_received), "{context}");
     participant.shutdown().await;
     expired
 }

@@ -20,7 +20,7 @@ use crate::support::{Call, World, eventually, reason, transaction};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A service whose calls carry operations, one per line, and that answers as gRPC does.
-async fn bring(request: Request<&'static str>) -> Result<Response<String>, Infallible> {
+async fn join_operations(request: Request<&'static str>) -> Result<Response<String>, Infallible> {
     let (parts, operations) = request.into_parts();
     let mut request = tonic::Request::new(());
     *request.extensions_mut() = parts.extensions;
@@ -44,7 +44,7 @@ pub(crate) fn service(
     Future = impl Future<Output = Result<Response<String>, Infallible>> + Send + use<>,
 > + Clone
 + use<> {
-    JoinLayer::new(participant).layer(service_fn(bring))
+    JoinLayer::new(participant).layer(service_fn(join_operations))
 }
 
 /// Calls the participant's service as part of a transaction.

@@ -299,7 +299,7 @@ async fn a_caller_that_disconnects_cancels_nothing() {
         asking.abort();
         assert!(asking.await.unwrap_err().is_cancelled());
         world.recorder.release(call);
-        eventually("the branch is prepared", || {
+        eventually("the call has taken effect", || {
             let statistics = participant.statistics();
             match call {
                 Call::Prepare => statistics.in_doubt == 1,

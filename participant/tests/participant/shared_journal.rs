@@ -25,7 +25,7 @@ struct Journal {
     state: Arc<Mutex<SharedState>>,
     promises: Arc<Mutex<BTreeMap<TransactionId, Lookup>>>,
     /// Number of heartbeats.
-    attended: Arc<AtomicU64>,
+    heartbeats: Arc<AtomicU64>,
     /// Locked while the disk stalls.
     disk: Arc<tokio::sync::Mutex<()>>,
     /// Number of lookups.
@@ -53,7 +53,7 @@ impl Journal {
         Self {
             state: Arc::new(Mutex::new(state)),
             promises: Arc::default(),
-            attended: Arc::default(),
+            heartbeats: Arc::default(),
             disk: Arc::default(),
             lookups: Arc::default(),
             operating: Arc::default(),
@@ -71,7 +71,7 @@ impl Journal {
 impl SharedJournal for Journal {
     fn attend<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState> {
         self.answer(|state| {
-            self.attended.fetch_add(1, Ordering::Relaxed);
+            self.heartbeats.fetch_add(1, Ordering::Relaxed);
             if !state.addresses.iter().any(|known| known == address) {
                 state.addresses.push(address.to_owned());
             }
@@ -475,9 +475,9 @@ async fn heartbeats_continue_while_the_disk_stalls() {
     // The next heartbeat finds another process, and syncs the journal before it registers the new list.
     let other = "127.0.0.1:10".to_owned();
     journal.state.lock().unwrap().addresses.push(other);
-    let attended = || journal.attended.load(Ordering::Relaxed);
-    let before = attended();
-    eventually("attending", || attended() > before + 1).await;
+    let heartbeats = || journal.heartbeats.load(Ordering::Relaxed);
+    let before = heartbeats();
+    eventually("two more heartbeats", || heartbeats() > before + 1).await;
 }
 
 #[tokio::test]
@@ -488,14 +488,14 @@ async fn heartbeats_continue_while_no_coordinator_answers() {
     let mut held = coordinator.hold_registrations();
     let other = "127.0.0.1:10".to_owned();
     journal.state.lock().unwrap().addresses.push(other);
-    let attended = || journal.attended.load(Ordering::Relaxed);
+    let heartbeats = || journal.heartbeats.load(Ordering::Relaxed);
     // Each attempt to register begins with a heartbeat, and further heartbeats follow while the attempt waits.
     let attends = async {
         held.begun().await;
-        let mut before = attended();
+        let mut before = heartbeats();
         held.begun().await;
-        while attended() < before + 2 {
-            before = attended();
+        while heartbeats() < before + 2 {
+            before = heartbeats();
             held.begun().await;
         }
     };
@@ -518,9 +518,9 @@ async fn a_confirmation_is_stale_after_another_server_restart() {
     let stalled = journal.disk.lock().await;
     held.release();
     restart(3);
-    let attended = || journal.attended.load(Ordering::Relaxed);
-    let before = attended();
-    eventually("the next generation", || attended() > before + 1).await;
+    let heartbeats = || journal.heartbeats.load(Ordering::Relaxed);
+    let before = heartbeats();
+    eventually("the next generation", || heartbeats() > before + 1).await;
     drop(stalled);
     held.begun().await;
     assert!(!participant.statistics().registered);

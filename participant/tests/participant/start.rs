@@ -15,7 +15,7 @@ fn options(world: &World) -> ParticipantOptions {
 
 /// A participant that has finished many branches, and has two open promises, in the third segment of its
 /// journal and in the last.
-async fn used() -> World {
+async fn world_with_history() -> World {
     let world = World::new();
     let (participant, peer) = world.start_with(options(&world)).await;
     for n in 1..=150 {
@@ -54,7 +54,7 @@ async fn check_all_branches(world: &World, peer: &Peer) {
 
 #[tokio::test]
 async fn damage_in_an_unneeded_part_raises_an_alarm_and_does_not_block_a_start() {
-    let mut world = used().await;
+    let mut world = world_with_history().await;
     damage(&world, 5);
     let (participant, peer) = world.start_with(options(&world)).await;
     eventually("the damage is found", || {
@@ -75,8 +75,8 @@ async fn damage_in_an_unneeded_part_raises_an_alarm_and_does_not_block_a_start()
 }
 
 #[tokio::test]
-async fn damage_beside_an_open_promise_is_refused() {
-    let world = used().await;
+async fn damage_in_the_segment_of_an_open_promise_fails_the_start() {
+    let world = world_with_history().await;
     let segments = inspect(&world.disk).unwrap().segments;
     let has_promise = |frame: &unanimo_journal::InspectedFrame| frame.sequence.get() == 2 * 30 + 1;
     let file = segments
@@ -91,8 +91,8 @@ async fn damage_beside_an_open_promise_is_refused() {
 }
 
 #[tokio::test]
-async fn a_folder_without_a_bookmark_is_read_as_a_whole_once() {
-    let world = used().await;
+async fn a_missing_bookmark_causes_one_full_replay() {
+    let world = world_with_history().await;
     let mut batch = Batch::new();
     batch.remove("\0bookmark");
     world.table.apply(batch).unwrap();

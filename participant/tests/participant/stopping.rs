@@ -99,7 +99,7 @@ impl Coordinator {
 
 /// Stops a participant with two promises in doubt. Branches in flight get their decisions, new ones are
 /// refused, and the server ends although the coordinator and a load balancer keep their streams.
-async fn ends<E: std::fmt::Debug>(
+async fn assert_graceful_stop<E: std::fmt::Debug>(
     channel: Channel,
     stop: oneshot::Sender<()>,
     serving: JoinHandle<Result<(), E>>,
@@ -131,7 +131,7 @@ async fn a_served_participant_drains_its_branches_before_it_stops() {
     let (participant, listener, channel) = start(&world).await;
     let (stop, stopped) = oneshot::channel::<()>();
     let serving = tokio::spawn(async move { participant.serve(listener, async { _ = stopped.await }).await });
-    ends(channel, stop, serving).await;
+    assert_graceful_stop(channel, stop, serving).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -146,7 +146,7 @@ async fn a_custom_server_drains_and_stops() {
             TcpListenerStream::new(listener),
             participant.shutdown_after(async { _ = stopped.await }),
         );
-    ends(channel, stop, tokio::spawn(serving)).await;
+    assert_graceful_stop(channel, stop, tokio::spawn(serving)).await;
 }
 
 /// A service whose method is slow.

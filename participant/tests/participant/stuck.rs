@@ -13,7 +13,7 @@ use crate::support::{Call, Failure, Log, Peer, World, eventually, reason, transa
 
 /// The decision is refused without being lost, the branch is listed, and the participant serves other
 /// branches.
-async fn is_set_aside(participant: &Participant, peer: &Peer, call: StuckCall) {
+async fn assert_set_aside(participant: &Participant, peer: &Peer, call: StuckCall) {
     let status = peer.commit(transaction(1)).await.unwrap_err();
     assert_eq!(reason(&status), Some(ErrorReason::BadState), "{status}");
     let stuck = participant.stuck_branches();
@@ -66,13 +66,13 @@ async fn a_lost_promise_is_set_aside_until_an_operator_releases_it() {
     world
         .recorder
         .fail_always(Call::Commit, transaction(1), Failure::PromiseLost);
-    is_set_aside(&participant, &peer, StuckCall::Commit).await;
+    assert_set_aside(&participant, &peer, StuckCall::Commit).await;
     assert_eq!(log.count("a branch is set aside"), 1);
     participant.shutdown().await;
     world.crash(0);
 
     let (participant, peer) = world.start().await;
-    is_set_aside(&participant, &peer, StuckCall::Commit).await;
+    assert_set_aside(&participant, &peer, StuckCall::Commit).await;
     assert!(
         participant.retry_branch(transaction(2)).is_err(),
         "an ended branch was retried"
@@ -97,7 +97,7 @@ async fn a_manually_settled_commit_is_acknowledged() {
     world
         .recorder
         .fail_always(Call::Commit, transaction(1), Failure::PromiseLost);
-    is_set_aside(&participant, &peer, StuckCall::Commit).await;
+    assert_set_aside(&participant, &peer, StuckCall::Commit).await;
     participant.settle_branch(transaction(1)).await.unwrap();
     peer.commit(transaction(1)).await.unwrap();
     assert!(participant.stuck_branches().is_empty());
@@ -119,7 +119,7 @@ async fn a_coordinator_forwards_a_manual_settlement() {
     world
         .recorder
         .fail_always(Call::Commit, transaction(1), Failure::PromiseLost);
-    is_set_aside(&participant, &peer, StuckCall::Commit).await;
+    assert_set_aside(&participant, &peer, StuckCall::Commit).await;
     let tried = world.recorder.count(Call::Commit, transaction(1));
     peer.commit_settled(transaction(1)).await.unwrap();
     assert!(participant.stuck_branches().is_empty());
@@ -209,7 +209,7 @@ async fn a_prepared_transaction_that_was_rolled_back_by_hand_does_not_stop_the_p
         .recorder
         .fail_always(Call::Commit, transaction(1), Failure::Broken);
     let (participant, peer) = world.start().await;
-    is_set_aside(&participant, &peer, StuckCall::Commit).await;
+    assert_set_aside(&participant, &peer, StuckCall::Commit).await;
 }
 
 #[tokio::test]
@@ -218,7 +218,7 @@ async fn a_failing_branch_stops_one_generation_at_most_and_is_retried_at_shutdow
     stops_at_a_commit(&world).await;
 
     let (participant, peer) = world.start().await;
-    is_set_aside(&participant, &peer, StuckCall::Commit).await;
+    assert_set_aside(&participant, &peer, StuckCall::Commit).await;
     assert_eq!(world.recorder.count(Call::Commit, transaction(1)), 1);
     world.recorder.stop_failing(transaction(1));
     participant.shutdown().await;
@@ -243,7 +243,7 @@ async fn holds_that_cannot_be_restored_do_not_block_a_start() {
 
         world.recorder.fail_always(Call::Restore, transaction(1), failure);
         if !matches!(failure, Failure::PromiseLost) {
-            does_not_start(&world).await;
+            assert_start_fails(&world).await;
             world.crash(0);
         }
         let (participant, peer) = world.start_with(short_backoff(&world)).await;
@@ -279,7 +279,7 @@ async fn while_no_promise_can_be_restored_operations_are_refused() {
             }
             participant.shutdown().await;
             world.crash(0);
-            does_not_start(&world).await;
+            assert_start_fails(&world).await;
             world.crash(0);
 
             let (participant, peer) = world.start_with(short_backoff(&world)).await;
@@ -320,7 +320,7 @@ async fn an_aborted_promise_blocks_no_operation() {
         .fail_always(Call::Restore, transaction(1), Failure::Broken);
     participant.shutdown().await;
     world.crash(0);
-    does_not_start(&world).await;
+    assert_start_fails(&world).await;
     world.crash(0);
 
     let (participant, peer) = world.start_with(short_backoff(&world)).await;
@@ -352,7 +352,7 @@ async fn a_storage_that_recovers_during_a_start_restores_all_holds() {
     participant.shutdown().await;
     world.crash(0);
     world.recorder.fail_broken(Call::Restore);
-    does_not_start(&world).await;
+    assert_start_fails(&world).await;
     world.crash(0);
 
     // The first call fails again, the second succeeds.
@@ -370,7 +370,7 @@ fn short_backoff(world: &World) -> ParticipantOptions {
     options
 }
 
-async fn does_not_start(world: &World) {
+async fn assert_start_fails(world: &World) {
     let error = world.try_start(short_backoff(world)).await.err().unwrap();
     let is_right = matches!(
         error,
@@ -390,7 +390,7 @@ async fn a_failed_restore_is_retried_before_any_traffic() {
     for _ in 0..2 {
         world.crash(0);
         world.recorder.fail_broken(Call::Restore);
-        does_not_start(&world).await;
+        assert_start_fails(&world).await;
         world.crash(0);
         let (participant, _) = world.start().await;
         assert_eq!(world.recorder.holds(), [transaction(1)]);
@@ -452,7 +452,7 @@ async fn a_branch_that_failed_before_is_not_committed_without_its_holds() {
             .recorder
             .fail_always(Call::Restore, transaction(1), Failure::PromiseLost);
         let (participant, peer) = world.start().await;
-        is_set_aside(&participant, &peer, StuckCall::Commit).await;
+        assert_set_aside(&participant, &peer, StuckCall::Commit).await;
         world.recorder.stop_failing(transaction(1));
         if is_retried {
             participant.retry_branch(transaction(1)).unwrap();

@@ -256,7 +256,7 @@ async fn a_participant_in_plain_text_fails_over_to_nodes_that_accept_it() {
 }
 
 #[tokio::test]
-async fn plain_text_beyond_this_machine_is_logged() {
+async fn plaintext_to_a_remote_address_logs_a_warning() {
     const WARNING: &str = "connections are neither encrypted nor authenticated";
     let (log, _logging) = Log::start();
     let (near, far) = (World::new(), World::new());

@@ -82,7 +82,7 @@ impl Service {
     }
 
     /// Checks that nothing is held, and that no call broke the contract.
-    async fn is_clean(&self) {
+    async fn assert_clean(&self) {
         let what = format!("nothing is left of a transaction, {:?}", self.kind);
         eventually(&what, || {
             self.world.recorder.holds().is_empty() && self.participant.statistics().in_flight == 0
@@ -120,7 +120,7 @@ async fn the_redo_of_the_vote_replaces_the_earlier_one() {
         for tx in [committed, aborted, kept, undone] {
             assert_eq!(service.world.recorder.count(Call::Vote, tx), 1);
         }
-        service.is_clean().await;
+        service.assert_clean().await;
     }
 }
 
@@ -134,7 +134,7 @@ async fn a_branch_without_changes_votes_read_only_and_skips_phase_two() {
         service.commit(tx).await.unwrap();
         let calls = [Call::Prepare, Call::Vote].map(|call| (call, tx));
         assert_eq!(service.world.recorder.calls(), calls);
-        service.is_clean().await;
+        service.assert_clean().await;
     }
 }
 
@@ -155,7 +155,7 @@ async fn a_refusal_and_a_failure_of_the_vote_release_all_holds() {
                 matches!(&vote, Vote::No { reason } if reason.contains(expected)),
                 "{kind:?}, {operation}: {vote}"
             );
-            service.is_clean().await;
+            service.assert_clean().await;
             // A retry does not call the resource manager.
             assert!(matches!(
                 service.request_vote(tx, operation).await,
@@ -188,7 +188,7 @@ async fn an_abort_waits_for_a_running_vote() {
                 recorder.release(Call::Vote);
             };
             tokio::join!(aborting, voting);
-            service.is_clean().await;
+            service.assert_clean().await;
             let aborts = usize::from(operation != "vote read");
             assert_eq!(recorder.count(Call::Abort, tx), aborts, "{kind:?}, {operation}");
         }
@@ -212,7 +212,7 @@ async fn a_vote_that_ends_after_the_deadline_is_a_no() {
             matches!(&vote, Vote::No { reason } if reason.contains("deadline")),
             "{vote}"
         );
-        service.is_clean().await;
+        service.assert_clean().await;
         assert_eq!(recorder.count(Call::Abort, tx), 1);
     }
 }
@@ -261,5 +261,5 @@ async fn operations_share_one_vote_and_reads_need_none() {
     let votes = [changing, reading].map(|tx| service.world.recorder.count(Call::Vote, tx));
     assert_eq!(votes, [1, 0]);
     service.commit(changing).await.unwrap();
-    service.is_clean().await;
+    service.assert_clean().await;
 }

@@ -52,19 +52,19 @@ struct CoordinatorState {
 pub(crate) struct HeldRegistrations {
     begun: mpsc::UnboundedReceiver<oneshot::Sender<()>>,
     /// Releases the latest registration.
-    leave: Option<oneshot::Sender<()>>,
+    permit: Option<oneshot::Sender<()>>,
 }
 
 impl HeldRegistrations {
     /// Waits for the next registration.
     pub(crate) async fn begun(&mut self) {
         let begun = tokio::time::timeout(Duration::from_secs(60), self.begun.recv()).await;
-        self.leave = begun.expect("timed out waiting for a registration");
+        self.permit = begun.expect("timed out waiting for a registration");
     }
 
     /// Answers the registration that has begun. The participant may have cancelled the call.
     pub(crate) fn release(&mut self) {
-        let _ = self.leave.take().unwrap().send(());
+        let _ = self.permit.take().unwrap().send(());
     }
 }
 
@@ -120,7 +120,7 @@ impl FakeCoordinator {
         self.state.lock().unwrap().identity = Some(identity);
     }
 
-    /// Refuses registrations in plain text.
+    /// Refuses every further registration as if it came in plain text.
     pub(crate) fn require_tls(&self) {
         self.state.lock().unwrap().requires_tls = true;
     }
@@ -134,14 +134,14 @@ impl FakeCoordinator {
     pub(crate) fn hold_registrations(&self) -> HeldRegistrations {
         let (sender, begun) = mpsc::unbounded_channel();
         self.state.lock().unwrap().register_after = Some(sender);
-        HeldRegistrations { begun, leave: None }
+        HeldRegistrations { begun, permit: None }
     }
 
     pub(crate) fn fail_inquiries(&self, times: u32) {
         self.state.lock().unwrap().failing_inquiries = times;
     }
 
-    /// Refuses every inquiry that asks about this transaction.
+    /// Refuses every call that contains an inquiry about this transaction.
     pub(crate) fn refuse_inquiries_about(&self, transaction: TransactionId) {
         self.state.lock().unwrap().refused_inquiry = Some(transaction);
     }
@@ -218,9 +218,9 @@ impl Coordinator for CoordinatorService {
     ) -> Result<Response<v1::RegisterReply>, Status> {
         let register_after = self.0.lock().unwrap().register_after.clone();
         if let Some(begun) = register_after {
-            let (leave, released) = oneshot::channel();
+            let (permit, released) = oneshot::channel();
             // The receiver may have been dropped.
-            let _ = begun.send(leave);
+            let _ = begun.send(permit);
             if released.await.is_err() {
                 pending::<()>().await;
             }

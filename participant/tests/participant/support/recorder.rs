@@ -52,7 +52,7 @@ struct State {
     holds: BTreeMap<TransactionId, Bytes>,
     /// The transactions whose vote was requested in this generation.
     voted: BTreeSet<TransactionId>,
-    /// How often each transaction was applied.
+    /// 1 for each applied transaction: a repeated commit changes nothing.
     applied: BTreeMap<TransactionId, u32>,
     groups_commits: bool,
     /// With group commit: the commits that a crash undoes.

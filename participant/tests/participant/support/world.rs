@@ -261,7 +261,7 @@ impl Peer {
         vote.witness.unwrap()
     }
 
-    /// The reason of a vote No.
+    /// Prepares, expects a No, and returns its reason.
     pub(crate) async fn no(&self, transaction: TransactionId, operation: &str) -> String {
         match self.prepare(transaction, operation).await.unwrap().vote {
             Vote::No { reason } => reason,
