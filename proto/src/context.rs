@@ -86,7 +86,9 @@ pub enum BadContext {
         key: &'static str,
     },
     /// The format is unknown.
-    #[error("{key} has {fields} fields and version {version:?}; this side reads version 1 only")]
+    #[error(
+        "{key} has an unknown format ({fields} fields, version {version:?}); expected the format of version 1"
+    )]
     OtherForm {
         /// The key of the metadata.
         key: &'static str,
@@ -112,7 +114,7 @@ pub enum BadContext {
     /// The transaction belongs to another cluster (R11).
     #[error("the transaction belongs to cluster {found}, this is cluster {ours}")]
     OtherCluster {
-        /// The cluster of this side.
+        /// The receiver's cluster.
         ours: ClusterId,
         /// The cluster of the context.
         found: ClusterId,
@@ -124,7 +126,7 @@ pub enum BadContext {
         transaction: TransactionId,
     },
     /// The transaction's id lies so far ahead that its records could not be forgotten for a long time (R7).
-    #[error("transaction {transaction} lies {ahead:?} or more ahead of this side's clock")]
+    #[error("transaction {transaction} is at least {ahead:?} ahead of the local clock")]
     Ahead {
         /// The id in the rejected context.
         transaction: TransactionId,

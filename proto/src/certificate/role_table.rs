@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_subject_is_refused() {
+    fn malformed_subjects_and_certificates_are_refused() {
         for subject in ["", "billing", "/O=Shop/CN=billing", "XY=billing", "CN = billing"] {
             let subject = Holder::Subject(subject.to_owned());
             let refused = table().insert(subject.clone(), role(RoleKind::Node, "1"));
