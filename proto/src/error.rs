@@ -200,11 +200,11 @@ pub fn reason_of(status: &Status) -> Option<ErrorReason> {
 
 /// A status in one line: the reason or else the code, the message, and every cause.
 pub fn describe(status: &Status) -> String {
-    let said = match reason_of(status) {
+    let summary = match reason_of(status) {
         Some(reason) => format!("{}: {}", reason.as_str(), status.message()),
         None => format!("{:?}: {}", status.code(), status.message()),
     };
-    with_causes(said, status)
+    with_causes(summary, status)
 }
 
 /// The retry hint of a refusal, two seconds at most. Unanimo's own hints never exceed that, and a proxy's value is not trusted.

@@ -449,14 +449,14 @@ pub fn encode_participant_record(participant: &ParticipantId, record: &Record) -
                 Field::Number(prepared.deadline.unix_ms()),
                 Field::Number(prepared.prepared_at.unix_ms()),
             ];
-            return record_of(7, &fields);
+            return encode_fields(7, &fields);
         }
         Record::Committed {
             transaction,
             request_hash,
         } => {
             let id = transaction.as_u128().to_be_bytes();
-            return record_of(3, &[Field::Bytes(&id), Field::Bytes(request_hash.as_bytes())]);
+            return encode_fields(3, &[Field::Bytes(&id), Field::Bytes(request_hash.as_bytes())]);
         }
         Record::Aborted { transaction, reason } => on_disk::Record::Aborted(on_disk::Aborted {
             transaction: transaction_to_disk(*transaction),
@@ -476,7 +476,7 @@ enum Field<'a> {
 }
 
 /// Encodes a record whose kind has this field number, and whose fields are numbered from 1.
-fn record_of(kind: u32, fields: &[Field<'_>]) -> Bytes {
+fn encode_fields(kind: u32, fields: &[Field<'_>]) -> Bytes {
     let numbered = || (1..).zip(fields);
     let length = |(number, field): (u32, &Field<'_>)| {
         let value = match field {

@@ -27,7 +27,7 @@ impl io::Write for Log {
 }
 
 /// CPU time of this process.
-fn processor_time() -> Duration {
+fn cpu_time() -> Duration {
     let usage = getrusage(UsageWho::RUSAGE_SELF).unwrap();
     let used = usage.user_time() + usage.system_time();
     Duration::from_micros(used.num_microseconds().try_into().unwrap())
@@ -49,10 +49,10 @@ async fn a_server_without_file_descriptors_logs_once_and_recovers() {
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     let lowest_free = File::open("/dev/null").unwrap().as_raw_fd();
     setrlimit(Resource::RLIMIT_NOFILE, lowest_free.try_into().unwrap(), hard).unwrap();
-    let before = processor_time();
+    let before = cpu_time();
     let accepted = timeout(Duration::from_secs(1), acceptor.accept()).await;
     assert!(accepted.is_err(), "there was a descriptor left");
-    let used = processor_time() - before;
+    let used = cpu_time() - before;
     assert!(
         used < Duration::from_millis(100),
         "the accept loop spun for {used:?}"

@@ -141,10 +141,10 @@ pub enum MalformedMessage {
         /// The transaction of the call.
         transaction: TransactionId,
     },
-    /// The receiver is not among the members.
+    /// The receiver of a Prepare, or the sender of an inquiry, is not among the members.
     #[error("participant {participant} is not among the members")]
     NotAMember {
-        /// The participant that the message is addressed to.
+        /// The participant that is missing from the list.
         participant: ParticipantId,
     },
 }

@@ -52,7 +52,7 @@ pub trait Exchange: 'static {
     }
     /// Puts calls into one message.
     fn pack_calls(calls: Vec<NumberedMessage<Self::Call>>) -> Self::Calls;
-    /// The calls of a message. A malformed call leaves the others valid.
+    /// The calls of a message. A malformed call fails alone, unless later calls inherit fields from it.
     fn unpack_calls(calls: Self::Calls) -> Vec<NumberedMessage<Result<Self::Call, MalformedMessage>>>;
     /// Puts answers into one message.
     fn pack_answers(answers: Vec<NumberedMessage<Result<Self::Answer, Status>>>) -> Self::Answers;

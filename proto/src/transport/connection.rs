@@ -101,7 +101,7 @@ impl<IO> Connection<IO> {
             Some(preface) => tokio::select! {
                 biased;
                 upgraded = upgraded => upgraded?,
-                () = &mut preface.deadline => return Err(timeout_error("no TLS handshake in time").into()),
+                () = &mut preface.deadline => return Err(timeout_error("TLS handshake timed out").into()),
             },
         };
         Ok(Connection {
@@ -144,10 +144,10 @@ impl<IO: AsyncRead + Unpin> AsyncRead for Connection<IO> {
             let deadline = preface.deadline.as_mut();
             return deadline
                 .poll(context)
-                .map(|()| Err(timeout_error("no HTTP/2 preface in time")));
+                .map(|()| Err(timeout_error("timed out waiting for the HTTP/2 preface")));
         }
-        let came = buffer.filled().len() - before;
-        preface.missing = preface.missing.saturating_sub(came);
+        let arrived = buffer.filled().len() - before;
+        preface.missing = preface.missing.saturating_sub(arrived);
         if preface.missing == 0 {
             this.preface = None;
             // A short-lived connection does not count against its peer's limit.
@@ -222,13 +222,13 @@ mod tests {
                 }
                 std::future::pending::<()>().await;
             };
-            let mut heard = Vec::new();
+            let mut received = Vec::new();
             let error = tokio::select! {
-                read = connection.read_to_end(&mut heard) => read.unwrap_err(),
+                read = connection.read_to_end(&mut received) => read.unwrap_err(),
                 () = trickle => unreachable!(),
             };
             assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-            assert_eq!(heard.len(), sent);
+            assert_eq!(received.len(), sent);
             // tokio's timers have a resolution of a millisecond.
             let late = start.elapsed() - PREFACE_TIMEOUT;
             assert!(late <= Duration::from_millis(2), "{late:?}");

@@ -94,18 +94,18 @@ async fn handshake(
     plain_text: PlainText,
 ) -> Result<Connection<Socket>, HandshakeFailure> {
     let peer = connection.connect_info().remote_addr;
-    let shaken = connection.upgrade(async |stream| accept(stream, &credentials).await);
-    let shaken = shaken.await.map_err(|error| HandshakeFailure { peer, error })?;
-    let role = match shaken.io() {
+    let upgraded = connection.upgrade(async |stream| accept(stream, &credentials).await);
+    let upgraded = upgraded.await.map_err(|error| HandshakeFailure { peer, error })?;
+    let role = match upgraded.io() {
         Socket::Plain(_) => None,
         Socket::Tls(socket) => Some(socket.role()),
     };
     match (role, plain_text) {
-        (Some(role), _) => shaken.of_role(role).map_err(|error| HandshakeFailure {
+        (Some(role), _) => upgraded.of_role(role).map_err(|error| HandshakeFailure {
             peer,
             error: HandshakeError::Io(error),
         }),
-        (None, PlainText::Refused) => Ok(shaken.short_lived()),
-        (None, PlainText::Allowed) => Ok(shaken),
+        (None, PlainText::Refused) => Ok(upgraded.short_lived()),
+        (None, PlainText::Allowed) => Ok(upgraded),
     }
 }

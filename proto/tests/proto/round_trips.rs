@@ -58,7 +58,7 @@ fn call() -> impl Strategy<Value = ParticipantCall> {
     let [a, b]: [ParticipantId; 2] = ["a", "b"].map(|name| name.parse().unwrap());
     let both = Members::from([a.clone(), b.clone()]);
     let lists = one_of_few(members(), [both.clone(), both]);
-    let said = (
+    let envelope = (
         any::<bool>(),
         one_of_few(participant(), [a, b]),
         0..3_u64,
@@ -72,7 +72,7 @@ fn call() -> impl Strategy<Value = ParticipantCall> {
         prop::option::of(any::<Vec<u8>>()),
         any::<u32>(),
     );
-    (said, message).prop_map(move |((in_bank, participant, epoch, watermark), message)| {
+    (envelope, message).prop_map(move |((in_bank, participant, epoch, watermark), message)| {
         let watermark = watermark.map(|at| TransactionId::new(Timestamp::from_unix_ms(at), 0));
         let (kind, transaction, request_hash, mut members, operation, remaining) = message;
         let message = match kind {
@@ -540,7 +540,7 @@ proptest! {
 
 #[test]
 fn a_missing_field_is_refused_with_its_name() {
-    let nothing_said = [
+    let errors = [
         decode_decision_record(&[]).unwrap_err().to_string(),
         decode_participant_record(&[]).unwrap_err().to_string(),
         Outcome::try_from(None).unwrap_err().to_string(),
@@ -554,7 +554,7 @@ fn a_missing_field_is_refused_with_its_name() {
         .unwrap_err()
         .to_string(),
     ];
-    for text in nothing_said {
+    for text in errors {
         assert!(text.contains("is missing"), "{text}");
     }
     // A batch may be empty.
