@@ -77,7 +77,7 @@ pub(crate) async fn check(
         let remedy = remedy.to_owned();
         wrong.push(WrongSetting { name, value, remedy });
     };
-    if number_of(&version) < VERSION {
+    if parse_version(&version) < VERSION {
         add("version", version, "use MariaDB 10.6 or later");
     }
     // The value 3 syncs even more often than 1.
@@ -133,7 +133,7 @@ pub(crate) async fn check_xa(connection: &mut Conn) -> Result<(), ServerError> {
 }
 
 /// The first two numbers of a version.
-fn number_of(version: &str) -> (u32, u32) {
+fn parse_version(version: &str) -> (u32, u32) {
     // Some servers add this prefix to their version, for compatibility with old replicas.
     let version = version.strip_prefix("5.5.5-").unwrap_or(version);
     let mut numbers = version.split(['.', '-']).map(|part| part.parse().unwrap_or(0));
@@ -210,7 +210,7 @@ mod tests {
             ("11.4-MariaDB", (11, 4)),
             ("unknown", (0, 0)),
         ] {
-            assert_eq!(number_of(version), expected, "{version}");
+            assert_eq!(parse_version(version), expected, "{version}");
         }
     }
 }

@@ -46,7 +46,7 @@
 //!   aborts the branches that they have prepared without a promise.
 //! - **Any process may crash** if the participant uses reservations and has no data folder: the other processes commit or abort its
 //!   promises.
-//! - **Commits never wait for operations**, because they have separate connections.
+//! - **Operations cannot starve commits of connections**, because the two use separate pools.
 
 /// The page's examples compile.
 #[cfg(doctest)]

@@ -124,7 +124,7 @@ impl MariaDb {
     pub fn reservation<R: Reservation>(self, service: R) -> Reservations<R> {
         tracing::info!(
             participant = %self.names.participant,
-            "MariaDB participant with reservations; free SQL and interactive transactions need MariaDb::xa"
+            "MariaDB participant with reservations; arbitrary SQL and interactive transactions need MariaDb::xa"
         );
         let database = Arc::new(Database::new(
             &self.options,

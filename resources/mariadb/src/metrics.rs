@@ -51,7 +51,7 @@ impl Metrics {
         clippy::cast_precision_loss,
         reason = "a gauge is a float, and counts stay far below 2^53"
     )]
-    pub(crate) fn show(&self, promises: usize, oldest: Duration, lost: usize) {
+    pub(crate) fn set(&self, promises: usize, oldest: Duration, lost: usize) {
         self.promises.set(promises as f64);
         self.oldest.set(oldest.as_secs_f64());
         self.lost.set(lost as f64);

@@ -36,7 +36,7 @@ impl fmt::Display for Incarnation {
 pub(crate) enum Redo {
     /// A row in the table of branches.
     Reserved,
-    /// An XA branch that this run has prepared.
+    /// An XA branch, with the incarnation that prepared it.
     Prepared(Incarnation),
 }
 

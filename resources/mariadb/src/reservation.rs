@@ -336,7 +336,7 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
             None => false,
         };
         if !is_confirmed && !self.end(transaction, End::Confirm).await? {
-            let missing = "the server has no reservation for it";
+            let missing = "the server has no reservation for the transaction";
             return Err(ResourceError::promise_lost(missing));
         }
         branches.remove(transaction);

@@ -79,7 +79,7 @@ async fn sweep(source: &impl PromiseSource, metrics: &Metrics) -> Result<(), Res
     let listed: BTreeSet<TransactionId> = source.list().await?.into_iter().collect();
     let lost = count_lost(database, before, &listed).await?;
     let oldest = listed.first().map(|oldest| age(*oldest));
-    metrics.show(listed.len(), oldest.unwrap_or_default(), lost);
+    metrics.set(listed.len(), oldest.unwrap_or_default(), lost);
     Ok(())
 }
 
@@ -96,8 +96,8 @@ async fn count_lost(
         if !is_committed && database.branches().promised().contains(&transaction) {
             lost += 1;
             let participant = &database.names().participant;
-            tracing::error!(%participant, %transaction, "the server has lost a promise: it was ended by hand, or a replica without \
-                it has become the primary; docs/operations/runbook.md, \"Branches changed by hand\"");
+            tracing::error!(%participant, %transaction, "the server has lost a promise: it was ended by hand, or lost in a failover \
+                to a stale replica; docs/operations/runbook.md, \"Branches changed by hand\"");
         }
     }
     Ok(lost)

@@ -66,7 +66,7 @@ impl Pool {
         }
     }
 
-    /// Waits until fewer than `size` connections are in use, and returns an idle one or opens one.
+    /// Waits at most `within` until fewer than `size` connections are in use, and returns an idle one or opens one.
     pub(crate) async fn take(&self, within: Duration) -> Result<Lease, NoConnection> {
         let acquired = timeout(within, Arc::clone(&self.permits).acquire_owned()).await;
         let Ok(Ok(permit)) = acquired else {

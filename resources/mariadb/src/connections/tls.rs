@@ -9,7 +9,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use thiserror::Error;
 
-/// The trusted issuers cannot be read.
+/// The trusted CA certificates cannot be read.
 #[derive(Debug, Error)]
 pub enum TlsError {
     /// The file in `issuers` cannot be read, or has no certificate.
@@ -20,9 +20,9 @@ pub enum TlsError {
         /// Why the file yields no certificate.
         reason: String,
     },
-    /// The operating system has no certificates.
+    /// The system trust store has no CA certificates.
     #[error(
-        "this system has no certificates of issuers ({reason}). Install them (Debian's package is ca-certificates), or \
+        "no CA certificates found in the system trust store ({reason}). Install them (Debian's package is ca-certificates), or \
          name a file in MariaDbOptions::issuers"
     )]
     NoSystemIssuers {
@@ -49,7 +49,12 @@ pub(crate) fn tls(opts: &Opts, url: &str, issuers: Option<&Path>) -> Result<Opti
             check(file)?;
             chosen.with_root_certs(vec![file.to_owned().into()])
         }
-        None => chosen.with_root_certs(system()?.into_iter().map(|one| one.to_vec().into()).collect()),
+        None => chosen.with_root_certs(
+            system_roots()?
+                .into_iter()
+                .map(|one| one.to_vec().into())
+                .collect(),
+        ),
     };
     Ok(Some(chosen.with_disable_built_in_roots(true)))
 }
@@ -81,7 +86,7 @@ fn check(file: &Path) -> Result<(), TlsError> {
     }
 }
 
-fn system() -> Result<Vec<CertificateDer<'static>>, TlsError> {
+fn system_roots() -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let found = rustls_native_certs::load_native_certs();
     // System stores often have a few certificates that rustls cannot parse. The driver would refuse the whole list because of them.
     let is_parsable = |one: &CertificateDer<'static>| RootCertStore::empty().add(one.clone()).is_ok();

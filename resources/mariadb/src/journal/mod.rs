@@ -124,7 +124,7 @@ impl Journal {
     }
 
     /// Records a position that was allocated when `before` was the highest known position. Returns an error if it is not higher.
-    pub(crate) fn take(
+    pub(crate) fn record_sync(
         &self,
         liveness: &LivenessLock,
         position: u64,

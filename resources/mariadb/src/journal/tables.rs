@@ -143,15 +143,15 @@ pub(crate) fn unlock_branch(names: &Names, transaction: TransactionId) -> String
 pub(crate) fn refuse(names: &Names, transaction: TransactionId) -> String {
     format!(
         "rollback; select count(*) > 0 from unanimo_promises where {} and (is_committed or waiting_since is not null); commit; {}",
-        is(names, transaction),
+        row_filter(names, transaction),
         unlock_branch(names, transaction)
     )
 }
 
 /// Adds a promise with its operation. Fails if the generation has ended, or the transaction is closed.
 ///
-/// `latest_rows` is [`Session::latest_rows`](crate::connections::session::Session::latest_rows). It is needed because the participant's row changes
-/// every second, possibly between the first query of the operation and the promise.
+/// `latest_rows` is [`Session::latest_rows`](crate::connections::session::Session::latest_rows). It is needed because the
+/// participant's row changes every second, possibly between the first query of the operation and the promise.
 pub(crate) fn promise(names: &Names, liveness: &LivenessLock, latest_rows: &str) -> String {
     let participant = current_participant(names, liveness, "and (closed_below is null or closed_below <= ?)");
     // If the subquery finds no participant, the insert of a null fails, and nothing is committed. The statement has its own lock timeout,
@@ -285,7 +285,7 @@ pub(crate) fn delete_closed(names: &Names, below: TransactionId, limit: u64) -> 
     )
 }
 
-fn is(names: &Names, transaction: TransactionId) -> String {
+fn row_filter(names: &Names, transaction: TransactionId) -> String {
     format!("transaction = '{transaction}' and {}", of_participant(names))
 }
 

@@ -42,7 +42,7 @@ pub(super) fn is_for(names: &Names, hold: &HoldId, operation: &[u8]) -> String {
     format!(
         "select operation = {} from {TABLE} where {}",
         bytes_literal(operation),
-        is(names, hold)
+        row_filter(names, hold)
     )
 }
 
@@ -50,7 +50,7 @@ pub(super) fn is_for(names: &Names, hold: &HoldId, operation: &[u8]) -> String {
 pub(super) fn lock(names: &Names, hold: &HoldId) -> String {
     format!(
         "select operation, transaction, expires <= utc_timestamp(6) from {TABLE} where {} for update",
-        is(names, hold)
+        row_filter(names, hold)
     )
 }
 
@@ -58,7 +58,7 @@ pub(super) fn lock(names: &Names, hold: &HoldId) -> String {
 pub(super) fn promise(names: &Names, hold: &HoldId, transaction: TransactionId) -> String {
     format!(
         "update {TABLE} set transaction = '{transaction}' where {}",
-        is(names, hold)
+        row_filter(names, hold)
     )
 }
 
@@ -73,7 +73,7 @@ pub(super) fn clear_promise(names: &Names, holds: &BTreeSet<HoldId>, transaction
 }
 
 pub(super) fn delete(names: &Names, hold: &HoldId) -> String {
-    format!("delete from {TABLE} where {}", is(names, hold))
+    format!("delete from {TABLE} where {}", row_filter(names, hold))
 }
 
 /// Reads expired holds, the oldest first, each with the transaction that has promised it.
@@ -84,6 +84,6 @@ pub(super) fn overdue(names: &Names, limit: u64) -> String {
     )
 }
 
-fn is(names: &Names, hold: &HoldId) -> String {
+fn row_filter(names: &Names, hold: &HoldId) -> String {
     format!("participant = '{}' and hold = '{hold}'", names.owner())
 }

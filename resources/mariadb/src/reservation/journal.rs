@@ -133,12 +133,14 @@ impl SharedJournal for ReservationJournal {
         Box::pin(async move {
             let liveness = self.database.journal().confirmed().ok_or_else(unregistered)?;
             let before = self.database.journal().position();
-            let drawn: Vec<u64> = self
+            let allocated: Vec<u64> = self
                 .database
                 .execute(&tables::sync(self.database.names(), &liveness))
                 .await?;
-            match drawn.first() {
-                Some(&position) if position > 0 => self.database.journal().take(&liveness, position, before),
+            match allocated.first() {
+                Some(&position) if position > 0 => {
+                    self.database.journal().record_sync(&liveness, position, before)
+                }
                 _ => Err(self.record_lock_loss(&liveness)),
             }
         })
