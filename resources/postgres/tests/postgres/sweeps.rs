@@ -11,7 +11,7 @@ use crate::journal::registered;
 use crate::reservations::take_lamp;
 use crate::support::{TIMEOUT, World, commit, take_seat, transaction, vote, yes};
 
-/// Waits until a metric has a value.
+/// Waits until a gauge satisfies the condition.
 async fn wait_for(metrics: &Snapshotter, name: &str, holds: impl Fn(f64) -> bool) {
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {

@@ -1,4 +1,4 @@
-//! TLS, with a separate server that has a certificate.
+//! TLS, on the common server, which the test gives a certificate.
 
 use unanimo_postgres::{Connector, Driver as _, Roots, Trust};
 

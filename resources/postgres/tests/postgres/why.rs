@@ -13,7 +13,7 @@ use crate::reservations::take_lamp;
 use crate::support::{self, Script, TIMEOUT, World, run, transaction, yes};
 
 /// Waits for an explanation that satisfies the condition.
-async fn until(
+async fn wait_for_explanation(
     operator: &ClusterOperator,
     transaction: TransactionId,
     is_expected: impl Fn(&Value) -> bool,
@@ -60,14 +60,14 @@ async fn locks_are_traced_to_their_holders_and_a_lost_promise_is_settled() {
     let lock = "begin; update seats set traveller = 'y' where seat = 1";
     by_hand.batch_execute(lock).await.unwrap();
     let (first, first_decision) = submit(vec![change("why-back", 1), change("why-front", 2)]);
-    let explanation = until(&operator, first, |explanation| {
+    let explanation = wait_for_explanation(&operator, first, |explanation| {
         let front = &explanation["known"]["members"][1];
         explanation["cause"] == "lock_held" && front["state"] == "voted_yes"
     });
     let explanation = explanation.await;
     assert!(explanation.contains("idle in transaction"), "{explanation}");
     let (second, second_decision) = submit(vec![change("why-front", 2)]);
-    let explanation = until(&operator, second, |explanation| {
+    let explanation = wait_for_explanation(&operator, second, |explanation| {
         explanation["cause"] == "lock_held"
     })
     .await;
@@ -83,7 +83,7 @@ async fn locks_are_traced_to_their_holders_and_a_lost_promise_is_settled() {
     assert_eq!(second_decision.await.unwrap(), Decision::Commit);
     by_hand.batch_execute("rollback").await.unwrap();
     assert_eq!(first_decision.await.unwrap(), Decision::Commit);
-    let explanation = until(&operator, first, |explanation| {
+    let explanation = wait_for_explanation(&operator, first, |explanation| {
         explanation["cause"] == "branch_set_aside"
     });
     let explanation = explanation.await;
@@ -91,7 +91,7 @@ async fn locks_are_traced_to_their_holders_and_a_lost_promise_is_settled() {
     let reason = "the seat is changed by hand".to_owned();
     let settled = operator.settle(first, "why-front".to_owned(), reason).await;
     settled.unwrap();
-    until(&operator, first, |explanation| explanation["cause"] == "ended").await;
+    wait_for_explanation(&operator, first, |explanation| explanation["cause"] == "ended").await;
 }
 
 #[tokio::test]
