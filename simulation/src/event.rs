@@ -157,7 +157,7 @@ pub(crate) enum Event<'a> {
         request_hash: RequestHash,
         vote: &'a Vote,
     },
-    /// The number of voting transactions at a coordinator, or of branches in flight at a participant, with its limit.
+    /// The number of transactions in flight at a coordinator, or of branches in flight at a participant, with its limit.
     Load {
         node: Node,
         count: u64,

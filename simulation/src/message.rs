@@ -19,8 +19,8 @@ use crate::node::Node;
 pub(crate) struct Envelope {
     pub(crate) from: Node,
     pub(crate) to: Node,
-    /// The receiver's incarnation, for a reply: a reply uses the call's connection, which closes when either process ends. None for a
-    /// call, which reaches the current process at the address.
+    /// The receiver's incarnation, for a reply: a reply uses the call's connection, which closes when the caller's process ends. None for
+    /// a call, which reaches the current process at the address.
     pub(crate) incarnation: Option<u32>,
     /// The sender's incarnation, to which the reply goes.
     pub(crate) sender: u32,

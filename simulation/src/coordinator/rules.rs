@@ -9,7 +9,7 @@ use unanimo_core::{Limits, Timestamp, TransactionId};
 use crate::state::Coordinator;
 use crate::world::World;
 
-/// A snapshot of a node's state.
+/// A read-only view of a node's state.
 pub(super) struct Rules<'a> {
     node: &'a Coordinator,
     future_tolerance: Duration,

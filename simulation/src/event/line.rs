@@ -198,12 +198,12 @@ impl fmt::Display for Line<'_> {
                 t(transaction)
             ),
             Event::Restored { at, transaction } => {
-                write!(f, "{} rm takes the hold of {} again", p(at), t(transaction))
+                write!(f, "{} rm restores the hold of {}", p(at), t(transaction))
             }
             Event::Serving { at, generation, .. } => write!(f, "{} serves as {generation}", p(at)),
             Event::Registered { at, generation, .. } => write!(f, "{} is registered as {generation}", p(at)),
             Event::Closed { at, below } => {
-                write!(f, "{} has closed everything before {}", p(at), below.timestamp())
+                write!(f, "{} has closed all ids before {}", p(at), below.timestamp())
             }
             Event::Alarm {
                 node,

@@ -21,7 +21,7 @@ impl Invariant for PresumedAbort {
             if history.decided.contains_key(transaction) || history.is_closed(*transaction) {
                 Ok(())
             } else {
-                Err("Abort sent before it was recorded".to_owned())
+                Err("decision sent before it was recorded".to_owned())
             }
         };
         let Message::Answered { answer, .. } = message else {

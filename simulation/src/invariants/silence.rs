@@ -20,7 +20,7 @@ struct Member {
     at_work: BTreeSet<TransactionId>,
     /// The position of the record for which each branch waits.
     recording: BTreeMap<TransactionId, u64>,
-    /// The Prepared records on the disk in use.
+    /// The branches that have voted Yes with a Prepared record on the disk in use.
     promised: BTreeSet<(TransactionId, RequestHash)>,
     /// The registered generations, each with the log index from which it counts.
     registered: BTreeMap<u64, Generation>,
@@ -50,7 +50,7 @@ impl Silence {
                 let asked = (*from, *transaction, request.request_hash);
                 *self.member(*at).unanswered.entry(asked).or_default() += 1;
             }
-            Event::Sent { to, .. } => return self.answers(history, *to, event),
+            Event::Sent { to, .. } => return self.observe_reply(history, *to, event),
             Event::WorkBegan { at, transaction, .. } => {
                 self.member(*at).at_work.insert(*transaction);
             }
@@ -114,7 +114,7 @@ impl Silence {
         self.members.entry(at).or_default()
     }
 
-    fn answers(&mut self, history: &History, to: Node, event: &Event<'_>) -> Verdict {
+    fn observe_reply(&mut self, history: &History, to: Node, event: &Event<'_>) -> Verdict {
         let Some((at, transaction, request_hash, reply)) = event.sent_reply() else {
             return Ok(());
         };

@@ -164,7 +164,7 @@ impl Invariant for Takeover {
                         let place = (Node::Coordinator(entry.by), id);
                         let late = self.late.get(&place).into_iter().flatten();
                         let ours = |late: &&ExpiredDeadline| late.request_hash == record.request_hash;
-                        late.filter(ours).any(|late| late.misses(missing))
+                        late.filter(ours).any(|late| late.justifies_abort(missing))
                     }
                     Decision::Abort(AbortReason::Requested) => self.asked.contains(&id),
                     Decision::Abort(AbortReason::Presumed) => false,
@@ -224,7 +224,7 @@ impl VotingRun {
 
 impl ExpiredDeadline {
     /// Whether the voting phase had its full time, and all these members are excused.
-    fn misses(&self, missing: &Members) -> bool {
+    fn justifies_abort(&self, missing: &Members) -> bool {
         let excused = |member| self.excused.contains(&(participant_place(member) as u8));
         self.has_lasted && !missing.is_empty() && missing.iter().all(excused)
     }

@@ -39,11 +39,11 @@ impl World {
         disk.bank.crash();
         let (node, lost) = (Node::Participant(place as u8), 0);
         self.watch.record_event(&Event::Crashed { node, left, lost });
-        self.show_disk(place, durable + 1);
+        self.report_records_on_disk(place, durable + 1);
     }
 
     /// Reports the records on disk from this position on.
-    fn show_disk(&mut self, place: usize, from: u64) {
+    fn report_records_on_disk(&mut self, place: usize, from: u64) {
         let at = place as u8;
         let records = self.participants[place].disks.used.journal.records();
         for (Position(position), record) in records.filter(|(position, _)| position.0 >= from) {
@@ -66,7 +66,7 @@ impl World {
         let end = if old { disk.journal.end() } else { 0 };
         let node = Node::Participant(at);
         self.watch.record_event(&Event::DiskReplaced { node, end, old });
-        self.show_disk(place, 0);
+        self.report_records_on_disk(place, 0);
     }
 
     pub(crate) fn start_participant(&mut self, place: usize) {

@@ -60,9 +60,9 @@ impl Shrinker {
         loop {
             let before = self.size();
             self.shorten();
-            self.without_faults();
-            self.without_works();
-            self.without_fates();
+            self.remove_faults();
+            self.remove_works();
+            self.remove_fates();
             self.reset_knobs();
             if self.size() >= before || self.runs >= MAX_RUNS {
                 return (self.schedule, self.broken, self.runs);
@@ -114,21 +114,21 @@ impl Shrinker {
         }
     }
 
-    fn without_faults(&mut self) {
+    fn remove_faults(&mut self) {
         let count = self.schedule.faults.len();
         self.remove_ranges(count, |schedule, from, to| {
             schedule.faults.drain(from..to);
         });
     }
 
-    fn without_works(&mut self) {
+    fn remove_works(&mut self) {
         let count = self.schedule.works.len();
         self.remove_ranges(count, |schedule, from, to| {
             schedule.works.drain(from..to);
         });
     }
 
-    fn without_fates(&mut self) {
+    fn remove_fates(&mut self) {
         let Fates::Listed(fates) = &self.schedule.fates else {
             return;
         };

@@ -38,7 +38,7 @@ pub(crate) enum FaultKind {
     Copy { node: Node },
     /// Restarts the participant with the last copy of its disk.
     FallBack { node: Node, down_ms: u64 },
-    /// An operator restarts the node gracefully.
+    /// An operator restarts the node: modelled as a crash in which all unsynced records survive.
     Restart { node: Node, down_ms: u64 },
     /// The node becomes a candidate immediately, as in a leadership transfer.
     Elect { node: Node },

@@ -57,7 +57,7 @@ knobs! {
     apply_lag_us = 0;
     /// Maximum duration of the voting phase.
     voting_ms = 1_000;
-    /// Interval before a coordinator retries a call, and its maximum backoff.
+    /// Timeout after which a coordinator retries an unanswered call, and the maximum backoff after a refusal.
     attempt_ms = 500;
     pause_max_ms = 500;
     /// Timeout of an initiator's attempt.

@@ -51,7 +51,7 @@ pub(crate) enum RequestKind {
     Query,
 }
 
-/// One call of an initiator, retried until it is answered.
+/// One call of an initiator, retried until it is answered or times out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Work {
     /// Its start, in milliseconds.

@@ -56,9 +56,9 @@ pub(crate) struct LeaderState {
     pub(crate) matched: Vec<u64>,
     /// The time of each node's last reply.
     pub(crate) last_reply_at: Vec<Time>,
-    /// The number of quorum checks.
+    /// The number of read barriers that this leader has started.
     pub(crate) round: u64,
-    /// The last quorum check that each node has answered.
+    /// The last barrier round that each node has answered.
     pub(crate) echoed: Vec<u64>,
     /// The index of the leader's first entry.
     pub(crate) first: u64,
@@ -117,7 +117,7 @@ impl Replica {
         self.entries.back().map_or(self.snapshot.term, |entry| entry.term)
     }
 
-    /// The term of an entry; None if it is missing or in the snapshot.
+    /// The term of an entry; None if it is missing or precedes the snapshot's last entry.
     pub(crate) fn term_at(&self, index: u64) -> Option<u64> {
         if index == self.snapshot.index {
             return Some(self.snapshot.term);

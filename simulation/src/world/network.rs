@@ -69,8 +69,7 @@ impl World {
             Fate::Replayed { .. } => FaultCounter::MessagesReplayedLate,
             Fate::Held { .. } => FaultCounter::MessagesHeld,
         });
-        let small_talk = key.transaction == 0;
-        if !small_talk {
+        if key.transaction != 0 {
             let MessageKey {
                 from,
                 to,
@@ -146,7 +145,7 @@ impl World {
         let (current, is_up) = self.incarnation(to);
         let why = match incarnation {
             _ if !is_up => Some("it is down"),
-            Some(incarnation) if incarnation != current => Some("its incarnation has ended"),
+            Some(incarnation) if incarnation != current => Some("the caller has restarted"),
             _ => None,
         };
         if let Some(why) = why {

@@ -21,7 +21,7 @@ impl DeadlineScenario {
             feed: Feed::default(),
             now: 0,
         };
-        run.moves(true);
+        run.start_voting(true);
         run
     }
 
@@ -29,7 +29,7 @@ impl DeadlineScenario {
         assert_eq!(self.feed.see_at(event, self.now), None);
     }
 
-    fn moves(&mut self, begins: bool) {
+    fn start_voting(&mut self, begins: bool) {
         let phase = TransactionPhase::Preparing {
             tally: unanimo_core::Tally::new(&members()),
             deadline: Timestamp::default(),
@@ -44,7 +44,7 @@ impl DeadlineScenario {
     }
 
     /// Sends a call, and delivers it if `arrives`.
-    fn asks(&mut self, at: u8, arrives: bool) {
+    fn send_prepare(&mut self, at: u8, arrives: bool) {
         let message = &input(BranchInput::Prepare(PrepareRequest {
             cluster: "simulated".parse().unwrap(),
             members: members(),
@@ -60,7 +60,7 @@ impl DeadlineScenario {
     }
 
     /// Sends a reply, and delivers it if `arrives`.
-    fn says(&mut self, at: u8, message: &Message, arrives: bool) {
+    fn send_reply(&mut self, at: u8, message: &Message, arrives: bool) {
         self.feed.promises(at);
         let (from, to) = (Node::Participant(at), C1);
         self.see(&Event::Sent { from, to, message });
@@ -95,7 +95,7 @@ impl DeadlineScenario {
     }
 
     /// The deadline expires at this time without these members' votes, and the abort is recorded.
-    fn ends(&mut self, at: u64, missing: Members) -> Option<&'static str> {
+    fn expire_deadline(&mut self, at: u64, missing: Members) -> Option<&'static str> {
         self.now = at;
         self.see(&Event::DeadlineFired {
             node: C1,
@@ -126,23 +126,27 @@ fn p1() -> Members {
 }
 
 /// `p1` is called at 0, `happens` runs at 600, and the abort at the deadline names `p1` as missing.
-fn with(happens: impl FnOnce(&mut DeadlineScenario)) -> Option<&'static str> {
+fn deadline_verdict(happens: impl FnOnce(&mut DeadlineScenario)) -> Option<&'static str> {
     let mut run = DeadlineScenario::new();
-    run.asks(0, false);
+    run.send_prepare(0, false);
     run.now = 600;
     happens(&mut run);
-    run.ends(VOTING, p1())
+    run.expire_deadline(VOTING, p1())
 }
 
 #[test]
 fn a_deadline_counts_after_its_full_time_if_missing_members_were_called_until_the_end() {
-    assert_eq!(with(|run| run.asks(0, false)), None, "the call is lost or late");
-    assert_eq!(with(|_| {}), RULE, "no second call");
+    assert_eq!(
+        deadline_verdict(|run| run.send_prepare(0, false)),
+        None,
+        "the call is lost or late"
+    );
+    assert_eq!(deadline_verdict(|_| {}), RULE, "no second call");
     let ends = |at, missing| {
         let mut run = DeadlineScenario::new();
         run.now = 600;
-        run.asks(0, false);
-        run.ends(at, missing)
+        run.send_prepare(0, false);
+        run.expire_deadline(at, missing)
     };
     assert_eq!(ends(VOTING, p1()), None);
     assert_eq!(ends(VOTING - 1, p1()), RULE, "too early");
@@ -180,8 +184,8 @@ fn a_member_that_received_prepare_is_silent_only_with_a_cause() {
         lost: 0,
     };
     let asked_and = |events: &[&Event<'_>]| {
-        with(|run| {
-            run.asks(0, true);
+        deadline_verdict(|run| {
+            run.send_prepare(0, true);
             for event in events {
                 run.see(event);
             }
@@ -211,10 +215,10 @@ fn a_member_that_received_prepare_is_silent_only_with_a_cause() {
 #[test]
 fn a_delivered_vote_counts_unless_its_generation_is_not_registered() {
     let answered = |message: &Message, arrives, counts| {
-        with(|run| {
+        deadline_verdict(|run| {
             run.registers(Generation::of_start(1, 0));
-            run.asks(0, true);
-            run.says(0, message, arrives);
+            run.send_prepare(0, true);
+            run.send_reply(0, message, arrives);
             if counts {
                 run.receives_vote(0);
             }
@@ -242,13 +246,13 @@ fn a_delivered_vote_counts_unless_its_generation_is_not_registered() {
 #[test]
 fn prepare_is_resent_for_a_superseded_vote() {
     let voted_before = |asked_again| {
-        with(|run| {
-            run.asks(0, true);
-            run.says(0, &yes_of(1), true);
+        deadline_verdict(|run| {
+            run.send_prepare(0, true);
+            run.send_reply(0, &yes_of(1), true);
             run.receives_vote(0);
-            run.moves(false);
+            run.start_voting(false);
             if asked_again {
-                run.asks(0, false);
+                run.send_prepare(0, false);
             }
         })
     };
@@ -267,6 +271,6 @@ fn a_prepared_branch_does_not_refuse_a_duplicate_prepare() {
     assert_eq!(refuses(RefusalReason::Overloaded), RULE);
     assert_eq!(refuses(RefusalReason::NoLeader), None, "p1 is still recovering");
     let mut run = DeadlineScenario::new();
-    run.asks(0, true);
-    run.says(0, &refusal(RefusalReason::Overloaded), true);
+    run.send_prepare(0, true);
+    run.send_reply(0, &refusal(RefusalReason::Overloaded), true);
 }
