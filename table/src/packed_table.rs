@@ -40,7 +40,7 @@ impl PackedTable {
     }
 
     /// Converts a batch to changes of blocks.
-    fn packed(&self, batch: &Batch) -> Result<Batch, TableError> {
+    fn pack(&self, batch: &Batch) -> Result<Batch, TableError> {
         let mut blocks = Batch::packed();
         let mut changes = batch.changes().peekable();
         while let Some((first, value)) = changes.next() {
@@ -82,7 +82,7 @@ impl Table for PackedTable {
     fn apply(&self, batch: Batch) -> Result<(), TableError> {
         batch.check()?;
         let _exclusive_apply = self.applying.lock().unwrap_or_else(PoisonError::into_inner);
-        let blocks = self.packed(&batch)?;
+        let blocks = self.pack(&batch)?;
         let _exclusive = self.visible.write().unwrap_or_else(PoisonError::into_inner);
         self.base.apply(blocks)
     }

@@ -53,7 +53,7 @@ impl CheckpointCount {
         if check != mix(batches) {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
-                "its checksum is wrong",
+                format!("checksum mismatch in {CHECKPOINT_COUNT_FILE}"),
             ));
         }
         Ok(Self { file, batches })

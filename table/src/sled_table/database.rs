@@ -32,7 +32,7 @@ impl Database {
         self.0.flush().map(drop)
     }
 
-    /// Closes an unneeded database. sled panics if its last sync fails.
+    /// Closes the database and logs a failure. Catches the panic that sled raises if its last sync fails.
     pub(crate) fn close(self) {
         let closed = catch(move || {
             // sled flushes when it is dropped, but without the watchdog.

@@ -21,7 +21,7 @@ const NEW_MARKER_FILE: &str = "table.marker.new";
 const ASIDE: &str = ".damaged-";
 
 /// Timeout for sled's own lock. After this process has closed a table, sled's threads hold the lock for some milliseconds. If it is held
-/// for longer, another process has the table open.
+/// for longer, the table counts as in use.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 const RELEASE_POLL: Duration = Duration::from_millis(2);
 

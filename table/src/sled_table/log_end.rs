@@ -31,7 +31,7 @@ const ENTRIES: usize = 4;
 #[derive(Debug)]
 pub(crate) struct LogEnd {
     segment: u64,
-    /// An upper bound of the growth since the last check, in bytes.
+    /// The estimated growth since the last check, in bytes.
     grown: usize,
     /// The largest value that the table has had, in bytes.
     largest: usize,

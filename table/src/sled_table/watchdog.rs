@@ -98,7 +98,7 @@ fn run() {
 fn wake(database: SledHandle) {
     let thread = thread::Builder::new().name("table-wake".to_owned());
     if let Err(error) = thread.spawn(move || database.wake()) {
-        tracing::warn!(%error, "cannot wake a call into a table that has failed");
+        tracing::warn!(%error, "cannot start a thread to wake a blocked call of a failed table");
     }
 }
 

@@ -13,7 +13,7 @@ use crate::write_back::state::{WriteBack, WriterAccess};
 /// Maximum interval between write-backs. Most short-lived values are overwritten within it, and need not be written.
 const WRITE_BACK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The longest time between a write-back and its checkpoint. A long interval, because the syncs of checkpoints compete with those of the
+/// How long the oldest write-back waits for a checkpoint. A long interval, because the syncs of checkpoints compete with those of the
 /// log. After a crash the owner replays the changes since the last checkpoint, which is much faster than making them was.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 

@@ -111,7 +111,7 @@ impl KeyFilter {
         let mut last = [0; 8];
         let count = key.len().min(last.len());
         last[8 - count..].copy_from_slice(&key[key.len() - count..]);
-        // Fibonacci hashing: spreads consecutive keys, and the upper bits depend on all bits of the key.
+        // Fibonacci hashing: spreads consecutive keys, and the upper bits depend on all bits of these bytes.
         let mixed = u64::from_be_bytes(last).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let slot = (mixed >> (64 - Self::BITS.ilog2())) as usize;
         (slot / 64, 1 << (slot % 64))
