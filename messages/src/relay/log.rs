@@ -56,7 +56,7 @@ pub(crate) struct Log {
     /// Reported transactions that no read has seen. The log reports a transaction before it is visible: with a synchronous standby, a
     /// network round trip earlier.
     unseen: Vec<u32>,
-    look_again: Backoff,
+    reread_backoff: Backoff,
     is_followed: Arc<AtomicBool>,
     follower: AbortOnDropHandle<()>,
 }
@@ -74,7 +74,7 @@ impl Log {
         Self {
             committed,
             unseen: Vec::new(),
-            look_again: Backoff::new(INITIAL_REREAD_BACKOFF, MAX_REREAD_BACKOFF),
+            reread_backoff: Backoff::new(INITIAL_REREAD_BACKOFF, MAX_REREAD_BACKOFF),
             is_followed,
             follower: AbortOnDropHandle::new(tokio::spawn(follower.keep_following())),
         }
@@ -88,9 +88,9 @@ impl Log {
     /// Waits until a reported transaction requires a read of the outbox.
     pub(crate) async fn committed(&mut self) {
         if self.unseen.is_empty() {
-            self.look_again.reset();
+            self.reread_backoff.reset();
         }
-        let pause = self.look_again.next_pause();
+        let pause = self.reread_backoff.next_pause();
         tokio::select! {
             Some(transaction) = self.committed.recv() => self.unseen.push(transaction),
             () = sleep(pause), if !self.unseen.is_empty() => {}
@@ -108,8 +108,7 @@ impl Log {
     }
 }
 
-/// Whether a committed transaction is visible to a snapshot such as `800:810:803,807`. The log has the lower 32 bits of its
-/// number.
+/// Whether a committed transaction is visible to a snapshot such as `800:810:803,807`. The log has the lower 32 bits of its id.
 fn is_visible_in(snapshot: &str, transaction: u32) -> bool {
     let mut parts = snapshot.split(':').skip(1);
     let mut numbers = || {
@@ -248,7 +247,7 @@ impl Changes {
     /// Takes an event of the plugin. Returns a transaction with messages, once.
     fn observe(&mut self, change: &[u8]) -> Option<u32> {
         match change.first()? {
-            // The transaction's number follows a position and a time. Before PostgreSQL 15, transactions without messages are
+            // The transaction id follows a position and a time. Before PostgreSQL 15, transactions without messages are
             // reported as well.
             b'B' => {
                 let number = change.get(17..21)?.try_into().ok()?;
@@ -307,7 +306,7 @@ mod tests {
         let mut log = Log {
             committed,
             unseen: Vec::new(),
-            look_again: Backoff::new(INITIAL_REREAD_BACKOFF, MAX_REREAD_BACKOFF),
+            reread_backoff: Backoff::new(INITIAL_REREAD_BACKOFF, MAX_REREAD_BACKOFF),
             is_followed: Arc::default(),
             follower: AbortOnDropHandle::new(tokio::spawn(pending())),
         };

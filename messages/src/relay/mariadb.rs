@@ -1,8 +1,8 @@
 //! The outbox in MariaDB.
 //!
-//! The positions of a key are drawn in the order of its commits, but positions of different keys become visible in any order. So each
+//! The positions of a key are assigned in the order of its commits, but positions of different keys become visible in any order. So each
 //! read also covers the [gaps](Gaps) between the positions of earlier reads. A dirty read shows whether a gap has uncommitted rows; if it
-//! has none, its transaction was rolled back. This requires that `innodb_autoinc_lock_mode` is not 2: otherwise the server could draw
+//! has none, its transaction was rolled back. This requires that `innodb_autoinc_lock_mode` is not 2: otherwise the server could assign
 //! further positions before it has inserted the row of an earlier one.
 //!
 //! A snapshot may contain a commit but not an earlier one, because the server collects the list of open transactions while some of them
@@ -46,7 +46,7 @@ const OPEN_ROWS: usize = 10_000;
 
 /// The table does not exist.
 const NO_TABLE: u16 = 1146;
-/// The user lacks the right to do this with the table.
+/// The user lacks a privilege on the table.
 const DENIED: u16 = 1142;
 
 /// `wait_timeout` makes the server close the connection of a dead relay, so that another one takes over.
@@ -67,7 +67,7 @@ const CHECK: &str = "select @@innodb_autoinc_lock_mode = 2, concat(@@read_only) 
                      @@log_bin and @@binlog_format = 'STATEMENT', \
                      @@innodb_flush_log_at_trx_commit not in (1, 3) or @@log_bin and @@sync_binlog <> 1";
 
-/// Variants of the relay's statements that change no row, to test whether it has the rights for them.
+/// Variants of the relay's statements that change no row, to test whether it has the privileges for them.
 const PRIVILEGE_PROBES: [(&str, &str); 4] = [
     ("unanimo_outbox", "delete from unanimo_outbox where position = 0"),
     (
@@ -136,7 +136,7 @@ type GapRow = (i64, String, String);
 pub(crate) struct MariaDbStore {
     outbox: MariaDbOutbox,
     gaps: Gaps,
-    look_at: Instant,
+    next_check: Instant,
     /// The positions of the earlier messages that the snapshot of the last read lacked.
     missed: HashSet<i64>,
 }
@@ -164,7 +164,7 @@ impl OutboxDatabase for MariaDbDatabase {
         Ok(MariaDbStore {
             outbox,
             gaps: Gaps::default(),
-            look_at: Instant::now(),
+            next_check: Instant::now(),
             missed: HashSet::new(),
         })
     }
@@ -172,9 +172,9 @@ impl OutboxDatabase for MariaDbDatabase {
 
 impl Store for MariaDbStore {
     async fn read(&mut self, except: &[String], most: usize) -> Result<Page, BoxError> {
-        let mut must_look = self.look_at <= Instant::now();
-        if must_look {
-            self.look_at = Instant::now() + CHANGE_CHECK_INTERVAL;
+        let mut must_read_gaps = self.next_check <= Instant::now();
+        if must_read_gaps {
+            self.next_check = Instant::now() + CHANGE_CHECK_INTERVAL;
             let (is_released, next): (bool, Option<i64>) = self.outbox.value(CHECK_CHANGES).await?;
             // Fails the session, because the positions of the messages in memory are invalid, too.
             if next.is_some_and(|next| next <= self.gaps.after()) {
@@ -218,10 +218,10 @@ impl Store for MariaDbStore {
         let newest = self.gaps.after() + 1;
         // Only a page with messages may have to be read again.
         let before = (!rows.is_empty()).then(|| self.gaps.clone());
-        must_look |= self.gaps.close(&taken) || !rows.is_empty();
-        if must_look {
-            let passed_over = self.read_gaps(newest).await?;
-            if must_reread(&mut self.missed, &rows, &passed_over)
+        must_read_gaps |= self.gaps.close(&taken) || !rows.is_empty();
+        if must_read_gaps {
+            let rows_in_gaps = self.read_gaps(newest).await?;
+            if must_reread(&mut self.missed, &rows, &rows_in_gaps)
                 && let Some(before) = before
             {
                 self.gaps = before;
@@ -324,11 +324,11 @@ impl MariaDbOutbox {
 
     /// Returns an error if the relay could miss messages on this server, or could not delete them, and would send them repeatedly.
     async fn check(&mut self) -> Result<(), BoxError> {
-        let (passes_over, only_reads, logs_statements, loses_commits): (bool, bool, bool, bool) =
+        let (may_miss_rows, only_reads, logs_statements, loses_commits): (bool, bool, bool, bool) =
             self.value(CHECK).await?;
         let problems = [
             (
-                passes_over,
+                may_miss_rows,
                 "innodb_autoinc_lock_mode is 2, so the relay could miss messages: set it to 1 in the server's configuration, and \
                  restart the server",
             ),
@@ -352,12 +352,12 @@ impl MariaDbOutbox {
             );
         }
         for (table, trial) in PRIVILEGE_PROBES {
-            self.check_rights(table, trial).await?;
+            self.check_privileges(table, trial).await?;
         }
         Ok(())
     }
 
-    async fn check_rights(&mut self, table: &str, trial: &str) -> Result<(), BoxError> {
+    async fn check_privileges(&mut self, table: &str, trial: &str) -> Result<(), BoxError> {
         let Err(error) = self.run(trial).await else {
             return Ok(());
         };

@@ -67,8 +67,8 @@ impl RelayMetrics {
     pub(crate) fn set_active(&self, is_active: bool) {
         self.active.set(f64::from(u8::from(is_active)));
         if !is_active {
-            self.show_unavailable(0);
-            self.show_stopped(0);
+            self.set_unavailable(0);
+            self.set_stopped(0);
         }
     }
 
@@ -82,11 +82,11 @@ impl RelayMetrics {
         self.refused.increment(1);
     }
 
-    pub(crate) fn show_unavailable(&self, topics: usize) {
+    pub(crate) fn set_unavailable(&self, topics: usize) {
         self.unavailable.set(topics as f64);
     }
 
-    pub(crate) fn show_stopped(&self, keys: u64) {
+    pub(crate) fn set_stopped(&self, keys: u64) {
         self.stopped.set(keys as f64);
     }
 }
@@ -103,8 +103,8 @@ mod tests {
         let _here = ::metrics::set_default_local_recorder(&recorder);
         let metrics = RelayMetrics::new();
         metrics.set_active(true);
-        metrics.show_unavailable(2);
-        metrics.show_stopped(1);
+        metrics.set_unavailable(2);
+        metrics.set_stopped(1);
         metrics.set_active(false);
         let values = recorder.snapshotter().snapshot().into_vec().into_iter();
         let mut gauges = values.filter(|(.., value)| matches!(value, DebugValue::Gauge(_)));

@@ -107,7 +107,7 @@ impl Relay {
             metrics: Arc::new(RelayMetrics::new()),
             answered_at: watch::Sender::new(Instant::now()),
         };
-        let task = tokio::spawn(keep_working(relay, stopped));
+        let task = tokio::spawn(run_sessions(relay, stopped));
         Self {
             stop,
             task: Some(task),
@@ -132,7 +132,7 @@ struct RelayTask<D, P> {
 }
 
 /// Runs relay sessions, and retries with backoff after each failure.
-async fn keep_working<D: OutboxDatabase, P: Publisher>(
+async fn run_sessions<D: OutboxDatabase, P: Publisher>(
     relay: RelayTask<D, P>,
     mut stop: watch::Receiver<bool>,
 ) {

@@ -1,6 +1,6 @@
 //! The outbox in PostgreSQL.
 //!
-//! The positions of a key are drawn in the order of its commits, but positions of different keys become visible in any order, and a
+//! The positions of a key are assigned in the order of its commits, but positions of different keys become visible in any order, and a
 //! branch in doubt may delay one for hours. So a read cannot simply continue after the highest position. Instead it returns the rows that
 //! are visible to its snapshot, but were not visible to the previous one, selected by the ids of the transactions that have written them.
 //! If there are too many rows for one read, further reads return the rest in pages, by position, between the same two snapshots.
@@ -35,7 +35,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between a standby relay's attempts to take over.
 const STANDBY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Maximum number of positions in one read of a backlog, so that the read ends in time even if it skips all their messages.
+/// Maximum number of positions in one read of a backlog, so that the read does not time out even if it skips all their messages.
 const MAX_SCAN_POSITIONS: i64 = 200_000;
 
 /// Maximum bytes of payloads in one read. A larger message is returned alone.

@@ -52,7 +52,7 @@ pub(crate) struct RelaySession<P> {
     queues: Queues,
     calls: JoinSet<Call>,
     /// Polling backoff while busy, because a broker may take a minute to reply. Reset when a message is read or confirmed.
-    busy_pauses: Backoff,
+    busy_backoff: Backoff,
     metrics: Arc<RelayMetrics>,
     /// When the database last answered all calls of an iteration.
     answered_at: watch::Sender<Instant>,
@@ -73,7 +73,7 @@ impl<P: Publisher> RelaySession<P> {
             publisher,
             queues: Queues::new(in_flight),
             calls: JoinSet::new(),
-            busy_pauses: Backoff::new(BUSY_POLL_INTERVAL, IDLE_POLL_INTERVAL),
+            busy_backoff: Backoff::new(BUSY_POLL_INTERVAL, IDLE_POLL_INTERVAL),
             metrics,
             answered_at,
             reported: HashMap::new(),
@@ -92,7 +92,7 @@ impl<P: Publisher> RelaySession<P> {
             let begun = Instant::now();
             if begun >= count_at {
                 let stopped = self.send_during(store.count_stopped()).await?;
-                self.metrics.show_stopped(stopped);
+                self.metrics.set_stopped(stopped);
                 count_at = begun + COUNT_INTERVAL;
             }
             // Called before the read, because the read also returns messages that were committed while the log reported none.
@@ -108,7 +108,7 @@ impl<P: Publisher> RelaySession<P> {
                 continue;
             }
             let pause = match log_pause {
-                _ if self.queues.is_busy() => self.busy_pauses.next_pause(),
+                _ if self.queues.is_busy() => self.busy_backoff.next_pause(),
                 Some(pause) if self.queues.is_idle() => pause,
                 _ => IDLE_POLL_INTERVAL,
             };
@@ -143,7 +143,7 @@ impl<P: Publisher> RelaySession<P> {
         if self.queues.must_read_again() {
             self.send_during(store.read_again()).await?;
         }
-        self.metrics.show_unavailable(self.queues.count_unavailable());
+        self.metrics.set_unavailable(self.queues.count_unavailable());
         if self.queues.room() < PAGE {
             self.queues.end_pass();
             return Ok(true);
@@ -151,7 +151,7 @@ impl<P: Publisher> RelaySession<P> {
         let except = self.queues.excluded_topics();
         let page = self.send_during(store.read(&except, PAGE)).await?;
         if !page.rows.is_empty() {
-            self.busy_pauses.reset();
+            self.busy_backoff.reset();
         }
         self.queues.add(page.rows);
         if !page.has_more {
@@ -171,7 +171,7 @@ impl<P: Publisher> RelaySession<P> {
         if !confirmed.is_empty() {
             self.send_during(store.delete(&confirmed)).await?;
             self.queues.forget(&confirmed);
-            self.busy_pauses.reset();
+            self.busy_backoff.reset();
         }
         Ok(())
     }
@@ -390,13 +390,13 @@ pub(crate) mod tests {
     #[derive(Default)]
     struct SlowPublisher {
         has_room: AtomicBool,
-        has_another: Notify,
+        other_topic_published: Notify,
     }
 
     impl Publisher for SlowPublisher {
         async fn publish(&self, message: &Message) -> Result<(), PublishError> {
             if message.topic != "full" {
-                self.has_another.notify_one();
+                self.other_topic_published.notify_one();
             } else if !self.has_room.fetch_xor(true, Ordering::Relaxed) {
                 let reason = "full".to_owned();
                 return Err(PublishError::Unavailable { reason });
@@ -418,7 +418,7 @@ pub(crate) mod tests {
         let (_stop, mut stopped) = watch::channel(false);
         tokio::select! {
             ended = session.run(&mut store, &mut stopped) => panic!("{ended:?}"),
-            arrived = timeout(Duration::from_secs(60), broker.has_another.notified()) => arrived.unwrap(),
+            arrived = timeout(Duration::from_secs(60), broker.other_topic_published.notified()) => arrived.unwrap(),
         }
     }
 
@@ -482,7 +482,7 @@ pub(crate) mod tests {
             let begun = Instant::now();
             for position in 1..=100 {
                 sender.send(row(&format!("a{position}"))).unwrap();
-                broker.has_another.notified().await;
+                broker.other_topic_published.notified().await;
             }
             let taken = begun.elapsed();
             assert!(taken < Duration::from_secs(1), "{taken:?}");

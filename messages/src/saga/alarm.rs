@@ -18,7 +18,7 @@ use crate::pool::{Pool, in_time};
 use crate::sql::{BoxError, Sql as _, Value};
 
 /// Interval at which a process looks for sagas that are due.
-const WAKE_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum sagas in one query.
 const BATCH: i64 = 1000;
 
@@ -40,7 +40,7 @@ impl<D: Database, S> Alarm<D, S> {
             "the table of sagas is unavailable or missing (saga_tables); step timeouts are delayed",
         );
         loop {
-            sleep(WAKE_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             outage.note(self.wake().await);
         }
     }

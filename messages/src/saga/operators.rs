@@ -45,7 +45,7 @@ pub struct Instance {
     pub state: Bytes,
 }
 
-/// An operator's command has no effect.
+/// An operator's request failed. After a [`Database`](Self::Database) error a command may still have been sent.
 #[derive(Debug, Error)]
 pub enum SagaError {
     /// There is no such saga.
@@ -226,7 +226,7 @@ impl Instance {
         self.step == record.step && to_micros(self.since) == record.since
     }
 
-    /// Reads a row that also has the saga's dead letter.
+    /// Reads a row that also has the error and the next attempt of the saga's failed command.
     fn read(row: &Row) -> Result<Self, BoxError> {
         let record = tables::read(row)?;
         let needs_operator = row.integer(9) == NEVER;

@@ -237,7 +237,7 @@ impl Subscriber for SilentSubscription {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_consumer_stops_in_time_even_if_the_broker_hangs() {
+async fn a_consumer_stops_within_its_stop_timeout_if_the_broker_hangs() {
     let (broker, asked) = (Broker::default(), Arc::new(Notify::new()));
     broker.send([message(1, 1)]);
     let silent = SilentSubscription {

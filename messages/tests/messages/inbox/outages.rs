@@ -247,7 +247,7 @@ async fn a_missing_windows_table_is_not_reported_as_an_outage() {
     running.abort();
 }
 
-/// As if the consumer's role had no right to insert dead letters.
+/// As if the consumer's role lacked the privilege to insert dead letters.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_that_cannot_be_set_aside_is_logged_once() {
     log::start();

@@ -104,7 +104,7 @@ const REFUSED: Event<'static> = Event {
 };
 
 /// The step `pay` waits for a message until its deadline, and each compensation sends one that the saga refuses.
-fn stubborn(name: &'static str) -> Checkout {
+fn saga_refusing_messages(name: &'static str) -> Checkout {
     let step = |step: &'static str| -> Step<CrashingSession, Order> {
         let run = async move |_: &mut CrashingSession, _: &mut Order| -> Result<Progress, BoxError> {
             Ok(match step {
@@ -129,7 +129,7 @@ fn stubborn(name: &'static str) -> Checkout {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_message_blocks_neither_a_deadline_nor_compensations() {
     for shop in Shop::both("saga_messages").await {
-        let saga = Arc::new(stubborn("before"));
+        let saga = Arc::new(saga_refusing_messages("before"));
         let process = shop.run(&saga, "before", shop.database(), quick());
         let mut session = shop.world.connect().await;
         session.begin().await.unwrap();
@@ -142,7 +142,7 @@ async fn a_refused_message_blocks_neither_a_deadline_nor_compensations() {
         process.abort();
 
         // The first message arrives between the compensations.
-        let saga = Arc::new(stubborn("between"));
+        let saga = Arc::new(saga_refusing_messages("between"));
         let process = shop.run(&saga, "between", shop.database(), quick());
         assert!(shop.begin(&saga, "42").await);
         let log = wait_for(&shop.sagas("between"), "42", Status::Compensated).await;
@@ -161,7 +161,7 @@ async fn a_refused_message_blocks_neither_a_deadline_nor_compensations() {
 #[tokio::test(flavor = "multi_thread")]
 async fn running_steps_do_not_delay_the_deadlines_of_other_sagas() {
     let shop = Shop::start(World::new(Dialect::Postgres, "saga_locked").await).await;
-    let saga = Arc::new(stubborn("locked"));
+    let saga = Arc::new(saga_refusing_messages("locked"));
     let mut running = shop.world.connect().await;
     running.begin().await.unwrap();
     for id in ["1", "2", "3"] {
@@ -179,7 +179,7 @@ async fn running_steps_do_not_delay_the_deadlines_of_other_sagas() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_saga_whose_command_is_lost_resumes_after_a_day() {
+async fn a_saga_whose_command_is_lost_resumes_within_a_day() {
     for shop in Shop::both("saga_lost").await {
         let is_open = Arc::new(AtomicBool::new(false));
         let opened = Arc::clone(&is_open);

@@ -122,7 +122,7 @@ pub(crate) async fn wait_for(sagas: &Sagas<Service>, id: &str, status: Status) -
 type Calls = Arc<Mutex<Vec<String>>>;
 
 /// A saga that charges, reserves, and then fails to ship.
-fn unlucky(name: &str, calls: &Calls) -> Checkout {
+fn failing_checkout(name: &str, calls: &Calls) -> Checkout {
     let call = |calls: &Calls| {
         let calls = Arc::clone(calls);
         async move |keys: CallKeys, _: &mut Order| -> Result<Progress, BoxError> {
@@ -182,7 +182,7 @@ async fn survive(shop: Shop) {
 /// first one.
 async fn crash(shop: &Shop, calls: &Calls, number: u32, last: u32) -> u32 {
     let name = format!("checkout-{number}");
-    let saga = Arc::new(unlucky(&name, calls));
+    let saga = Arc::new(failing_checkout(&name, calls));
     let order = Order {
         number,
         ..Order::default()

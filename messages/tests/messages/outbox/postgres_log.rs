@@ -21,7 +21,7 @@ fn options(world: &TestOutbox) -> RelayOptions {
 }
 
 /// Waits until the relay follows the log, and has stopped polling.
-async fn wait_for_rest(world: &TestOutbox) {
+async fn wait_until_idle(world: &TestOutbox) {
     // Checks the slot first, because on a busy machine the relay may also be idle for 0.3 s between two polls.
     let follows = format!("{SLOTS} and confirmed_flush_lsn is not null");
     world.wait_for(&follows, 1).await;
@@ -38,7 +38,7 @@ async fn the_log_wakes_the_relay_and_its_slot_ends_with_it() {
     let broker = RefusingBroker::default();
     let relay = Relay::start(options(&world), broker.clone()).await.unwrap();
     for count in 1..=5 {
-        wait_for_rest(&world).await;
+        wait_until_idle(&world).await;
         world.commit(&format!("a{count}")).await;
         assert_eq!(broker.texts(count).await.len(), count);
     }
@@ -61,13 +61,13 @@ async fn a_branch_in_doubt_delays_the_log_and_no_other_message() {
     sql.run("commit prepared 'log_in_doubt_1'").await;
     assert_eq!(broker.texts(2).await, ["b2", "a1"]);
 
-    wait_for_rest(&world).await;
+    wait_until_idle(&world).await;
     sql.run("begin").await;
     sql.send("a3").await.unwrap();
     sql.run("prepare transaction 'log_in_doubt_2'").await;
     world.commit("b4").await;
     assert_eq!(broker.texts(3).await[2], "b4");
-    wait_for_rest(&world).await;
+    wait_until_idle(&world).await;
     sql.run("commit prepared 'log_in_doubt_2'").await;
     assert_eq!(broker.texts(4).await[3], "a3");
 }
