@@ -9,7 +9,7 @@ use thiserror::Error;
 /// Value of `Retry-After` for temporary failures.
 const RETRY_AFTER_SECONDS: HeaderValue = HeaderValue::from_static("5");
 
-/// Why a request is refused. The texts contain the remedy for the sender.
+/// Why a request is refused. The text is the body of the response.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub(crate) enum Refusal {
     #[error("send webhooks with POST")]

@@ -69,8 +69,8 @@ impl WebhookService {
         })
     }
 
-    /// Waits until the message is acknowledged.
-    async fn take<B>(self, request: Request<B>) -> Result<(), Refusal>
+    /// Verifies a request, queues its message, and waits until the consumer has acknowledged it.
+    async fn handle<B>(self, request: Request<B>) -> Result<(), Refusal>
     where
         B: Body,
         B::Error: Into<BoxError>,
@@ -195,9 +195,9 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        let taken = self.clone().take(request);
+        let handled = self.clone().handle(request);
         let answer = async move {
-            Ok(match taken.await {
+            Ok(match handled.await {
                 Ok(()) => {
                     let mut response = Response::new(Full::default());
                     *response.status_mut() = StatusCode::NO_CONTENT;

@@ -13,9 +13,7 @@ const SIGNATURE_PREFIX: &str = "v1,";
 #[derive(Debug, Error)]
 pub enum SecretError {
     /// It is not Base64, or is empty.
-    #[error(
-        "a secret of the webhooks is unreadable: it must be {SECRET_PREFIX} and Base64, as the sender shows it"
-    )]
+    #[error("invalid webhook secret: expected {SECRET_PREFIX} followed by Base64, as the sender shows it")]
     Unreadable,
     /// There is no secret.
     #[error("no secret to verify webhook signatures: set secrets or secret_file")]
