@@ -2,7 +2,7 @@
 
 use crate::DiskExecutor;
 
-/// Runs blocking work on its own thread, or in place in a simulation.
+/// Runs blocking work on tokio's blocking pool, or in place in a simulation.
 pub(crate) async fn run_blocking<T: Send + 'static>(
     writing: DiskExecutor,
     work: impl FnOnce() -> T + Send + 'static,
@@ -13,7 +13,7 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
     }
 }
 
-/// Runs blocking work on its own thread, and propagates its panic. A runtime that shuts down refuses the work and is about to
+/// Runs blocking work on tokio's blocking pool, and propagates its panic. A runtime that shuts down refuses the work and is about to
 /// drop this future, so it stays pending.
 pub(crate) async fn on_blocking_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match tokio::task::spawn_blocking(work).await {

@@ -54,7 +54,7 @@ struct Metric {
     meaning: &'static str,
 }
 
-const fn count(name: &'static str, meaning: &'static str) -> Metric {
+const fn counter_metric(name: &'static str, meaning: &'static str) -> Metric {
     Metric {
         name,
         kind: Kind::Counter,
@@ -63,7 +63,7 @@ const fn count(name: &'static str, meaning: &'static str) -> Metric {
     }
 }
 
-const fn level(name: &'static str, unit: Unit, meaning: &'static str) -> Metric {
+const fn gauge_metric(name: &'static str, unit: Unit, meaning: &'static str) -> Metric {
     Metric {
         name,
         kind: Kind::Gauge,
@@ -79,77 +79,77 @@ const ALL: [Metric; 24] = [
         unit: Unit::Seconds,
         meaning: "Time from a branch's promise until the participant knew the decision, by decision.",
     },
-    level(
+    gauge_metric(
         IN_DOUBT,
         Unit::Count,
         "Branches that have promised and do not know the decision.",
     ),
-    level(
+    gauge_metric(
         OLDEST_IN_DOUBT,
         Unit::Seconds,
         "Time in doubt of the oldest branch in doubt; 0 if there is none.",
     ),
-    count(
+    counter_metric(
         RECOVERED_IN_DOUBT,
         "Branches that were in doubt when this process started.",
     ),
-    level(
+    gauge_metric(
         STUCK,
         Unit::Count,
         "Branches that the resource manager cannot finish. Anything but zero is an alarm.",
     ),
-    level(IN_FLIGHT, Unit::Count, "Branches that are not finished."),
-    level(
+    gauge_metric(IN_FLIGHT, Unit::Count, "Branches that are not finished."),
+    gauge_metric(
         REGISTERED,
         Unit::Count,
         "1 once the cluster has confirmed this start, else 0: nothing new is promised.",
     ),
-    count(INQUIRY_CALLS, "Calls that carried inquiries."),
-    count(INQUIRIES, "Branches inquired about, counted at each inquiry."),
-    count(
+    counter_metric(INQUIRY_CALLS, "Calls that carried inquiries."),
+    counter_metric(INQUIRIES, "Branches inquired about, counted at each inquiry."),
+    counter_metric(
         INQUIRIES_REFUSED,
         "Inquiries that the coordinators refused to answer.",
     ),
-    count(VOTES, "Votes by kind, without repeats."),
-    count(BRANCHES, "Finished branches that held something, by outcome."),
-    count(JOINS, "Operations of interactive transactions, by result."),
-    count(
+    counter_metric(VOTES, "Votes by kind, without repeats."),
+    counter_metric(BRANCHES, "Finished branches that held something, by outcome."),
+    counter_metric(JOINS, "Operations of interactive transactions, by result."),
+    counter_metric(
         JOINS_EXPIRED,
         "Branches of interactive transactions whose deadline passed before a vote was requested.",
     ),
-    count(
+    counter_metric(
         BAD_CONTEXTS,
         "Calls refused because of an invalid transaction context, by kind.",
     ),
-    count(REFUSALS, "Messages refused, by call and reason."),
-    count(
+    counter_metric(REFUSALS, "Messages refused, by call and reason."),
+    counter_metric(
         FORBIDDEN,
         "Messages refused because their sender is no coordinator, by its role.",
     ),
-    level(
+    gauge_metric(
         CERTIFICATE_REMAINING,
         Unit::Seconds,
         "Time until the certificate of this participant expires.",
     ),
-    level(
+    gauge_metric(
         CERTIFICATE_RENEWAL,
         Unit::Seconds,
         "Time until the certificate of this participant should be renewed.",
     ),
-    count(
+    counter_metric(
         RELOADS_FAILED,
         "Changes of the certificate folder that could not be used.",
     ),
-    count(DUPLICATES, "Repeated and late messages, which changed nothing."),
-    count(
+    counter_metric(DUPLICATES, "Repeated and late messages, which changed nothing."),
+    counter_metric(
         VIOLATIONS,
         "Messages that no correct coordinator sends. Anything but zero is an alarm.",
     ),
-    count(
+    counter_metric(
         RESOURCE_MANAGER_ERRORS,
         "Calls of the resource manager that returned Unavailable or panicked.",
     ),
-    count(
+    counter_metric(
         JOURNAL_DAMAGES,
         "Files of the journal found damaged that the start did not need. Anything but zero is an alarm.",
     ),
@@ -183,7 +183,7 @@ pub(crate) struct Metrics {
 }
 
 impl Metrics {
-    /// Describes the metrics to the recorder, and exports the counters from the start: a counter that appears
+    /// Describes the metrics to the recorder, and exports the main counters at zero: a counter that appears
     /// only with its first event hides that event from rate queries.
     pub(crate) fn new(participant: &ParticipantId) -> Self {
         for Metric {
@@ -286,7 +286,7 @@ impl Metrics {
         counter!(REFUSALS, "participant" => self.name(), "call" => call.label(), "reason" => reason.as_str())
     }
 
-    /// Messages of callers with this role. None in plain text.
+    /// Messages of callers with this role. None on a plaintext connection.
     pub(crate) fn forbidden(&self, role: Option<RoleKind>) -> Counter {
         let role = role.map_or("none", RoleKind::as_str);
         counter!(FORBIDDEN, "participant" => self.name(), "role" => role)

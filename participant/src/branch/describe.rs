@@ -18,7 +18,7 @@ pub(super) async fn describe(
     transaction: TransactionId,
 ) -> v1::BranchStatus {
     let known = branches.inspect(transaction, |entry| {
-        entry.map(|entry| (state_of(entry), entry.working_for()))
+        entry.map(|entry| (state_of(entry), entry.call_duration()))
     });
     let (mut state, mut since) = known.unwrap_or((State::Unknown, Duration::ZERO));
     let mut last_error = String::new();

@@ -15,7 +15,7 @@ use unanimo_proto::{Inquiry, PrepareVote};
 use crate::error::Refusal;
 use crate::{Bytes, StopReason, StuckCall};
 
-/// A call of the resource manager. It returns the branch's next input, or none if the participant stops.
+/// A call of the resource manager. It returns the branch's next input, or none if the participant stops or a commit awaits its sync.
 pub(super) type ResourceCall = BoxFuture<'static, Option<BranchInput>>;
 
 /// A branch in memory, with the callers that wait for it.
@@ -85,7 +85,7 @@ impl Entry {
     }
 
     /// How long the running call of the resource manager has taken. Zero if none runs in its own task.
-    pub(super) fn working_for(&self) -> Duration {
+    pub(super) fn call_duration(&self) -> Duration {
         let running = self.call.as_ref().filter(|call| !call.task.is_finished());
         running.map_or(Duration::ZERO, |call| call.begun.elapsed())
     }

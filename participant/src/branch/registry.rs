@@ -414,7 +414,7 @@ impl Branches {
     /// Marks every promise as outdated, so that it is read from the shared journal again before its vote is repeated. Called when a new
     /// cluster replaces a lost one: another process may know a decision that the new cluster lacks, and this process must not vote without
     /// it.
-    pub(crate) fn doubt_promises(&self) {
+    pub(crate) fn mark_promises_outdated(&self) {
         for mut shard in self.shards.each() {
             let promises = shard
                 .values_mut()

@@ -112,7 +112,7 @@ impl SharedBranches {
             let asked = tokio::select! {
                 biased;
                 reason = this.lifecycle.stopped() => Err(Refusal::Stopped(reason)),
-                asked = timeout_at(until, this.ask_others(transaction, &input)) => {
+                asked = timeout_at(until, this.ask_journal_or_peer(transaction, &input)) => {
                     asked.map_err(|_| Refusal::StillPending)
                 }
             };
@@ -138,7 +138,7 @@ impl SharedBranches {
 
     /// The answer of the process that works on the branch, or of the shared journal. `Some(None)` if the local branch has to answer, `None`
     /// if the participant stops.
-    async fn ask_others(
+    async fn ask_journal_or_peer(
         &self,
         transaction: TransactionId,
         input: &BranchInput,
@@ -161,7 +161,7 @@ impl SharedBranches {
                     if passed_on.is_some() {
                         return Some(passed_on);
                     }
-                    // The process has died. Until the server has ended its session, the transaction stays locked.
+                    // The holder is this process, or has not answered. If it has died, the lock lasts until the server ends its session.
                     self.supervisor.wait(POLL_INTERVAL).await?;
                 }
                 JournaledBranch::Committed { request_hash } => {
@@ -241,7 +241,7 @@ impl SharedBranches {
     }
 
     /// Whether a promise has to be read again before a vote. A promise of an earlier generation may be missing from the database, and a
-    /// promise from before a [restore](Branches::doubt_promises) may be decided.
+    /// promise from before a [restore](Branches::mark_promises_outdated) may be decided.
     fn is_outdated(&self, entry: &Entry) -> bool {
         let generation = entry.promised_at.map(|witness| witness.generation);
         generation != Some(self.shared.generation())

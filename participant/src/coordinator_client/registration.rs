@@ -86,7 +86,7 @@ pub(super) async fn called_by_other_cluster(lifecycle: &Lifecycle, backoff: &mut
 }
 
 /// Logs that the identity of the participant's cluster has changed.
-pub(super) fn note_replaced(
+pub(super) fn log_cluster_replacement(
     options: &ParticipantOptions,
     known: &IdentityHeader,
     identity: Option<ClusterIdentity>,
@@ -146,7 +146,7 @@ impl Registrar {
                 Ok(identity) => {
                     let (participant, generation) = (&self.options.name, self.generation);
                     tracing::info!(%participant, %generation, "registered");
-                    note_replaced(&self.options, &self.identity, identity);
+                    log_cluster_replacement(&self.options, &self.identity, identity);
                     self.handle_confirmation(identity).await;
                     return self.watch_for_replacement().await;
                 }
@@ -239,7 +239,7 @@ impl Registrar {
                 }
                 // The cluster has gained an identity in an upgrade, or replaces a lost cluster.
                 Ok(identity) if identity.is_some() && identity != self.identity.known() => {
-                    note_replaced(&self.options, &self.identity, identity);
+                    log_cluster_replacement(&self.options, &self.identity, identity);
                     if let Err(reason) = self.store.record_registration(self.generation, identity).await {
                         return self.lifecycle.stop(reason);
                     }

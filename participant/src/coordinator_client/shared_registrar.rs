@@ -16,7 +16,7 @@ use unanimo_proto::{ErrorReason, RegisterMessage};
 
 use super::registration::{
     CHECK_INTERVAL_FACTOR, INITIAL_BACKOFF, Refusals, WITHOUT_IDENTITY, called_by_other_cluster,
-    note_replaced, register_once,
+    log_cluster_replacement, register_once,
 };
 use crate::backoff::Jitter;
 use crate::branch::{Branches, SharedBranches};
@@ -109,7 +109,7 @@ impl SharedRegistrar {
         registered: &mut Option<LastRegistration>,
         refusals: &mut Refusals,
     ) -> HeartbeatOutcome {
-        let Some(state) = self.take_state().await else {
+        let Some(state) = self.send_heartbeat().await else {
             return HeartbeatOutcome::Failed;
         };
         let generation = state.witness.generation;
@@ -154,7 +154,7 @@ impl SharedRegistrar {
             if let Ok(done) = timeout(HEARTBEAT_INTERVAL, call.as_mut()).await {
                 return done;
             }
-            self.take_state().await;
+            self.send_heartbeat().await;
         }
     }
 
@@ -167,7 +167,7 @@ impl SharedRegistrar {
     }
 
     /// Sends a heartbeat, and returns the shared state. None while the database is unavailable, which is logged once.
-    async fn take_state(&self) -> Option<SharedState> {
+    async fn send_heartbeat(&self) -> Option<SharedState> {
         let participant = &self.options.name;
         let state = match self.shared.journal.attend(&self.options.address).await {
             Ok(state) => state,
@@ -207,7 +207,7 @@ impl SharedRegistrar {
         let journal = &self.shared.journal;
         let confirm = || journal.confirm(generation, identity);
         self.supervisor.retry_until_done("confirm", confirm).await?;
-        note_replaced(&self.options, &self.identity, identity);
+        log_cluster_replacement(&self.options, &self.identity, identity);
         self.belong_to(identity);
         // The server may have restarted meanwhile. Then the next round registers its data again.
         let is_current = self.shared.generation() == generation;
@@ -222,7 +222,7 @@ impl SharedRegistrar {
     /// Sets the identity of the cluster whose calls are accepted.
     fn belong_to(&self, identity: Option<ClusterIdentity>) {
         if self.identity.known() != identity {
-            self.branches.doubt_promises();
+            self.branches.mark_promises_outdated();
         }
         self.identity.set(identity);
     }
@@ -240,7 +240,7 @@ impl SharedRegistrar {
                 message,
             } => {
                 // A vote may have overtaken the registration, or another process has begun a generation.
-                let Some(state) = self.take_state().await else {
+                let Some(state) = self.send_heartbeat().await else {
                     return HeartbeatOutcome::Failed;
                 };
                 let is_same = state.witness == refused.witness && !state.is_confirmed;

@@ -42,8 +42,8 @@ impl AdmissionControl {
         }
         let is_new = matches!(entry.branch.phase(), BranchPhase::Unknown);
         let begins = input.begins();
-        let leaves_a_trace = begins || matches!(input, BranchInput::Abort);
-        if !(is_new && leaves_a_trace) {
+        let creates_entry = begins || matches!(input, BranchInput::Abort);
+        if !(is_new && creates_entry) {
             return Ok(false);
         }
         let limit = self.options.unremembered;
@@ -56,11 +56,11 @@ impl AdmissionControl {
         }
         self.lifecycle.admit_promise()?;
         // A Prepare without an operation takes no holds: its answer is No.
-        let brings_work = match input {
+        let has_operation = match input {
             BranchInput::Prepare(request) => request.operation.is_some(),
             _ => true,
         };
-        if brings_work {
+        if has_operation {
             self.lifecycle.admit_operation()?;
         }
         if let Some(limit) = self.store.queue_limit_exceeded() {
