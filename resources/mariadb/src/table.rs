@@ -80,7 +80,7 @@ pub(crate) fn find_mark(names: &Names, transaction: TransactionId) -> String {
     )
 }
 
-/// Returns a row if the transaction is committed. Fails if another transaction has locked the row, such as the branch that inserts it.
+/// Locks the row of a transaction, if it exists. Fails if another transaction has locked it, such as the branch that inserts it.
 pub(crate) fn lock_mark(names: &Names, transaction: TransactionId) -> String {
     format!(
         "select 1 from {TABLE} where {} for update nowait",

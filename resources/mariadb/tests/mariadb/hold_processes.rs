@@ -46,7 +46,7 @@ async fn a_hold_and_its_promise_outlive_their_processes() {
     );
     wait_for_promise(&world).await;
     second.kill();
-    world.pass_time().await;
+    world.expire_holds().await;
     let next = customers(&world.url, &options()).await;
     let refused = next.hold(&id("other"), take_lamp(), HOUR).await.unwrap();
     assert!(matches!(refused, Vote::No { .. }), "{refused:?}");
@@ -96,7 +96,7 @@ async fn a_promised_hold_survives_a_coordinator_outage() {
     });
     stopped.await.unwrap();
     commit(sofas).await;
-    world.pass_time().await;
+    world.expire_holds().await;
     let refused = holds.hold(&id("other"), take_lamp(), HOUR).await.unwrap();
     assert!(matches!(refused, Vote::No { .. }), "{refused:?}");
     assert!(!holds.release(&cart).await.unwrap());

@@ -64,8 +64,7 @@ impl World {
         world
     }
 
-    /// Expires all holds.
-    pub(crate) async fn pass_time(&self) {
+    pub(crate) async fn expire_holds(&self) {
         self.run("update unanimo_holds set expires = utc_timestamp(6)")
             .await;
     }
@@ -80,13 +79,13 @@ async fn an_expired_hold_makes_room_for_the_next_customer() {
     assert_eq!(holds.hold(&first, take_lamp(), HOUR).await.unwrap(), Vote::Yes);
     let refused = holds.hold(&second, take_lamp(), HOUR).await.unwrap();
     assert!(matches!(&refused, Vote::No { reason } if reason.contains("CONSTRAINT")));
-    world.pass_time().await;
+    world.expire_holds().await;
     assert_eq!(holds.hold(&second, take_lamp(), HOUR).await.unwrap(), Vote::Yes);
     let reason = no(&manager, 1, order(&first)).await;
     assert!(reason.contains("has expired"), "{reason}");
     // Sold out: the second customer holds the lamp.
     no(&manager, 2, take_lamp()).await;
-    world.pass_time().await;
+    world.expire_holds().await;
     let redo = yes(&manager, 3, take_lamp()).await;
     commit(&manager, 3, redo).await;
     assert_eq!(world.lamps().await, (0, 1));
@@ -164,7 +163,7 @@ async fn a_promised_hold_does_not_expire_before_the_decision() {
         let reason = no(&manager, 9, order(&cart)).await;
         assert!(reason.starts_with("busy:"), "{reason}");
         // The transaction stays in doubt while its hold expires.
-        world.pass_time().await;
+        world.expire_holds().await;
         let refused = holds.hold(&other, take_lamp(), HOUR).await.unwrap();
         assert!(matches!(refused, Vote::No { .. }), "{refused:?}");
         assert!(!holds.release(&cart).await.unwrap());

@@ -69,7 +69,7 @@ impl ReservingProcess {
         }
     }
 
-    async fn is_elsewhere(&self, number: u64) {
+    async fn assert_owned_elsewhere(&self, number: u64) {
         let error = self.manager.prepare(transaction(number), take_lamp()).await;
         let error = error.unwrap_err().to_string();
         assert!(error.contains("another process"), "{error}");
@@ -89,7 +89,7 @@ async fn any_process_applies_a_decision_exactly_once() {
     world.run("update stock set free = 1 where item = 'lamp'").await;
     let held = first.hold(1).await;
     first.send_heartbeat("127.0.0.1:1").await;
-    second.is_elsewhere(1).await;
+    second.assert_owned_elsewhere(1).await;
     let by = Some("127.0.0.1:1".to_owned());
     assert_eq!(second.find(1).await, Lookup::Held { by });
     assert_eq!(first.find(1).await, Lookup::Held { by: None });
@@ -98,7 +98,7 @@ async fn any_process_applies_a_decision_exactly_once() {
         panic!("expected a promise")
     };
     // The vote must not be "sold out", because the other process has reserved the lamp for the same transaction.
-    second.is_elsewhere(1).await;
+    second.assert_owned_elsewhere(1).await;
     // This redo is older than the promise, so an abort with it does not affect the promise.
     first.manager.abort(transaction(1), Some(held)).await.unwrap();
     let record = Bytes::from_static(RECORD);
@@ -111,7 +111,7 @@ async fn any_process_applies_a_decision_exactly_once() {
             .unwrap();
         assert_eq!(world.lamps().await, (0, 1));
     }
-    second.is_elsewhere(1).await;
+    second.assert_owned_elsewhere(1).await;
     assert_eq!(first.find(1).await, Lookup::Committed { request: REQUEST });
     assert!(first.journal.sync().await.unwrap() > witness);
 
@@ -193,7 +193,7 @@ async fn a_lookup_finds_the_process_of_a_read_only_branch() {
     first.send_heartbeat("127.0.0.1:1").await;
     let by = Some("127.0.0.1:1".to_owned());
     assert_eq!(second.find(1).await, Lookup::Held { by });
-    second.is_elsewhere(1).await;
+    second.assert_owned_elsewhere(1).await;
     assert!(second.journal.lock(transaction(1)).await.is_err());
     assert!(!second.journal.unlock(transaction(1)).await.unwrap());
     assert!(first.journal.unlock(transaction(1)).await.unwrap());
