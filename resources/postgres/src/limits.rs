@@ -6,7 +6,7 @@ use crate::WrongSetting;
 pub(crate) const SLOTS: &str = "max_prepared_transactions";
 
 /// Connections of a process in addition to its pools: one for records, and one for heartbeats.
-const FURTHER_CONNECTIONS: usize = 2;
+const EXTRA_CONNECTIONS: usize = 2;
 
 /// The server's limits.
 #[derive(Clone, Copy, Debug)]
@@ -28,7 +28,7 @@ impl ProcessDemand {
     pub(crate) fn new(in_flight: usize, connections: usize) -> Self {
         Self {
             slots: in_flight,
-            connections: connections + FURTHER_CONNECTIONS,
+            connections: connections + EXTRA_CONNECTIONS,
         }
     }
 
@@ -44,7 +44,7 @@ impl ProcessDemand {
 impl Limits {
     /// The settings that are too low for this number of processes.
     pub(crate) fn too_low(self, demand: ProcessDemand, processes: usize) -> Vec<WrongSetting> {
-        let (who, times) = match processes {
+        let (subject, times) = match processes {
             1 => ("each process of this participant".to_owned(), " for each process"),
             _ => (format!("the {processes} processes of this participant"), ""),
         };
@@ -52,7 +52,7 @@ impl Limits {
         let mut too_low = Vec::new();
         if self.slots < slots {
             let remedy = format!(
-                "every prepared transaction needs a slot, and {who} may have {slots}. Run `alter system set \
+                "every prepared transaction needs a slot, and {subject} may need {slots}. Run `alter system set \
                  max_prepared_transactions = {slots}`{times} and restart the server (standbys first), or lower \
                  ParticipantOptions::in_flight, or use Postgres::reservation, which prepares none"
             );
@@ -66,8 +66,8 @@ impl Limits {
             && limit < connections + self.reserved_connections
         {
             let remedy = format!(
-                "{who} may have {connections}, and {} are reserved for superusers. Run `alter system set max_connections = {}`{times} \
-                 and restart the server (standbys first), or lower PostgresOptions::connections",
+                "{subject} may open {connections} connections, and {} are reserved for superusers. Run `alter system set \
+                 max_connections = {}`{times} and restart the server (standbys first), or lower PostgresOptions::connections",
                 self.reserved_connections,
                 2 * connections
             );

@@ -250,7 +250,7 @@ impl Server {
     async fn take(pool: &Pool<TokioPostgres>) -> Result<Lease<Sql>, ResourceError> {
         let lease = match pool.take(TIMEOUT).await {
             Ok(lease) => lease,
-            Err(NoConnection::Busy) => return Err(unavailable("all connections for commits are in use")),
+            Err(NoConnection::Busy) => return Err(unavailable("timed out waiting for a free connection")),
             Err(NoConnection::Failed(error)) => return Err(unavailable(error)),
         };
         // Behind a pooler these settings are not changed: the start has checked the statement timeout.

@@ -134,9 +134,9 @@ impl<D: Driver> Session<D> {
         }
         match self.prepare(names, names.incarnation, None).await? {
             PrepareResult::Yes => Ok(PromiseResult::Yes),
-            PrepareResult::Duplicate => {
-                Err(Failure::Refused("the transaction was prepared before".to_owned()))
-            }
+            PrepareResult::Duplicate => Err(Failure::Refused(
+                "the transaction is already prepared or committed".to_owned(),
+            )),
         }
     }
 

@@ -13,7 +13,7 @@ use crate::marks;
 use crate::names::identifier;
 
 /// The first version with `pg_current_xact_id_if_assigned`.
-const VERSION: usize = 130_000;
+const MIN_VERSION: usize = 130_000;
 
 /// The server cannot keep promises with its current settings.
 #[derive(Debug, Error)]
@@ -78,7 +78,7 @@ pub(crate) async fn check(
     };
     let mut wrong = limits.too_low(demand, 1);
     let mut add = |name, value, remedy| wrong.push(WrongSetting { name, value, remedy });
-    if number(0) < VERSION {
+    if number(0) < MIN_VERSION {
         add(
             "server_version",
             value(6),

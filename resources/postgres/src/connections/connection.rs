@@ -11,7 +11,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 /// Maximum prepared statements of a connection. Without a limit, a service that puts values into the text of its SQL would fill the
 /// server's memory.
-const STATEMENTS: usize = 256;
+const MAX_STATEMENTS: usize = 256;
 
 /// A connection with its prepared statements.
 pub(crate) struct Connection {
@@ -82,7 +82,7 @@ impl Connection {
         }
         let statement = prepared?;
         let mut statements = self.statements();
-        if statements.len() >= STATEMENTS {
+        if statements.len() >= MAX_STATEMENTS {
             statements.clear();
         }
         statements.insert(sql.to_owned(), statement.clone());

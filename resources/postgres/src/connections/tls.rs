@@ -28,9 +28,9 @@ pub enum TlsError {
         /// Why the file yields no certificate.
         reason: String,
     },
-    /// The operating system has no certificates.
+    /// The system trust store has no usable CA certificates.
     #[error(
-        "this system has no certificates of issuers ({reason}). Install them (Debian's package is ca-certificates), or \
+        "no CA certificates found in the system trust store ({reason}). Install them (Debian's package is ca-certificates), or \
          name a file: sslrootcert=/path/to/root.pem"
     )]
     NoSystemRoots {

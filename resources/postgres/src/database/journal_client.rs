@@ -26,7 +26,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) const ORPHAN_AGE: Duration = Duration::from_secs(2);
 
 /// How long a lookup waits for the server to end the session of a dead process.
-const SESSION_END: Duration = Duration::from_millis(500);
+const SESSION_END_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(crate) struct JournalClient<D: Driver> {
     server: Arc<Server>,
@@ -220,7 +220,7 @@ impl<D: Driver> JournalClient<D> {
         let address = tables::address_of(names, &process.to_string());
         let rows = self.server.rows(&address).await?;
         let Some(row) = rows.first() else {
-            let ended = timeout(SESSION_END, self.server.end_connection(application)).await;
+            let ended = timeout(SESSION_END_TIMEOUT, self.server.end_connection(application)).await;
             ended.unwrap_or(Ok(()))?;
             return Ok(None);
         };

@@ -54,7 +54,7 @@ pub(crate) enum RecordResult {
     Closed,
     /// The server has restarted, and the cluster has not confirmed its data yet.
     Unconfirmed,
-    /// The transaction failed.
+    /// The write of the batch failed, or was interrupted.
     Failed(String),
 }
 

@@ -273,7 +273,7 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
                 return self.database.commit(transaction, &redo).await;
             }
             self.database.branches().remove(transaction);
-            let missing = format!("{} has no row for it", table::TABLE);
+            let missing = format!("{} has no row for the transaction", table::TABLE);
             return Err(ResourceError::promise_lost(missing));
         }
         self.database.branches().remove(transaction);

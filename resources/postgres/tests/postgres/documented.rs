@@ -79,7 +79,7 @@ fn the_documented_program_is_the_tested_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_documented_service_takes_an_order() {
-    // Another test has a participant of this name.
+    // A separate database, because another test also has a participant named `orders`.
     let server = server_url().await;
     let create = "create database documented template template0";
     connect(&server).await.batch_execute(create).await.unwrap();

@@ -33,7 +33,7 @@ async fn a_connection_lost_during_an_operation_leaves_no_locks() {
     yes(&postgres, 2, take_seat(1)).await;
 }
 
-/// Lets `PREPARE TRANSACTION` wait while the lock of [`hold_preparing`] is held.
+/// Makes `PREPARE TRANSACTION` wait while the lock of [`hold_preparing`] is held.
 pub(crate) async fn add_slow_trigger(world: &World) {
     let slow = "create function wait() returns trigger language plpgsql as
                 $$ begin

@@ -238,7 +238,7 @@ async fn delay_deletions(world: &World, lock: u32) {
 }
 
 /// Promises a transaction at a process when its branch is unlocked, and checks that the record remains after `others` have ended.
-async fn promise_behind(
+async fn assert_later_promise_keeps_record(
     world: &World,
     (postgres, journal): (Postgres, Arc<dyn SharedJournal>),
     lock: u32,
@@ -274,7 +274,7 @@ async fn a_refused_promise_leaves_the_record_of_another_process_alone() {
         let promise = records.promise(transaction(1), RequestHash::NONE, "one".into());
         promise.await
     });
-    promise_behind(&world, other, 83, async {
+    assert_later_promise_keeps_record(&world, other, 83, async {
         let refused = refused.await.unwrap();
         assert!(matches!(refused, Ok(Promise::No { .. })), "{refused:?}");
     })
@@ -373,7 +373,7 @@ async fn an_abort_leaves_the_record_of_a_later_promise_alone() {
     assert!(matches!(promised, Ok(Promise::Yes(_))), "{promised:?}");
     delay_deletions(&world, 84).await;
     let aborted = tokio::spawn(async move { one.abort(transaction(1), Some(Bytes::new())).await });
-    promise_behind(&world, other, 84, async { aborted.await.unwrap().unwrap() }).await;
+    assert_later_promise_keeps_record(&world, other, 84, async { aborted.await.unwrap().unwrap() }).await;
 }
 
 /// The server may still run the last statement of the dead process.

@@ -15,7 +15,7 @@ use crate::reserving_processes::{hold, process};
 use crate::support::{World, commit, transaction, yes};
 
 /// A proxy that closes the connection instead of forwarding the server's reply to the first commit of a reservation.
-async fn lose_an_answer(world: &World) -> PostgresOptions {
+async fn drop_first_commit_reply(world: &World) -> PostgresOptions {
     let mut options = world.options();
     let config: tokio_postgres::Config = options.url.parse().unwrap();
     let server = config.get_ports()[0];
@@ -61,7 +61,7 @@ async fn forward(mut client: TcpStream, mut server: TcpStream, has_lost: Arc<Ato
 #[tokio::test]
 async fn a_reservation_is_looked_up_after_a_lost_reply() {
     let world = World::with_stock("lost_answer").await;
-    let manager = world.reserving_with(lose_an_answer(&world).await).await;
+    let manager = world.reserving_with(drop_first_commit_reply(&world).await).await;
     let redo = yes(&manager, 1, take_lamp()).await;
     assert_eq!(world.lamps().await, (19, 0));
     commit(&manager, 1, redo).await;
@@ -71,7 +71,7 @@ async fn a_reservation_is_looked_up_after_a_lost_reply() {
 #[tokio::test]
 async fn a_shared_promise_survives_a_lost_reply() {
     let world = World::with_stock("lost_shared_answer").await;
-    let (manager, journal) = process(lose_an_answer(&world).await, "127.0.0.1:1").await;
+    let (manager, journal) = process(drop_first_commit_reply(&world).await, "127.0.0.1:1").await;
     hold(&manager, 1, take_lamp()).await;
     let promise = journal.promise(transaction(1), RequestHash::NONE, Bytes::new());
     promise.await.unwrap_err();

@@ -65,7 +65,7 @@ impl Pooler {
         while let Err(error) = tokio_postgres::connect(&world.url, NoTls).await {
             assert!(
                 tokio::time::Instant::now() < deadline,
-                "no pgbouncer answers ({error}); Debian's package is pgbouncer"
+                "cannot connect to PgBouncer ({error}); Debian's package is pgbouncer"
             );
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
@@ -176,7 +176,7 @@ async fn reservations_pass_through_a_pooler() {
 }
 
 /// The connection string for the common server, with another host before it.
-fn behind(host: &str, user: &str) -> String {
+fn url_with_first_host(host: &str, user: &str) -> String {
     let server = SERVER.lock().unwrap().port();
     format!("postgres://{user}@{host},127.0.0.1:{server}/postgres?connect_timeout=60")
 }
@@ -185,7 +185,7 @@ fn behind(host: &str, user: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pooler_is_skipped_if_the_connection_string_also_names_a_server() {
     let (pooler, mut world) = Pooler::start("pooled_beside", "statement").await;
-    world.url = behind(&pooler.ports.address(0), "pooled_beside");
+    world.url = url_with_first_host(&pooler.ports.address(0), "pooled_beside");
     let postgres = world.start().await;
     let redo = yes(&postgres, 1, take_seat(1)).await;
     commit(&postgres, 1, redo).await;
@@ -210,7 +210,7 @@ async fn a_pooler_that_replaces_a_server_is_refused() {
     let (pooler, mut world) = Pooler::start_ignoring("pooled_later", "transaction", ignored).await;
     // Nothing listens on the first host yet.
     let [address, first] = [0, 1].map(|place| pooler.ports.address(place));
-    world.url = behind(&first, "pooled_later");
+    world.url = url_with_first_host(&first, "pooled_later");
     let postgres = world.start().await;
     // The open branch occupies the connection that was opened at the start.
     postgres.prepare(transaction(1), take_seat(1)).await.unwrap();

@@ -211,7 +211,7 @@ impl Pair {
             processes.push(start(&world.url, shop.without_folder(name, port)).await);
         }
         let other = Process::start(&world.url, shop.without_folder("other", 3)).await;
-        // Waits until the coordinators know both processes, so that each call may reach either of them.
+        // Waits for the heartbeats of all three processes, so that a call may reach either process of the pair.
         world
             .wait_until("select count(*) = 3 from unanimo_processes")
             .await;
@@ -378,6 +378,6 @@ async fn an_orphaned_promise_is_resolved_by_inquiry() {
         .await
         .unwrap();
     // The leader requests the votes again, and the other participant has never received the transaction, so the
-    // decision is Abort.
+    // orphan's decision is Abort.
     pair.expect_commit(submitted, 1).await;
 }

@@ -43,7 +43,7 @@ impl World {
         self.client.batch_execute(tables).await.unwrap();
     }
 
-    /// The numbers of free and of sold lamps.
+    /// The numbers of free lamps and of all sold items.
     pub(crate) async fn lamps(&self) -> (i32, i64) {
         let query = "select free, (select count(*) from sold) from stock where item = 'lamp'";
         let row = self.client.query_one(query, &[]).await.unwrap();

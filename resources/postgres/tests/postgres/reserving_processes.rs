@@ -46,17 +46,17 @@ async fn any_process_can_apply_a_decision_exactly_once() {
     let (first, journal) = process(world.options(), "127.0.0.1:1").await;
     let (second, other_journal) = process(world.options(), "127.0.0.1:2").await;
     let (request, record) = (RequestHash::from_bytes([7; 32]), Bytes::from_static(b"record"));
-    let is_elsewhere = async || {
+    let assert_owned_elsewhere = async || {
         let error = second.prepare(transaction(1), take_sofa()).await.unwrap_err();
         assert!(error.to_string().contains("another process"), "{error}");
     };
 
     let held = hold(&first, 1, take_sofa()).await;
-    is_elsewhere().await;
+    assert_owned_elsewhere().await;
     let promise = journal.promise(transaction(1), request, record.clone()).await;
     assert!(matches!(promise.unwrap(), Promise::Yes(_)));
     // The vote must not be "sold out", because the other process has reserved the sofa for the same transaction.
-    is_elsewhere().await;
+    assert_owned_elsewhere().await;
     // This redo is older than the promise, so an abort with it does not affect the promise.
     first.abort(transaction(1), Some(held)).await.unwrap();
     match other_journal.find(transaction(1)).await.unwrap() {
@@ -67,7 +67,7 @@ async fn any_process_can_apply_a_decision_exactly_once() {
         manager.commit(transaction(1), Bytes::new()).await.unwrap();
         assert_eq!(world.lamps().await, (20, 1));
     }
-    is_elsewhere().await;
+    assert_owned_elsewhere().await;
     let found = journal.find(transaction(1)).await.unwrap();
     assert_eq!(found, Lookup::Committed { request });
 
