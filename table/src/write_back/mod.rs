@@ -96,7 +96,7 @@ impl fmt::Debug for WriteBackTable {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_struct("WriteBackTable")
-            .field("gathered", &self.write_back.active_keys())
+            .field("active_keys", &self.write_back.active_keys())
             .finish_non_exhaustive()
     }
 }

@@ -66,7 +66,7 @@ fn put(key: &[u8]) -> Batch {
 }
 
 /// Requests a checkpoint. The returned channel receives the number with the result.
-fn ask(checkpointer: &Checkpointer, number: u32) -> Receiver<(u32, Result<(), TableError>)> {
+fn request_checkpoint(checkpointer: &Checkpointer, number: u32) -> Receiver<(u32, Result<(), TableError>)> {
     let (sender, receiver) = mpsc::channel();
     checkpointer.durable(move |result| sender.send((number, result)).unwrap());
     receiver
@@ -143,7 +143,7 @@ fn a_caller_during_a_checkpoint_waits_for_the_next() {
     };
     let (checkpointer, mut writer) = Checkpointer::new(Arc::new(hooked));
     *late.lock().unwrap() = Some(checkpointer.clone());
-    let first = ask(&checkpointer, 1);
+    let first = request_checkpoint(&checkpointer, 1);
     assert_eq!(writer.step(), CheckpointStep::Written { callers: 1 });
     assert!(first.try_recv().unwrap().1.is_ok());
     assert!(
@@ -184,7 +184,7 @@ fn a_failure_is_final_for_waiting_and_later_callers() {
         }
     };
     checkpointer.on_failure(count(&hooks));
-    let waiting = ask(&checkpointer, 1);
+    let waiting = request_checkpoint(&checkpointer, 1);
     table.fail_next_checkpoint();
     assert_eq!(writer.step(), CheckpointStep::Failed);
     assert_eq!(hooks.load(Ordering::SeqCst), 1);
@@ -194,11 +194,11 @@ fn a_failure_is_final_for_waiting_and_later_callers() {
         2,
         "a late hook is called immediately"
     );
-    let coming = ask(&checkpointer, 2);
+    let later = request_checkpoint(&checkpointer, 2);
     for result in [
         waiting.try_recv().unwrap().1,
         during.try_recv().unwrap(),
-        coming.try_recv().unwrap().1,
+        later.try_recv().unwrap().1,
     ] {
         assert!(matches!(result, Err(TableError::Failed { .. })), "{result:?}");
     }
@@ -219,16 +219,16 @@ fn a_failure_is_final_for_waiting_and_later_callers() {
 fn closing_still_answers_waiting_callers() {
     let table = MemoryTable::new();
     let (checkpointer, mut writer) = Checkpointer::new(Arc::new(table.clone()));
-    let waiting = ask(&checkpointer, 1);
+    let waiting = request_checkpoint(&checkpointer, 1);
     checkpointer.close();
-    let coming = ask(&checkpointer, 2);
-    assert!(matches!(coming.try_recv().unwrap().1, Err(TableError::Closed)));
+    let later = request_checkpoint(&checkpointer, 2);
+    assert!(matches!(later.try_recv().unwrap().1, Err(TableError::Closed)));
     assert_eq!(writer.step(), CheckpointStep::Written { callers: 1 });
     assert!(waiting.try_recv().unwrap().1.is_ok());
     assert_eq!(writer.step(), CheckpointStep::Closed);
     assert_eq!(writer.step(), CheckpointStep::Closed);
     assert!(matches!(
-        ask(&checkpointer, 3).try_recv().unwrap().1,
+        request_checkpoint(&checkpointer, 3).try_recv().unwrap().1,
         Err(TableError::Closed)
     ));
 }
@@ -236,7 +236,7 @@ fn closing_still_answers_waiting_callers() {
 #[test]
 fn a_dropped_writer_answers_all_callers() {
     let (checkpointer, writer) = Checkpointer::new(Arc::new(MemoryTable::new()));
-    let waiting = ask(&checkpointer, 1);
+    let waiting = request_checkpoint(&checkpointer, 1);
     let future = checkpointer.wait_durable();
     drop(writer);
     assert!(matches!(waiting.try_recv().unwrap().1, Err(TableError::Closed)));
@@ -251,7 +251,7 @@ fn a_dropped_writer_answers_all_callers() {
 fn a_panicking_callback_leaves_no_caller_without_an_answer() {
     let (checkpointer, writer) = Checkpointer::new(Arc::new(MemoryTable::new()));
     checkpointer.durable(|_| panic!("simulated panic in a callback"));
-    let waiting = ask(&checkpointer, 1);
+    let waiting = request_checkpoint(&checkpointer, 1);
     assert!(writer.spawn().unwrap().join().is_err());
     assert!(matches!(waiting.try_recv().unwrap().1, Err(TableError::Closed)));
     assert!(matches!(

@@ -153,7 +153,7 @@ fn scans_are_ordered_and_bounded(table: &dyn Table) {
 
 fn pagination_returns_every_entry(table: &dyn Table) {
     for number in 0..500_u16 {
-        // Multiplying by an odd number visits every key, out of order.
+        // Multiplying by an odd number gives distinct keys, out of order.
         let key = number.wrapping_mul(25_173).to_be_bytes();
         let mut batch = Batch::new();
         batch.put(key, number.to_be_bytes());

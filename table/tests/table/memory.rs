@@ -9,7 +9,7 @@ use unanimo_table::{Batch, Table};
 const ENTRIES: u32 = 40_000;
 const VALUE_BYTES: usize = 4096;
 
-/// Peak memory allowed to a process that reads a whole table of 160 MB with a cache of 1 MiB.
+/// Peak memory allowed to a process that reads most of a table of 160 MB with a cache of 1 MiB.
 const MAX_PEAK_MIB: u64 = 130;
 
 #[test]

@@ -40,7 +40,7 @@ impl Table for HookedBaseTable {
     }
 }
 
-fn watched(before_apply: impl Fn(&Batch) + Send + Sync + 'static) -> Arc<HookedBaseTable> {
+fn hooked_base(before_apply: impl Fn(&Batch) + Send + Sync + 'static) -> Arc<HookedBaseTable> {
     Arc::new(HookedBaseTable {
         inner: MemoryTable::new(),
         before_apply: Box::new(before_apply),
@@ -67,7 +67,7 @@ fn wait(may_go_on: &Mutex<Receiver<()>>) {
 #[test]
 fn a_value_that_is_soon_overwritten_is_written_once() {
     let (sender, written) = mpsc::channel();
-    let base = watched(move |batch| sender.send(batch.len()).unwrap());
+    let base = hooked_base(move |batch| sender.send(batch.len()).unwrap());
     let (table, mut writer) = WriteBackTable::new(base.clone());
     assert_eq!(writer.step(), WriteBackStep::Idle);
     for number in 0..100_u8 {
@@ -91,7 +91,7 @@ fn a_memtable_stays_readable_and_blocks_no_caller_while_it_is_written_back() {
     let (sender, entered) = mpsc::channel();
     let (go_on, may_go_on) = mpsc::channel::<()>();
     let may_go_on = Mutex::new(may_go_on);
-    let base = watched(move |_| {
+    let base = hooked_base(move |_| {
         let _ = sender.send(());
         wait(&may_go_on);
     });
@@ -218,7 +218,7 @@ fn memory_is_bounded_and_further_batches_wait() {
     let (sender, entered) = mpsc::channel();
     let (go_on, may_go_on) = mpsc::channel::<()>();
     let may_go_on = Mutex::new(may_go_on);
-    let base = watched(move |_| {
+    let base = hooked_base(move |_| {
         let _ = sender.send(());
         wait(&may_go_on);
     });
@@ -301,7 +301,7 @@ fn a_failure_of_the_base_table_is_final() {
 
 #[test]
 fn a_panic_of_the_base_table_is_a_failure() {
-    let (table, writer) = WriteBackTable::new(watched(|_| panic!("on purpose")));
+    let (table, writer) = WriteBackTable::new(hooked_base(|_| panic!("on purpose")));
     table.apply(put("a", "1")).unwrap();
     assert!(writer.spawn().unwrap().join().is_err());
     assert!(matches!(table.get(b"a"), Err(TableError::Failed { .. })));
@@ -338,7 +338,7 @@ fn a_dropped_table_has_written_everything_and_released_its_base_table() {
 #[test]
 fn the_background_writer_runs_on_its_own_and_ends_with_the_table() {
     let (sender, written) = mpsc::channel();
-    let base = watched(move |batch| sender.send(batch.len()).unwrap());
+    let base = hooked_base(move |batch| sender.send(batch.len()).unwrap());
     let (table, writer) = WriteBackTable::new(base);
     let writer = writer.spawn().unwrap();
     table.apply(put("a", "1")).unwrap();
