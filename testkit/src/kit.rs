@@ -9,7 +9,7 @@ use crate::schedule::Schedule;
 /// A way to cut the power at a write.
 type PowerCut<S> = fn(&mut Run<S>, u64);
 
-/// Tests a service. Blocks for some seconds at most, and must not be called from async code.
+/// Tests a service. Blocks for some seconds, or much longer if calls time out. Must not be called from async code.
 ///
 /// `fresh` creates the service with fresh data, deterministically; it is called once for each run.
 ///
@@ -83,7 +83,7 @@ fn evaluate_cell<S: Service>(
     expected: &ExpectedEffects,
     undisturbed: &BaselineRun,
 ) -> Cell {
-    if !rule.is_about(schedule) {
+    if !rule.is_relevant(schedule) {
         return Cell::NotApplicable;
     }
     let cut_at_each = |writes: u64, cuts: &[PowerCut<S>]| match &undisturbed.cell {

@@ -64,7 +64,7 @@ impl Rule {
     }
 
     /// Whether the schedule is relevant to the rule.
-    pub(crate) const fn is_about(self, schedule: Schedule) -> bool {
+    pub(crate) const fn is_relevant(self, schedule: Schedule) -> bool {
         match self {
             Self::Isolation | Self::AbortOfUnknown => schedule.has_no_crash(),
             Self::CommitUnderContention => matches!(schedule, Schedule::Baseline),

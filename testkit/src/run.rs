@@ -24,7 +24,7 @@ const CONCURRENT_OPERATIONS: u8 = 64;
 /// One run under one schedule.
 pub(crate) struct Run<S: Service> {
     world: World<S>,
-    life: Option<RunningService<S::Manager>>,
+    running: Option<RunningService<S::Manager>>,
     schedule: Schedule,
     /// Whether the power is still cut after replies, if the schedule does that.
     cuts_answers: bool,
@@ -33,7 +33,7 @@ pub(crate) struct Run<S: Service> {
     /// The write of the participant's disk at which the power will be cut.
     journal_cut: Option<u64>,
     /// Whether the power will be cut at a call.
-    trapped: bool,
+    trigger_armed: bool,
     /// Whether the situation that the rule tests did not occur.
     missed: bool,
     sent: Vec<(Message, Answer)>,
@@ -52,17 +52,17 @@ impl<S: Service> Run<S> {
             storage: Storage::default(),
             disk: SimulatedDisk::new(),
             branches: MemoryTable::new(),
-            trap: Arc::default(),
-            lives: 0,
+            crash_trigger: Arc::default(),
+            incarnations: 0,
         };
         let mut run = Self {
             world,
-            life: None,
+            running: None,
             schedule,
             cuts_answers: true,
             interventions: 0,
             journal_cut: None,
-            trapped: false,
+            trigger_armed: false,
             missed: false,
             sent: Vec::new(),
             released: BTreeSet::new(),
@@ -71,15 +71,15 @@ impl<S: Service> Run<S> {
             crashes: 0,
         };
         if !schedule.waits_for_a_promise() {
-            run.set_trap();
+            run.arm_trigger();
         }
         run
     }
 
-    fn set_trap(&mut self) {
+    fn arm_trigger(&mut self) {
         if let Schedule::At(point) = self.schedule {
-            self.world.trap.arm(Some(point));
-            self.trapped = true;
+            self.world.crash_trigger.arm(Some(point));
+            self.trigger_armed = true;
         }
     }
 
@@ -114,10 +114,10 @@ impl<S: Service> Run<S> {
     /// Whether the schedule has cut the power. Clears the cut, so that it counts once.
     fn schedule_cuts(&mut self) -> bool {
         let writes = self.world.disk.operations();
-        let at_a_call = self.trapped && !self.world.trap.is_armed();
+        let at_a_call = self.trigger_armed && !self.world.crash_trigger.is_armed();
         let at_a_write = self.journal_cut.is_some_and(|write| writes >= write) || self.world.storage.is_off();
         if at_a_call {
-            self.trapped = false;
+            self.trigger_armed = false;
         }
         if at_a_write {
             self.journal_cut = None;
@@ -140,7 +140,7 @@ impl<S: Service> Run<S> {
             self.interventions += 1;
         }
         // Dropping the runtime cancels all tasks.
-        self.life = None;
+        self.running = None;
         self.crashes += 1;
         self.seed += 1;
         self.world.disk.crash(self.seed);
@@ -150,12 +150,12 @@ impl<S: Service> Run<S> {
 
     fn ensure_running(&mut self) -> Result<&mut RunningService<S::Manager>, String> {
         let mut attempts = 0;
-        while self.life.is_none() {
-            self.world.lives += 1;
+        while self.running.is_none() {
+            self.world.incarnations += 1;
             attempts += 1;
             match RunningService::start(&self.world)? {
-                CallResult::Answered(life) => {
-                    self.life = Some(life);
+                CallResult::Answered(running) => {
+                    self.running = Some(running);
                     self.answer_inquiries();
                 }
                 CallResult::Crashed => self.crash(),
@@ -164,7 +164,7 @@ impl<S: Service> Run<S> {
                 CallResult::Refused(_) => self.crash(),
             }
         }
-        self.life
+        self.running
             .as_mut()
             .ok_or_else(|| "the service is not running".to_owned())
     }
@@ -173,8 +173,8 @@ impl<S: Service> Run<S> {
     /// function answers the inquiries with the abort.
     fn answer_inquiries(&mut self) {
         for number in self.released.clone() {
-            let Some(life) = &mut self.life else { return };
-            if let CallResult::Crashed = life.send(&Message::Abort(number)) {
+            let Some(running) = &mut self.running else { return };
+            if let CallResult::Crashed = running.send(&Message::Abort(number)) {
                 return self.crash();
             }
         }
@@ -231,7 +231,7 @@ impl<S: Service> Run<S> {
             self.released.insert(number);
         }
         if answer == Answer::Voted(Vote::Yes) && self.waits_for_this_promise() {
-            self.set_trap();
+            self.arm_trigger();
         }
         self.sent.push((message, answer.clone()));
         if self.cuts_after_answers() {
@@ -243,7 +243,7 @@ impl<S: Service> Run<S> {
 
     /// Whether this is the first prepared branch, and the schedule cuts the power at the next start.
     fn waits_for_this_promise(&self) -> bool {
-        self.schedule.waits_for_a_promise() && !self.trapped && self.interventions == 0
+        self.schedule.waits_for_a_promise() && !self.trigger_armed && self.interventions == 0
     }
 
     /// Prepares, and aborts while the resource manager is held at this point of the call. The abort is retried until it is
@@ -260,9 +260,9 @@ impl<S: Service> Run<S> {
             Message::Abort(number),
         );
         self.ensure_running()?;
-        self.world.trap.hold(Some(Arc::clone(&gate)));
+        self.world.crash_trigger.hold(Some(Arc::clone(&gate)));
         let ended = self.ensure_running()?.send_overtaking(&prepare, &abort, &gate);
-        self.world.trap.hold(None);
+        self.world.crash_trigger.hold(None);
         match ended {
             CallResult::Answered(OvertakenPrepare { vote, was_in_flight }) => {
                 self.missed |= !was_in_flight;
@@ -314,10 +314,10 @@ impl<S: Service> Run<S> {
             let prepare = Message::Prepare(other, rival.clone());
             (prepare, Message::Abort(other))
         });
-        let (others, trap) = (others.collect(), Arc::clone(&self.world.trap));
+        let (others, crash_trigger) = (others.collect(), Arc::clone(&self.world.crash_trigger));
         match self
             .ensure_running()?
-            .commit_beside(&Message::Commit(number), others, &trap)
+            .commit_beside(&Message::Commit(number), others, &crash_trigger)
         {
             CallResult::Answered(true) => Ok(()),
             CallResult::Answered(false) => Err(format!(
@@ -344,22 +344,22 @@ impl<S: Service> Run<S> {
             self.crash();
         }
         self.ensure_running()?;
-        let life = self
-            .life
+        let running = self
+            .running
             .as_ref()
             .ok_or_else(|| "the service is not running".to_owned())?;
-        Ok(life.run(self.world.service.effects(&life.manager)))
+        Ok(running.run(self.world.service.effects(&running.manager)))
     }
 
     /// Whether the resource manager has executed a commit since the last crash.
     pub(crate) fn has_committed(&self) -> bool {
-        self.life.as_ref().is_some_and(RunningService::has_committed)
+        self.running.as_ref().is_some_and(RunningService::has_committed)
     }
 
     /// Calls the resource manager directly, for an unknown transaction.
     pub(crate) fn abort_unknown(&mut self, number: u8) -> Result<(), String> {
-        let life = self.ensure_running()?;
-        let aborted = life.run(life.manager.abort(transaction(number), None));
+        let running = self.ensure_running()?;
+        let aborted = running.run(running.manager.abort(transaction(number), None));
         aborted.map_err(|error| format!("an abort of an unknown transaction fails: {error}"))
     }
 

@@ -96,7 +96,7 @@ impl<M: ResourceManager> RunningService<M> {
             let manager = Arc::new(opened.map_err(|error| format!("cannot open the service: {error}"))?);
             let watched = WatchedManager {
                 manager: Arc::clone(&manager),
-                trap: Arc::clone(&world.trap),
+                crash_trigger: Arc::clone(&world.crash_trigger),
                 committed: Arc::clone(&committed),
                 crashed: crash,
             };
@@ -187,11 +187,11 @@ impl<M: ResourceManager> RunningService<M> {
         &mut self,
         commit: &Message,
         others: Vec<(Message, Message)>,
-        trap: &CrashTrigger,
+        crash_trigger: &CrashTrigger,
     ) -> CallResult<bool> {
         let client = || ParticipantClient::new(self.participant.service());
         let all = async {
-            let mut prepares = trap.prepares();
+            let mut prepares = crash_trigger.prepares();
             let expected = *prepares.borrow() + others.len();
             let mut running = JoinSet::new();
             for (prepare, abort) in others {
@@ -212,7 +212,7 @@ impl<M: ResourceManager> RunningService<M> {
             let in_time = match timeout(CONTENDED_COMMIT_TIMEOUT, &mut committing).await {
                 Ok(answered) => answered.map(|_| true)?,
                 Err(_) => {
-                    trap.drop_prepares();
+                    crash_trigger.drop_prepares();
                     committing.await.map(|_| false)?
                 }
             };
@@ -280,7 +280,7 @@ fn parts<S>(world: &World<S>) -> Parts {
         connector: InMemoryConnector::shared(),
         clock: SystemClock::shared(),
         seed: 1,
-        random: world.lives,
+        random: world.incarnations,
         writing: DiskExecutor::Tasks,
     }
 }

@@ -114,7 +114,7 @@ impl CrashTrigger {
 /// The resource manager between two crashes.
 pub(crate) struct WatchedManager<M> {
     pub(crate) manager: Arc<M>,
-    pub(crate) trap: Arc<CrashTrigger>,
+    pub(crate) crash_trigger: Arc<CrashTrigger>,
     /// Set when a commit was executed.
     pub(crate) committed: Arc<AtomicBool>,
     pub(crate) crashed: watch::Sender<bool>,
@@ -122,12 +122,12 @@ pub(crate) struct WatchedManager<M> {
 
 impl<M> WatchedManager<M> {
     async fn pass(&self, point: Point) {
-        if self.trap.trigger(point) {
+        if self.crash_trigger.trigger(point) {
             self.crashed.send_replace(true);
             // Never returns: the power is cut.
             pending::<()>().await;
         }
-        if let Some(gate) = self.trap.gate(point) {
+        if let Some(gate) = self.crash_trigger.gate(point) {
             gate.reached.notify_one();
             gate.opened.notified().await;
         }
@@ -141,8 +141,8 @@ impl<M: ResourceManager> ResourceManager for WatchedManager<M> {
         operation: Bytes,
     ) -> Result<Preparation, ResourceError> {
         self.pass(Point::Before(Call::Prepare)).await;
-        self.trap.prepares.send_modify(|prepares| *prepares += 1);
-        let mut drops = self.trap.drops_prepares.subscribe();
+        self.crash_trigger.prepares.send_modify(|prepares| *prepares += 1);
+        let mut drops = self.crash_trigger.drops_prepares.subscribe();
         let prepared = tokio::select! {
             biased;
             _ = drops.wait_for(|drops| *drops) => Err(ResourceError::unavailable("the test has dropped the call")),

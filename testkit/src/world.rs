@@ -15,6 +15,6 @@ pub(crate) struct World<S> {
     /// The participant's journal and its branch table.
     pub(crate) disk: SimulatedDisk,
     pub(crate) branches: MemoryTable,
-    pub(crate) trap: Arc<CrashTrigger>,
-    pub(crate) lives: u32,
+    pub(crate) crash_trigger: Arc<CrashTrigger>,
+    pub(crate) incarnations: u32,
 }

@@ -37,14 +37,14 @@ enum StockFault {
 }
 
 struct Stock {
-    wrong: StockFault,
+    fault: StockFault,
 }
 
 struct Shop {
     /// The sold quantity, and a mark for each applied transaction.
     table: Arc<dyn Table>,
     checkpointer: Checkpointer,
-    wrong: StockFault,
+    fault: StockFault,
     held: Mutex<BTreeMap<TransactionId, u8>>,
     /// The transactions for which `vote` has returned Yes, in the variants that refuse in `vote`.
     promised: Mutex<BTreeSet<TransactionId>>,
@@ -67,7 +67,7 @@ impl Shop {
 
     /// The only connection, of a shop that needs one.
     async fn connection(&self) -> Option<SemaphorePermit<'_>> {
-        match self.wrong {
+        match self.fault {
             StockFault::OneConnection => self.connection.acquire().await.ok(),
             _ => None,
         }
@@ -75,7 +75,7 @@ impl Shop {
 
     fn refuses_in_vote(&self) -> bool {
         matches!(
-            self.wrong,
+            self.fault,
             StockFault::NoFaultRefusesInVote | StockFault::ReleasesPromisesOnly
         )
     }
@@ -93,12 +93,12 @@ impl Shop {
 
     /// Sells a quantity and marks the transaction as applied, atomically.
     fn apply(&self, transaction: TransactionId, wanted: u8) -> Result<(), TableError> {
-        if self.was_applied(transaction)? && self.wrong != StockFault::CommitsTwice {
+        if self.was_applied(transaction)? && self.fault != StockFault::CommitsTwice {
             return Ok(());
         }
         let mut batch = Batch::new();
         batch.put(mark(transaction), [1]);
-        if self.wrong == StockFault::MarksFirst {
+        if self.fault == StockFault::MarksFirst {
             self.table.apply(std::mem::take(&mut batch))?;
         }
         batch.put(b"sold", [self.sold()? + wanted]);
@@ -134,7 +134,7 @@ impl ResourceManager for Shop {
             return Ok(Preparation::No { reason });
         }
         held.insert(transaction, wanted.min(free));
-        let redo = match self.wrong {
+        let redo = match self.fault {
             // Holds are restored with the maximum quantity, so that only the commit reveals a missing redo.
             StockFault::VotesTooEarly => Bytes::new(),
             _ => operation,
@@ -160,18 +160,18 @@ impl ResourceManager for Shop {
     async fn commit(&self, transaction: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {
         self.check_redo(transaction, &redo)?;
         let _connection = self.connection().await;
-        if self.wrong == StockFault::SavesLater {
+        if self.fault == StockFault::SavesLater {
             self.held.lock().unwrap().remove(&transaction);
             self.unsaved.lock().unwrap().insert(transaction, redo[0]);
             return Ok(Durable::Already);
         }
         let remembered = self.held.lock().unwrap().remove(&transaction);
-        let wanted = match self.wrong {
+        let wanted = match self.fault {
             StockFault::VotesTooEarly => remembered.filter(|wanted| *wanted != IN_STOCK).unwrap_or(0),
             _ => redo[0],
         };
         self.apply(transaction, wanted).map_err(ResourceError::failed)?;
-        match self.wrong {
+        match self.fault {
             StockFault::SavesWhenRead => return Ok(Durable::Already),
             StockFault::NoFaultGroupCommit => return Ok(Durable::AfterSync),
             _ => self.sync().await?,
@@ -189,7 +189,7 @@ impl ResourceManager for Shop {
             self.check_redo(transaction, &redo)?;
         }
         let is_promised = self.promised.lock().unwrap().remove(&transaction);
-        if is_promised || self.wrong != StockFault::ReleasesPromisesOnly {
+        if is_promised || self.fault != StockFault::ReleasesPromisesOnly {
             self.held.lock().unwrap().remove(&transaction);
         }
         Ok(())
@@ -199,7 +199,7 @@ impl ResourceManager for Shop {
         self.promised.lock().unwrap().insert(transaction);
         self.check_redo(transaction, &redo)?;
         let applied = self.was_applied(transaction).map_err(ResourceError::failed)?;
-        if !applied && self.wrong != StockFault::ForgetsHolds {
+        if !applied && self.fault != StockFault::ForgetsHolds {
             let wanted = redo.first().copied().unwrap_or(IN_STOCK);
             self.held.lock().unwrap().insert(transaction, wanted);
         }
@@ -214,7 +214,7 @@ impl Service for Stock {
         Ok(Shop {
             table: storage.table(),
             checkpointer: storage.checkpointer(),
-            wrong: self.wrong,
+            fault: self.fault,
             held: Mutex::default(),
             promised: Mutex::default(),
             unsaved: Mutex::default(),
@@ -225,7 +225,7 @@ impl Service for Stock {
     async fn effects(&self, shop: &Shop) -> String {
         let unsaved: u8 = shop.unsaved.lock().unwrap().values().sum();
         let sold = format!("sold {}", shop.sold().unwrap() + unsaved);
-        if shop.wrong == StockFault::SavesWhenRead {
+        if shop.fault == StockFault::SavesWhenRead {
             // The error is ignored: the simulator may cut the power at this write.
             drop(shop.table.checkpoint());
         }
@@ -242,13 +242,13 @@ impl Service for Stock {
     }
 }
 
-fn stock(wrong: StockFault) -> impl Fn() -> Stock {
-    move || Stock { wrong }
+fn stock(fault: StockFault) -> impl Fn() -> Stock {
+    move || Stock { fault }
 }
 
 /// Compares with the stored matrix. `UPDATE_MATRICES=1` overwrites it; review the difference.
-fn shows(wrong: StockFault, name: &str, broken: &[&str]) -> Matrix {
-    let matrix = test(stock(wrong));
+fn assert_matrix(fault: StockFault, name: &str, broken: &[&str]) -> Matrix {
+    let matrix = test(stock(fault));
     let path = format!("{}/tests/matrices/{name}.txt", env!("CARGO_MANIFEST_DIR"));
     if std::env::var_os("UPDATE_MATRICES").is_some() {
         std::fs::write(&path, matrix.to_string()).unwrap();
@@ -260,7 +260,7 @@ fn shows(wrong: StockFault, name: &str, broken: &[&str]) -> Matrix {
 
 #[test]
 fn a_correct_service_passes() {
-    let matrix = shows(StockFault::NoFault, "right", &[]);
+    let matrix = assert_matrix(StockFault::NoFault, "right", &[]);
     matrix.assert_all_passed();
     let json = matrix.to_json();
     assert_eq!(
@@ -283,7 +283,7 @@ fn a_service_that_refuses_in_vote_passes() {
 
 #[test]
 fn holds_leaked_by_a_no_vote_are_detected() {
-    shows(
+    assert_matrix(
         StockFault::ReleasesPromisesOnly,
         "releases-promises-only",
         &["a No leaves nothing"],
@@ -292,7 +292,7 @@ fn holds_leaked_by_a_no_vote_are_detected() {
 
 #[test]
 fn a_non_idempotent_commit_is_detected() {
-    shows(
+    assert_matrix(
         StockFault::CommitsTwice,
         "commits-twice",
         &["R9 a commit happens once"],
@@ -301,7 +301,7 @@ fn a_non_idempotent_commit_is_detected() {
 
 #[test]
 fn holds_lost_in_recovery_are_detected() {
-    shows(
+    assert_matrix(
         StockFault::ForgetsHolds,
         "forgets-holds",
         &["R3 holds of a Yes stay"],
@@ -310,7 +310,7 @@ fn holds_lost_in_recovery_are_detected() {
 
 #[test]
 fn a_yes_without_a_durable_redo_is_detected() {
-    shows(
+    assert_matrix(
         StockFault::VotesTooEarly,
         "votes-too-early",
         &["R3 a Yes can be committed"],
@@ -319,7 +319,7 @@ fn a_yes_without_a_durable_redo_is_detected() {
 
 #[test]
 fn a_commit_kept_only_in_memory_is_detected() {
-    shows(
+    assert_matrix(
         StockFault::SavesLater,
         "saves-later",
         &["R9 a commit that was acknowledged stays"],
@@ -329,7 +329,7 @@ fn a_commit_kept_only_in_memory_is_detected() {
 /// No read occurs between the acknowledgement and the crash, and later reads change nothing.
 #[test]
 fn a_commit_without_a_sync_is_detected() {
-    shows(
+    assert_matrix(
         StockFault::SavesWhenRead,
         "saves-when-read",
         &["R9 a commit that was acknowledged stays"],
@@ -338,7 +338,7 @@ fn a_commit_without_a_sync_is_detected() {
 
 #[test]
 fn a_commit_mark_written_before_its_effect_is_detected() {
-    shows(
+    assert_matrix(
         StockFault::MarksFirst,
         "marks-first",
         &["R3 a Yes can be committed"],
@@ -347,7 +347,7 @@ fn a_commit_mark_written_before_its_effect_is_detected() {
 
 #[test]
 fn commits_blocked_by_pool_exhaustion_are_detected() {
-    shows(
+    assert_matrix(
         StockFault::OneConnection,
         "one-connection",
         &["commits do not wait for operations"],
