@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderValue};
 
 /// The header with the ids of the trace and of the caller's span.
 const PARENT: &str = "traceparent";
-/// The header with the entries of tracing systems.
+/// The header with vendor-specific entries.
 const STATE: &str = "tracestate";
 
 /// Bytes of a `traceparent` of version 00. Later versions begin with the same fields.

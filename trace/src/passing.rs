@@ -47,10 +47,10 @@ impl Span {
         self.0.clone()
     }
 
-    /// Sets an attribute.
+    /// Does nothing. With the feature `otlp` it sets an attribute.
     pub fn set(&self, _attribute: &'static str, _value: &'static str) {}
 
-    /// Marks the span as failed.
+    /// Does nothing. With the feature `otlp` it marks the span as failed.
     pub fn fail(&self, _error: &str) {}
 
     /// Runs a future in this span. Tasks that the future spawns do not inherit the span.
