@@ -113,7 +113,7 @@ pub struct ParticipantEvidence {
 /// The contents of all coordinator nodes' Raft logs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogsEvidence {
-    /// By node; unread ones are missing.
+    /// Each node's log, if it was read.
     pub nodes: BTreeMap<u64, LogEvidence>,
     /// Entries that two logs have in common, summed over all pairs.
     pub compared: u64,
@@ -175,7 +175,7 @@ pub struct LogLine {
     pub line: String,
 }
 
-/// Timeout until all transactions are finished after the last fault.
+/// How long to wait after the last fault for a leader, and for each participant to finish its transactions.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until all transactions are finished, and queries all processes. Records missing evidence.

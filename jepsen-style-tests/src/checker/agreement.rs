@@ -26,9 +26,9 @@ impl Checker for Agreement {
         let transactions = Transactions::of(case);
         for (tx, transaction) in &transactions.known {
             findings.count("transactions", 1);
-            findings.count("sightings", transaction.sightings.len() as u64);
+            findings.count("sightings", transaction.observations.len() as u64);
             let [commit, abort] =
-                [DecisionKind::Commit, DecisionKind::Abort].map(|way| transaction.first(way));
+                [DecisionKind::Commit, DecisionKind::Abort].map(|decision| transaction.first(decision));
             if let (Some(commit), Some(abort)) = (commit, abort) {
                 let what = format!("{tx} has two decisions: {commit}; {abort}");
                 findings.violate("two_decisions", what, commit.event().max(abort.event()));
@@ -36,11 +36,12 @@ impl Checker for Agreement {
         }
         for (name, participant) in &journals {
             for (tx, ends) in &participant.terminal {
-                let mut ways: Vec<DecisionKind> =
+                let mut decisions: Vec<DecisionKind> =
                     ends.iter().filter_map(super::transactions::decision_of).collect();
-                ways.dedup();
-                if ways.len() > 1 {
-                    let what = format!("{tx}: the journal of {name} has contradictory decisions {ways:?}");
+                decisions.dedup();
+                if decisions.len() > 1 {
+                    let what =
+                        format!("{tx}: the journal of {name} has contradictory decisions {decisions:?}");
                     findings.violate("decision_changed", what, None);
                 }
             }
@@ -61,19 +62,21 @@ fn compare_journals(
     for (name, found) in journals {
         for (tx, ends) in &found.terminal {
             if !transactions.known.contains_key(tx) {
-                let ways = ended.entry(*tx).or_default();
-                ways.extend(
+                let decisions = ended.entry(*tx).or_default();
+                decisions.extend(
                     ends.iter()
                         .filter_map(super::transactions::decision_of)
-                        .map(|way| (way, name.as_str())),
+                        .map(|decision| (decision, name.as_str())),
                 );
             }
         }
     }
     findings.count("transactions of journals only", ended.len() as u64);
-    for (tx, ways) in ended {
-        if let (Some(one), Some(other)) = (ways.get(&DecisionKind::Commit), ways.get(&DecisionKind::Abort))
-            && one != other
+    for (tx, decisions) in ended {
+        if let (Some(one), Some(other)) = (
+            decisions.get(&DecisionKind::Commit),
+            decisions.get(&DecisionKind::Abort),
+        ) && one != other
         {
             let what =
                 format!("{tx} has two decisions: the journal of {one} commits it, that of {other} aborts it");

@@ -114,7 +114,7 @@ fn check_progress(fault: &InjectedFault, case: &Case<'_>, commits: &[u64], findi
     let (mut served, mut hanging) = (BTreeSet::new(), BTreeSet::new());
     for (invoked, completed) in case.history.operations() {
         let attempt = Attempt { invoked, completed };
-        if !matches!(attempt.call(), Call::Transact { .. }) || attempt.left() {
+        if !matches!(attempt.call(), Call::Transact { .. }) || attempt.was_cancelled() {
             continue;
         }
         let answered = completed.map_or(u64::MAX, |completed| completed.time_ns);

@@ -41,7 +41,7 @@ impl Checker for Conservation {
             .collect();
         let total = sum(opening.iter().filter_map(delta));
         let floors = floors(case);
-        let (mut asked, mut heard) = (0, 0);
+        let (mut asked, mut committed_audits) = (0, 0);
         for (tx, transaction) in &Transactions::of(case).known {
             for attempt in &transaction.attempts {
                 let steps = attempt.call().steps();
@@ -59,7 +59,7 @@ impl Checker for Conservation {
                 let who = format!("{tx}");
                 check_floors(&who, &read, &floors, Some(attempt.line()), &mut findings);
                 if is_audit && accounts.iter().all(|account| read.contains_key(account)) {
-                    heard += 1;
+                    committed_audits += 1;
                     compare(
                         &who,
                         total,
@@ -70,8 +70,8 @@ impl Checker for Conservation {
                 }
             }
         }
-        findings.count("audits", heard);
-        if asked > 0 && heard == 0 {
+        findings.count("audits", committed_audits);
+        if asked > 0 && committed_audits == 0 {
             findings.miss(format!("none of {asked} audits committed"));
         }
         check_final_state(case, &accounts, total, &floors, &mut findings);

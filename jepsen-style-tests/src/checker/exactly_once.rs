@@ -33,7 +33,7 @@ impl Checker for ExactlyOnce {
                 let first = applied.entry(effect.transaction).or_default().insert(name);
                 if !first || effect.times != 1 {
                     let what = format!(
-                        "{}: {name} has applied it {} times",
+                        "{name} has applied transaction {} {} times",
                         effect.transaction, effect.times
                     );
                     findings.violate("applied_again", what, None);
@@ -50,13 +50,13 @@ impl Checker for ExactlyOnce {
         }
         let nameless = UnnamedEffects::of(case, &transactions, &participants);
         findings.count("effects of keys without an answer", nameless.accounted);
-        for (tx, places) in &nameless.from_nowhere {
+        for (tx, places) in &nameless.unexplained {
             let what = format!(
                 "{tx}: {places:?} have applied an unrequested transaction, or one more than its key allows"
             );
             findings.violate("effect_without_request", what, None);
         }
-        if nameless.perhaps > 0 {
+        if nameless.undetermined > 0 {
             findings.miss("the retention of keys");
         }
         let present: BTreeSet<&str> = participants.iter().map(|(name, _)| name.as_str()).collect();

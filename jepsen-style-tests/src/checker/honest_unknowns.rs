@@ -34,7 +34,7 @@ impl Checker for HonestUnknowns {
             let effects = effects.get(tx).unwrap_or(&none);
             for attempt in &transaction.attempts {
                 let line = attempt.line();
-                let reported = attempt.decision().map(|(way, _)| way);
+                let reported = attempt.decision().map(|(decision, _)| decision);
                 match (attempt.kind(), reported) {
                     (Kind::Info | Kind::Invoke, _) => findings.count("unknown", 1),
                     (Kind::Ok, Some(DecisionKind::Commit)) => {
@@ -96,9 +96,9 @@ fn committed(transaction: &super::transactions::Transaction<'_>, effects: &BTree
         )
     };
     let seen = transaction
-        .sightings
+        .observations
         .iter()
-        .any(|sighting| sighting.way == DecisionKind::Commit && elsewhere(sighting.at));
+        .any(|observation| observation.decision == DecisionKind::Commit && elsewhere(observation.at));
     seen || !effects.is_empty()
 }
 
@@ -171,7 +171,7 @@ mod tests {
         let mut made = SyntheticRun::with_transfers();
         made.info(Some(tx(50)), transfer(1));
         made.apply(tx(50), &transfer(1));
-        made.abort_asked(tx(50), Answer::Aborted("requested".to_owned()));
+        made.request_abort(tx(50), Answer::Aborted("requested".to_owned()));
         made.assert(&HonestUnknowns, &["aborted_with_effect"]);
     }
 

@@ -64,13 +64,13 @@ impl Checker for Keys {
             }
         }
         let nameless = UnnamedEffects::of(case, &transactions, &participants);
-        for (tx, under) in &nameless.beside_keys {
+        for (tx, under) in &nameless.matching_keys {
             let what = format!(
                 "{tx} has effects; it was requested under {under:?}, which belong to other transactions"
             );
             findings.violate("effects_beside_the_key", what, None);
         }
-        if nameless.perhaps > 0 {
+        if nameless.undetermined > 0 {
             findings.miss("the retention of keys");
         }
         needs::something(&mut findings, "repetitions");
@@ -90,7 +90,7 @@ fn split_by_retention<'a>(attempts: &[Attempt<'a>], window_ms: Option<u64>) -> V
     };
     reported
         .chunk_by(together)
-        .map(|life| life.iter().map(|(_, attempt)| *attempt).collect())
+        .map(|group| group.iter().map(|(_, attempt)| *attempt).collect())
         .collect()
 }
 
@@ -144,7 +144,7 @@ fn check_one_outcome(tx: Tx, attempts: &[Attempt<'_>], requests: &[&[Step]], fin
             .filter(|attempt| same_request(attempt.call().steps(), request));
         let reported: BTreeMap<DecisionKind, u64> = same
             .filter_map(Attempt::decision)
-            .map(|(way, event)| (way, event.index))
+            .map(|(decision, event)| (decision, event.index))
             .collect();
         if reported.len() > 1 {
             let what = format!("{tx} was reported as {:?}", reported.keys().collect::<Vec<_>>());

@@ -48,7 +48,7 @@ impl Checker for LateMessages {
                 .filter(|effect| aborted.contains(&effect.transaction))
             {
                 let what = format!(
-                    "{}: {name} has applied it, and it was reported as aborted",
+                    "transaction {} was reported as aborted, but {name} has applied its effects",
                     effect.transaction
                 );
                 findings.violate("applied_after_abort", what, None);

@@ -86,7 +86,11 @@ fn compare(cell: &str, expected: &ExpectedCell, found: &CellEvidence, findings: 
                 format!("{cell}: {value} was appended and is missing"),
                 None,
             ),
-            _ => findings.violate("value_added", format!("{cell}: {value} is duplicated"), None),
+            _ => findings.violate(
+                "value_added",
+                format!("{cell}: {value} occurs more often than it was appended"),
+                None,
+            ),
         }
     }
 }

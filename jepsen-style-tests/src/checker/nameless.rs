@@ -17,13 +17,13 @@ const MAX_RUN_MS: u64 = 12 * 3_600_000;
 /// The ids with effects that the history does not contain.
 pub(super) struct UnnamedEffects<'a> {
     /// Ids that no request explains, with the participants that have their effects.
-    pub(super) from_nowhere: BTreeMap<Tx, BTreeSet<&'a str>>,
+    pub(super) unexplained: BTreeMap<Tx, BTreeSet<&'a str>>,
     /// The unexplained ids whose effects match a request under an idempotency key, each with the matching keys.
-    pub(super) beside_keys: BTreeMap<Tx, BTreeSet<&'a str>>,
+    pub(super) matching_keys: BTreeMap<Tx, BTreeSet<&'a str>>,
     /// Number of explained ids.
     pub(super) accounted: u64,
     /// Number of ids that only an expired key could explain, if the retention is unknown.
-    pub(super) perhaps: u64,
+    pub(super) undetermined: u64,
 }
 
 /// The requests under one key.
@@ -32,7 +32,7 @@ struct Key<'a> {
     /// The transactions in its answers.
     reported: BTreeSet<Tx>,
     /// Requests without an answer.
-    unheard: Vec<&'a [Step]>,
+    unanswered: Vec<&'a [Step]>,
     requests: Vec<&'a [Step]>,
 }
 
@@ -58,24 +58,24 @@ impl<'a> UnnamedEffects<'a> {
         let window = case.evidence.retention_ms;
         let (left, accounted) = account(&unknown, &keys, window.unwrap_or(u64::MAX));
         let mut found = Self {
-            from_nowhere: BTreeMap::new(),
-            beside_keys: BTreeMap::new(),
+            unexplained: BTreeMap::new(),
+            matching_keys: BTreeMap::new(),
             accounted,
-            perhaps: 0,
+            undetermined: 0,
         };
         // The ids that remain even if every key expired immediately.
-        let forgetful = match window {
+        let never_explained = match window {
             Some(_) => left.clone(),
             None => account(&unknown, &keys, 0).0,
         };
         for tx in left {
-            if !forgetful.contains(&tx) {
-                found.perhaps += 1;
+            if !never_explained.contains(&tx) {
+                found.undetermined += 1;
                 continue;
             }
             let effects = &unknown[&tx];
             let places = effects.iter().map(|(name, _)| *name).collect();
-            found.from_nowhere.insert(tx, places);
+            found.unexplained.insert(tx, places);
             let under: BTreeSet<&str> = keys
                 .iter()
                 .filter(|(_, key)| {
@@ -86,7 +86,7 @@ impl<'a> UnnamedEffects<'a> {
                 .filter_map(|(name, _)| *name)
                 .collect();
             if !under.is_empty() {
-                found.beside_keys.insert(tx, under);
+                found.matching_keys.insert(tx, under);
             }
         }
         found
@@ -115,7 +115,7 @@ fn keys<'a>(transactions: &Transactions<'a>) -> Vec<(Option<&'a str>, Key<'a>)> 
         match attempt.call().transaction() {
             Some(tx) => drop(one.reported.insert(tx)),
             None if attempt.kind() == Kind::Fail => {}
-            None => one.unheard.push(steps),
+            None => one.unanswered.push(steps),
         }
     }
     let keyed = keys.into_iter().map(|(name, key)| (Some(name), key));
@@ -136,13 +136,13 @@ fn account(
     window_ms: u64,
 ) -> (BTreeSet<Tx>, u64) {
     // An expired key can be reused for another transaction.
-    let lives = |key: &Key<'_>| match window_ms {
-        ..MAX_RUN_MS => key.unheard.len(),
-        _ => key.unheard.len().min(1),
+    let max_uses = |key: &Key<'_>| match window_ms {
+        ..MAX_RUN_MS => key.unanswered.len(),
+        _ => key.unanswered.len().min(1),
     };
     let slots: Vec<&Key<'_>> = keys
         .iter()
-        .flat_map(|(_, key)| std::iter::repeat_n(key, lives(key)))
+        .flat_map(|(_, key)| std::iter::repeat_n(key, max_uses(key)))
         .collect();
     let mut matching = Matching {
         candidates: Vec::new(),
@@ -153,7 +153,10 @@ fn account(
             key.reported
                 .iter()
                 .all(|reported| apart_ms(*reported, *tx) >= window_ms)
-                && key.unheard.iter().any(|request| covers_effects(request, effects))
+                && key
+                    .unanswered
+                    .iter()
+                    .any(|request| covers_effects(request, effects))
         };
         let fitting = slots.iter().enumerate().filter(|(_, key)| fits(key));
         matching

@@ -97,7 +97,7 @@ fn excluded_keys<'a>(
         let Some(key) = key(attempt) else { continue };
         let steps = attempt.call().steps();
         let first = requests.entry(key).or_insert(steps);
-        if !same_request(first, steps) || attempt.left() || !is_quiet(attempt) {
+        if !same_request(first, steps) || attempt.was_cancelled() || !is_quiet(attempt) {
             left.insert(key);
         }
     }
@@ -130,7 +130,7 @@ fn classify(
     };
     if reason.contains(LOCKED) || reason.contains(TOO_LITTLE) {
         AttemptResult::Refused
-    } else if to_be_aborted || left || attempt.left() {
+    } else if to_be_aborted || left || attempt.was_cancelled() {
         AttemptResult::Excluded
     } else {
         AttemptResult::Failed
@@ -173,7 +173,7 @@ mod tests {
         made.info(Some(tx(4)), transfer(1));
         made.history.events.last_mut().unwrap().error = Some("the client went away".to_owned());
         made.info(Some(tx(5)), transfer(1));
-        made.abort_asked(tx(5), Answer::Aborted("requested".to_owned()));
+        made.request_abort(tx(5), Answer::Aborted("requested".to_owned()));
         let findings = made.assert(&NonTriviality, &[]);
         assert_eq!(findings.counted["quiet operations"], 3);
     }

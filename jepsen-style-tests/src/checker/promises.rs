@@ -1,5 +1,5 @@
-//! V7: the final journal of a participant has the prepare of every Yes that it sent, and the commit of every acknowledgement, despite all
-//! crashes and disk faults.
+//! V7: the final journal of a participant has the prepare of every Yes that it sent, and the end of every acknowledged Commit, despite
+//! all crashes and disk faults.
 
 use super::{Case, Checker, Findings, needs};
 

@@ -42,7 +42,7 @@ fn judge(tx: Tx, transaction: &Transaction<'_>, named: bool, case: &Case<'_>, fi
     let mut read: Vec<(u64, DecisionKind)> = operations
         .iter()
         .filter_map(|operation| operation.decision())
-        .map(|(way, event)| (event.index, way))
+        .map(|(decision, event)| (event.index, decision))
         .collect();
     read.sort_unstable();
     let answered = operations
@@ -60,7 +60,7 @@ fn judge(tx: Tx, transaction: &Transaction<'_>, named: bool, case: &Case<'_>, fi
     let Some(&(first, value)) = read.first() else {
         return;
     };
-    if let Some((line, other)) = read.iter().find(|(_, way)| *way != value) {
+    if let Some((line, other)) = read.iter().find(|(_, decision)| *decision != value) {
         let what = format!("{tx}: line {first} read {value}, line {line} read {other}");
         findings.violate("two_values", what, Some(*line));
     }
@@ -104,7 +104,7 @@ mod tests {
         made.query(tx(1), 2, Answer::Committed);
         made.complete_ok(asked, Answer::Committed);
         made.query(tx(1), 3, Answer::Committed);
-        made.abort_asked(tx(1), Answer::Committed);
+        made.request_abort(tx(1), Answer::Committed);
         made.query(tx(1), 3, Answer::Expired);
         made.assert(&Register, &["expired_too_early"]);
         made.evidence.retention_ms = Some(20_000);
@@ -147,7 +147,7 @@ mod tests {
         let mut made = SyntheticRun::new();
         made.info(Some(tx(1)), transfer(1));
         made.query(tx(1), 1, Answer::Committed);
-        made.abort_asked(tx(1), aborted());
+        made.request_abort(tx(1), aborted());
         made.assert(&Register, &["two_values"]);
     }
 

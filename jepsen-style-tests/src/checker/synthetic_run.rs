@@ -304,7 +304,7 @@ impl SyntheticRun {
         self.complete_ok(open, answer);
     }
 
-    pub(super) fn abort_asked(&mut self, transaction: Tx, answer: Answer) {
+    pub(super) fn request_abort(&mut self, transaction: Tx, answer: Answer) {
         let members = vec!["p1".to_owned(), "p2".to_owned()];
         let open = self.begin(Call::Abort { transaction, members });
         self.complete_ok(open, answer);

@@ -22,7 +22,7 @@ pub(super) struct Transaction<'a> {
     /// Queries and abort requests.
     pub(super) questions: Vec<Attempt<'a>>,
     /// All observations of its decision, first those in the history in its order.
-    pub(super) sightings: Vec<Observation<'a>>,
+    pub(super) observations: Vec<Observation<'a>>,
 }
 
 /// An operation of the history.
@@ -40,7 +40,7 @@ pub(super) enum DecisionKind {
 
 #[derive(Clone, Copy)]
 pub(super) struct Observation<'a> {
-    pub(super) way: DecisionKind,
+    pub(super) decision: DecisionKind,
     pub(super) at: ObservationSource<'a>,
 }
 
@@ -66,7 +66,7 @@ pub(super) enum LikelyOutcome {
 
 impl<'a> Attempt<'a> {
     /// Whether the client cancelled the operation on purpose.
-    pub(super) fn left(&self) -> bool {
+    pub(super) fn was_cancelled(&self) -> bool {
         let error = self.completed.and_then(|event| event.error.as_deref());
         error.is_some_and(|error| error.contains(CLIENT_GONE))
     }
@@ -150,22 +150,22 @@ impl<'a> Transactions<'a> {
 
     /// Adds the observations of nodes and participants.
     fn observe_evidence(&mut self, case: &Case<'a>) {
-        let mut see = |tx: &Tx, way, at| {
+        let mut see = |tx: &Tx, decision, at| {
             if let Some(transaction) = self.known.get_mut(tx) {
-                transaction.sightings.push(Observation { way, at });
+                transaction.observations.push(Observation { decision, at });
             }
         };
         for (node, outcomes) in &case.evidence.outcomes {
             for (tx, answer) in outcomes {
-                if let Some(way) = decision_of(answer) {
-                    see(tx, way, ObservationSource::Node(*node));
+                if let Some(decision) = decision_of(answer) {
+                    see(tx, decision, ObservationSource::Node(*node));
                 }
             }
         }
         for (name, participant) in &case.evidence.participants {
             for (tx, ends) in &participant.terminal {
-                for way in ends.iter().filter_map(decision_of) {
-                    see(tx, way, ObservationSource::Journal(name));
+                for decision in ends.iter().filter_map(decision_of) {
+                    see(tx, decision, ObservationSource::Journal(name));
                 }
             }
             for effect in &participant.effects {
@@ -182,22 +182,26 @@ impl<'a> Transactions<'a> {
 impl<'a> Transaction<'a> {
     /// Adds the answers to clients.
     fn observe_answers(&mut self) {
-        let mut sightings: Vec<Observation<'a>> = self
+        let mut observations: Vec<Observation<'a>> = self
             .operations()
             .iter()
             .filter_map(|operation| operation.decision())
-            .map(|(way, event)| Observation {
-                way,
+            .map(|(decision, event)| Observation {
+                decision,
                 at: ObservationSource::Client(event),
             })
             .collect();
-        sightings.sort_by_key(|sighting| sighting.event());
-        self.sightings = sightings;
+        observations.sort_by_key(|observation| observation.event());
+        self.observations = observations;
     }
 
     /// The likely outcome. Contradictory observations count as a commit; `agreement` reports the contradiction.
     pub(super) fn fate(&self) -> LikelyOutcome {
-        let saw = |way| self.sightings.iter().any(|sighting| sighting.way == way);
+        let saw = |decision| {
+            self.observations
+                .iter()
+                .any(|observation| observation.decision == decision)
+        };
         let refused = !self.attempts.is_empty() && self.attempts.iter().all(|a| a.kind() == Kind::Fail);
         match (saw(DecisionKind::Commit), saw(DecisionKind::Abort) || refused) {
             (true, _) => LikelyOutcome::Committed,
@@ -207,16 +211,20 @@ impl<'a> Transaction<'a> {
     }
 
     /// The first observation of this decision.
-    pub(super) fn first(&self, way: DecisionKind) -> Option<&Observation<'a>> {
-        self.sightings.iter().find(|sighting| sighting.way == way)
+    pub(super) fn first(&self, decision: DecisionKind) -> Option<&Observation<'a>> {
+        self.observations
+            .iter()
+            .find(|observation| observation.decision == decision)
     }
 
     /// The first line that reported this decision to a client.
-    pub(super) fn reported(&self, way: DecisionKind) -> Option<&'a Event> {
-        self.sightings.iter().find_map(|sighting| match sighting.at {
-            ObservationSource::Client(event) if sighting.way == way => Some(event),
-            _ => None,
-        })
+    pub(super) fn reported(&self, decision: DecisionKind) -> Option<&'a Event> {
+        self.observations
+            .iter()
+            .find_map(|observation| match observation.at {
+                ObservationSource::Client(event) if observation.decision == decision => Some(event),
+                _ => None,
+            })
     }
 
     /// The distinct requests under its id. More than one is a mistake of the client.
@@ -252,7 +260,7 @@ impl<'a> Transaction<'a> {
     fn committed_requests(&self) -> Vec<&'a [Step]> {
         let committed = |request: &&'a [Step]| {
             self.attempts.iter().any(|attempt| {
-                let reported = attempt.decision().map(|(way, _)| way);
+                let reported = attempt.decision().map(|(decision, _)| decision);
                 reported == Some(DecisionKind::Commit) && same_request(attempt.call().steps(), request)
             })
         };
@@ -323,16 +331,16 @@ impl fmt::Display for DecisionKind {
 
 impl fmt::Display for Observation<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let way = self.way;
+        let decision = self.decision;
         match self.at {
             ObservationSource::Client(event) => write!(
                 f,
-                "line {} reported {way} to process {}",
+                "line {} reported {decision} to process {}",
                 event.index, event.process.0
             ),
-            ObservationSource::Node(node) => write!(f, "node c{node} answers {way}"),
-            ObservationSource::Journal(name) => write!(f, "the journal of {name} has {way}"),
-            ObservationSource::Applied(name) => write!(f, "{name} has applied it"),
+            ObservationSource::Node(node) => write!(f, "node c{node} answers {decision}"),
+            ObservationSource::Journal(name) => write!(f, "the journal of {name} has {decision}"),
+            ObservationSource::Applied(name) => write!(f, "{name} has applied the transaction"),
         }
     }
 }

@@ -27,7 +27,7 @@ pub fn unavailable() -> Option<String> {
         let tried = tempfile::tempdir().and_then(|folder| Disk::create(folder.path(), "try"));
         tried
             .err()
-            .map(|error| format!("loop-mounted disks need root: {error}"))
+            .map(|error| format!("cannot create a loop-mounted disk (needs root and mkfs.ext4): {error}"))
     });
     tried.clone()
 }

@@ -49,7 +49,7 @@ pub enum ClusterError {
         /// The exit code, or the signal that ended it.
         status: ExitStatus,
     },
-    /// A condition timed out.
+    /// The wait for a condition timed out.
     #[error("{what} did not happen within {within:?}")]
     Late {
         /// What was awaited.

@@ -17,18 +17,18 @@ impl Cluster {
     /// log up to the time of this call, and every participant is registered. Fails if a process exits unexpectedly.
     pub async fn wait_until_healthy(&mut self, within: Duration) -> Result<(), ClusterError> {
         let deadline = Instant::now() + within;
-        let mut had = None;
+        let mut target_index = None;
         loop {
             if let Some((member, status)) = self.ended().into_iter().next() {
                 return Err(ClusterError::Ended { member, status });
             }
-            let weak = match self.unmet_condition(&mut had).await {
+            let condition = match self.unmet_condition(&mut target_index).await {
                 None => return Ok(()),
-                Some(weak) => weak,
+                Some(condition) => condition,
             };
             if Instant::now() >= deadline {
                 return Err(ClusterError::Late {
-                    what: format!("the recovery of the cluster ({weak})"),
+                    what: format!("the recovery of the cluster ({condition})"),
                     within,
                 });
             }
@@ -56,8 +56,9 @@ impl Cluster {
         Ok(Some(status))
     }
 
-    /// The first health condition that does not hold, if any. `had` caches the leader's last log index from the first call that found one.
-    async fn unmet_condition(&self, had: &mut Option<u64>) -> Option<String> {
+    /// The first health condition that does not hold, if any. `target_index` caches the leader's last log index from the first call
+    /// that found one.
+    async fn unmet_condition(&self, target_index: &mut Option<u64>) -> Option<String> {
         let nodes = self.layout().nodes();
         let asked = nodes.map(|node| async move { (node, self.status(node).await) });
         let mut answers: Vec<(u64, GetStatusReply)> = Vec::new();
@@ -80,10 +81,10 @@ impl Cluster {
         if voters != self.layout().nodes().collect::<Vec<_>>() {
             return Some(format!("the voters are {voters:?}"));
         }
-        let had = *had.get_or_insert(said.last_log_index);
+        let target_index = *target_index.get_or_insert(said.last_log_index);
         for (node, answer) in &answers {
             let follows = answer.leader == *leader && matches!(answer.role(), Role::Leader | Role::Follower);
-            if !follows || answer.applied_index < had {
+            if !follows || answer.applied_index < target_index {
                 return Some(format!("{} has not caught up", Member::Coordinator(*node)));
             }
         }

@@ -77,7 +77,7 @@ impl Cluster {
     async fn retry_membership_change<F>(
         &self,
         node: u64,
-        is_to_be: bool,
+        is_addition: bool,
         call: impl Fn(Operator) -> F,
     ) -> Result<(), ClusterError>
     where
@@ -88,7 +88,7 @@ impl Cluster {
             let leader = self.wait_for_leader(ELECTION).await?;
             if let Some(status) = self.status(leader).await {
                 let known = status.nodes.iter().find(|known| known.node == node);
-                let done = match is_to_be {
+                let done = match is_addition {
                     true => known.is_some_and(|known| known.voter),
                     false => known.is_none(),
                 };

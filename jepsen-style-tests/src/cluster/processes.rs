@@ -28,7 +28,7 @@ use crate::random::Seed;
 pub struct Cluster {
     pub(super) layout: Layout,
     pub(super) processes: Processes<Member>,
-    pub(super) seconds: Processes<SecondProcess>,
+    pub(super) second_processes: Processes<SecondProcess>,
     pub(super) addresses: Addresses,
     /// Publishes changes of the addresses.
     pub(super) changes: watch::Sender<Addresses>,
@@ -37,7 +37,7 @@ pub struct Cluster {
     /// When the cause of the latest fault was removed.
     healed: Option<std::time::Instant>,
     /// Processes whose exit a fault excuses: until the next fault, or (true) for the rest of the run.
-    may_end: BTreeMap<Member, bool>,
+    excused_exits: BTreeMap<Member, bool>,
     pub(super) executable: PathBuf,
     pub(super) settings: Settings,
     /// None in plain text.
@@ -98,12 +98,12 @@ impl Cluster {
         let mut cluster = Self {
             layout,
             processes: Processes::new(folder),
-            seconds: Processes::new(folder),
+            second_processes: Processes::new(folder),
             changes: watch::Sender::new(addresses.clone()),
             addresses,
             former: Vec::new(),
             healed: None,
-            may_end: BTreeMap::new(),
+            excused_exits: BTreeMap::new(),
             executable: executable.to_owned(),
             settings,
             certificates,
@@ -115,7 +115,7 @@ impl Cluster {
         for member in layout.members() {
             cluster.start_new(member, false)?;
         }
-        cluster.start_seconds()?;
+        cluster.start_second_processes()?;
         Ok(cluster)
     }
 
@@ -303,17 +303,17 @@ impl Cluster {
 
     /// Excuses one exit of this process until the next fault starts.
     pub fn let_end(&mut self, member: Member) {
-        self.may_end.entry(member).or_insert(false);
+        self.excused_exits.entry(member).or_insert(false);
     }
 
     /// Excuses one exit of this process at any time: it exits when it reads the damage.
     pub fn let_end_some_time(&mut self, member: Member) {
-        self.may_end.insert(member, true);
+        self.excused_exits.insert(member, true);
     }
 
     /// Whether an exit of this process is excused. Uses up the excuse.
     pub fn take_may_end(&mut self, member: Member) -> bool {
-        self.may_end.remove(&member).is_some()
+        self.excused_exits.remove(&member).is_some()
     }
 
     /// Restarts the processes that exited since the last fault. Returns each exit, and whether a fault excuses it; an unexcused exit is a
@@ -321,19 +321,19 @@ impl Cluster {
     pub fn start_ended(&mut self) -> Result<Vec<(ClusterError, bool)>, ClusterError> {
         let mut found = Vec::new();
         for (member, status) in self.ended() {
-            let might = self.take_may_end(member);
-            found.push((ClusterError::Ended { member, status }, might));
+            let excused = self.take_may_end(member);
+            found.push((ClusterError::Ended { member, status }, excused));
             self.start_again(member)?;
         }
-        let seconds = self.start_ended_seconds()?;
-        found.extend(seconds.into_iter().map(|error| (error, false)));
+        let second_processes = self.restart_exited_second_processes()?;
+        found.extend(second_processes.into_iter().map(|error| (error, false)));
         for member in self.layout.members() {
             // A fault that failed halfway may have left the process stopped.
             if self.process(member).is_none() {
                 self.start_again(member)?;
             }
         }
-        self.may_end.retain(|_, at_any_time| *at_any_time);
+        self.excused_exits.retain(|_, at_any_time| *at_any_time);
         Ok(found)
     }
 

@@ -25,7 +25,7 @@ impl Cluster {
     }
 
     /// The participants with a second process.
-    fn with_seconds(&self) -> Vec<Member> {
+    fn with_second_process(&self) -> Vec<Member> {
         let members = self.with_databases().into_iter();
         members.filter(|member| self.is_without_folder(*member)).collect()
     }
@@ -37,30 +37,34 @@ impl Cluster {
         }
         let second = SecondProcess(member);
         let address = second_address(self.addresses.of(member));
-        let data = self.seconds.data(second);
+        let data = self.second_processes.data(second);
         let program = Program {
             executable: self.executable.clone(),
             arguments: self.participant_arguments(member, (&address, &address), &data),
         };
-        self.seconds.set_program(second, program);
-        self.seconds.kill(second)?;
-        let Self { place, seconds, .. } = self;
-        let started = place.at(member, || Ok(seconds.start(second)));
+        self.second_processes.set_program(second, program);
+        self.second_processes.kill(second)?;
+        let Self {
+            place,
+            second_processes,
+            ..
+        } = self;
+        let started = place.at(member, || Ok(second_processes.start(second)));
         Ok(started.map_err(|source| ClusterError::Unusable {
             what: format!("the network of {member}"),
             source,
         })??)
     }
 
-    pub(super) fn start_seconds(&mut self) -> Result<(), ClusterError> {
-        let mut members = self.with_seconds().into_iter();
+    pub(super) fn start_second_processes(&mut self) -> Result<(), ClusterError> {
+        let mut members = self.with_second_process().into_iter();
         members.try_for_each(|member| self.start_second(member))
     }
 
     /// Restarts the second processes that have ended. No fault excuses their exit.
-    pub(super) fn start_ended_seconds(&mut self) -> Result<Vec<ClusterError>, ClusterError> {
+    pub(super) fn restart_exited_second_processes(&mut self) -> Result<Vec<ClusterError>, ClusterError> {
         let mut found = Vec::new();
-        for (SecondProcess(member), status) in self.seconds.exited() {
+        for (SecondProcess(member), status) in self.second_processes.exited() {
             found.push(ClusterError::Ended { member, status });
             self.start_second(member)?;
         }
@@ -70,9 +74,9 @@ impl Cluster {
     /// Kills all second processes. Returns their logs, each with its participant.
     pub fn kill_seconds(&mut self) -> Result<Vec<(Member, PathBuf)>, ClusterError> {
         let mut logs = Vec::new();
-        for member in self.with_seconds() {
-            self.seconds.kill(SecondProcess(member))?;
-            logs.push((member, self.seconds.log(SecondProcess(member))));
+        for member in self.with_second_process() {
+            self.second_processes.kill(SecondProcess(member))?;
+            logs.push((member, self.second_processes.log(SecondProcess(member))));
         }
         Ok(logs)
     }

@@ -28,7 +28,7 @@ pub(crate) fn quote(line: &str) -> String {
     line.trim_end().chars().take(WIDTH).collect()
 }
 
-/// Searches a process's log for lines that no correct process writes.
+/// Collects the panics, alarms and lost promises in a process's log.
 pub(super) fn read(evidence: &mut Evidence, member: Member, log: &Path) -> io::Result<()> {
     let mut lines = BufReader::new(File::open(log)?);
     let mut line = Vec::new();

@@ -27,7 +27,7 @@ fn end(made: &mut SyntheticRun, list: &str, values: &[u64]) {
 }
 
 /// Committed concurrent transactions.
-fn together(all: Vec<Vec<Step>>) -> SyntheticRun {
+fn concurrent(all: Vec<Vec<Step>>) -> SyntheticRun {
     let mut made = SyntheticRun::new();
     let open: Vec<_> = all
         .into_iter()
@@ -41,7 +41,7 @@ fn together(all: Vec<Vec<Step>>) -> SyntheticRun {
 }
 
 /// Committed sequential transactions.
-fn in_turn(all: Vec<Vec<Step>>) -> SyntheticRun {
+fn sequential(all: Vec<Vec<Step>>) -> SyntheticRun {
     let mut made = SyntheticRun::new();
     for (steps, number) in all.into_iter().zip(1..) {
         made.ok(Some(tx(number)), steps, Answer::Committed);
@@ -51,7 +51,7 @@ fn in_turn(all: Vec<Vec<Step>>) -> SyntheticRun {
 
 #[test]
 fn sequential_appends_pass() {
-    let mut made = in_turn(vec![
+    let mut made = sequential(vec![
         vec![append("p1/x", 1), append("p2/y", 2)],
         vec![read("p1/x", &[1]), append("p1/x", 3), read("p1/x", &[1, 3])],
         vec![read("p1/x", &[1, 3]), read("p2/y", &[2])],
@@ -66,7 +66,7 @@ fn sequential_appends_pass() {
 
 #[test]
 fn concurrent_appends_may_have_any_order() {
-    let mut made = together(vec![
+    let mut made = concurrent(vec![
         vec![append("p1/x", 1)],
         vec![append("p1/x", 2)],
         vec![read("p1/x", &[])],
@@ -78,7 +78,7 @@ fn concurrent_appends_may_have_any_order() {
 
 #[test]
 fn g0_dirty_writes_are_found() {
-    let mut made = together(vec![
+    let mut made = concurrent(vec![
         vec![append("p1/x", 1), append("p2/y", 3)],
         vec![append("p1/x", 2), append("p2/y", 4)],
     ]);
@@ -105,7 +105,7 @@ fn g1a_aborted_reads_are_found() {
 
 #[test]
 fn g1b_intermediate_reads_are_found() {
-    let mut made = together(vec![
+    let mut made = concurrent(vec![
         vec![append("p1/x", 1), append("p1/x", 2)],
         vec![read("p1/x", &[1])],
     ]);
@@ -115,7 +115,7 @@ fn g1b_intermediate_reads_are_found() {
 
 #[test]
 fn g1c_circular_information_flow_is_found() {
-    let mut made = together(vec![
+    let mut made = concurrent(vec![
         vec![append("p1/x", 1), read("p2/y", &[2])],
         vec![append("p2/y", 2), read("p1/x", &[1])],
     ]);
@@ -126,7 +126,7 @@ fn g1c_circular_information_flow_is_found() {
 
 #[test]
 fn g_single_read_skew_is_found() {
-    let mut made = together(vec![
+    let mut made = concurrent(vec![
         vec![read("p1/x", &[]), read("p2/y", &[2])],
         vec![append("p1/x", 1), append("p2/y", 2)],
     ]);
@@ -140,14 +140,14 @@ fn g_single_read_skew_is_found() {
 
 #[test]
 fn g2_write_skew_and_long_forks_are_found() {
-    let mut skew = together(vec![
+    let mut skew = concurrent(vec![
         vec![read("p1/x", &[]), append("p2/y", 2)],
         vec![read("p2/y", &[]), append("p1/x", 1)],
     ]);
     end(&mut skew, "p1/x", &[1]);
     end(&mut skew, "p2/y", &[2]);
     skew.assert(&Append, &["G2"]);
-    let mut fork = together(vec![
+    let mut fork = concurrent(vec![
         vec![append("p1/x", 1)],
         vec![append("p2/y", 2)],
         vec![read("p1/x", &[1]), read("p2/y", &[])],
@@ -160,19 +160,19 @@ fn g2_write_skew_and_long_forks_are_found() {
 
 #[test]
 fn real_time_violations_are_found() {
-    let mut stale = in_turn(vec![vec![append("p1/x", 1)], vec![read("p1/x", &[])]]);
+    let mut stale = sequential(vec![vec![append("p1/x", 1)], vec![read("p1/x", &[])]]);
     end(&mut stale, "p1/x", &[1]);
     let findings = stale.assert(&Append, &["G-single-realtime"]);
     let what = &findings.violations[0].what;
     assert!(what.contains("completed before line 2 started"), "{what}");
-    let mut backwards = in_turn(vec![
+    let mut backwards = sequential(vec![
         vec![append("p1/x", 1)],
         vec![append("p1/x", 2)],
         vec![read("p1/x", &[2, 1])],
     ]);
     end(&mut backwards, "p1/x", &[2, 1]);
     backwards.assert(&Append, &["G0-realtime"]);
-    let mut future = in_turn(vec![vec![read("p1/x", &[1])], vec![append("p1/x", 1)]]);
+    let mut future = sequential(vec![vec![read("p1/x", &[1])], vec![append("p1/x", 1)]]);
     end(&mut future, "p1/x", &[1]);
     future.assert(&Append, &["G1c-realtime"]);
     let mut long = SyntheticRun::new();
@@ -183,7 +183,7 @@ fn real_time_violations_are_found() {
     end(&mut long, "p1/x", &[1]);
     end(&mut long, "p2/y", &[2]);
     long.assert(&Append, &["G2-realtime"]);
-    let mut two = in_turn(vec![
+    let mut two = sequential(vec![
         vec![append("p1/x", 1), read("p2/y", &[])],
         vec![read("p1/x", &[]), append("p2/y", 2)],
     ]);
@@ -210,7 +210,7 @@ fn a_transaction_without_an_answer_may_take_effect_at_any_time() {
 
 #[test]
 fn incompatible_orders_are_found() {
-    let mut made = together(vec![
+    let mut made = concurrent(vec![
         vec![append("p1/x", 1)],
         vec![append("p1/x", 2)],
         vec![read("p1/x", &[1, 2])],
@@ -218,7 +218,7 @@ fn incompatible_orders_are_found() {
     ]);
     end(&mut made, "p1/x", &[1, 2]);
     made.assert(&Append, &["incompatible_order"]);
-    let mut made = together(vec![
+    let mut made = concurrent(vec![
         vec![append("p1/x", 1)],
         vec![append("p1/x", 2)],
         vec![read("p1/x", &[1, 2])],
@@ -229,7 +229,7 @@ fn incompatible_orders_are_found() {
 
 #[test]
 fn lost_duplicated_and_unknown_appends_are_found() {
-    let writes = || in_turn(vec![vec![append("p1/x", 1)], vec![read("p1/x", &[1])]]);
+    let writes = || sequential(vec![vec![append("p1/x", 1)], vec![read("p1/x", &[1])]]);
     let mut lost = writes();
     end(&mut lost, "p1/x", &[]);
     lost.assert(&Append, &["lost_append"]);
@@ -249,7 +249,7 @@ fn lost_duplicated_and_unknown_appends_are_found() {
 #[test]
 fn a_transaction_that_misses_its_own_appends_is_found() {
     for seen in [&[][..], &[2, 1], &[1]] {
-        let mut made = in_turn(vec![vec![
+        let mut made = sequential(vec![vec![
             append("p1/x", 1),
             append("p1/x", 2),
             read("p1/x", seen),
@@ -264,7 +264,7 @@ fn a_transaction_that_misses_its_own_appends_is_found() {
             "{seen:?}"
         );
     }
-    let mut twice = together(vec![
+    let mut twice = concurrent(vec![
         vec![append("p1/x", 1)],
         vec![read("p1/x", &[]), read("p1/x", &[1])],
     ]);
@@ -274,25 +274,25 @@ fn a_transaction_that_misses_its_own_appends_is_found() {
 
 #[test]
 fn without_reads_values_or_participants_the_verdict_is_unknown() {
-    let mut unread = in_turn(vec![vec![append("p1/x", 1)]]);
+    let mut unread = sequential(vec![vec![append("p1/x", 1)]]);
     end(&mut unread, "p1/x", &[1]);
     assert_eq!(unread.check(&Append).verdict, Verdict::Unknown);
-    let mut twice = in_turn(vec![
+    let mut twice = sequential(vec![
         vec![append("p1/x", 1)],
         vec![append("p1/x", 1)],
         vec![read("p1/x", &[])],
     ]);
     end(&mut twice, "p1/x", &[1]);
     assert_eq!(twice.check(&Append).verdict, Verdict::Unknown);
-    let mut unheard = in_turn(vec![vec![append("p1/x", 1)], vec![read("p1/x", &[1])]]);
-    unheard.evidence.participants.clear();
-    assert_eq!(unheard.check(&Append).verdict, Verdict::Unknown);
+    let mut unanswered = sequential(vec![vec![append("p1/x", 1)], vec![read("p1/x", &[1])]]);
+    unanswered.evidence.participants.clear();
+    assert_eq!(unanswered.check(&Append).verdict, Verdict::Unknown);
 }
 
 #[test]
 fn append_applies_to_histories_with_appends() {
     assert!(!Append.applies(&SyntheticRun::with_transfers().case()));
-    assert!(Append.applies(&in_turn(vec![vec![append("p1/x", 1)]]).case()));
+    assert!(Append.applies(&sequential(vec![vec![append("p1/x", 1)]]).case()));
 }
 
 /// Transactions that each read a list and append to it; every list ends with eight values. With `wrong`, every reader misses

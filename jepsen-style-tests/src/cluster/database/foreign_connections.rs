@@ -11,7 +11,7 @@ use unanimo_postgres::tokio_postgres::{self, NoTls};
 
 use super::Product;
 
-/// Timeout until a server has no connection left.
+/// How long `open` waits for the first refused connection.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Retry delay after a refused connection.
 const RETRY_DELAY: Duration = Duration::from_millis(5);
@@ -66,7 +66,7 @@ impl ForeignConnections {
     }
 }
 
-/// A connection, which is open until it is dropped. None if the server refuses it.
+/// A connection, which is open until it is dropped. None on any error, which counts as a refusal.
 async fn connect(product: Product, url: &str) -> Option<Box<dyn Any>> {
     match product {
         Product::Postgres => {
