@@ -65,6 +65,6 @@ mod tests {
             arguments[behind + 1..],
             ["mutants", "--seeds", "7", "--only", "M1,M4", "--json"]
         );
-        assert!(arguments[..behind].contains(&"mutants"), "they are compiled in");
+        assert!(arguments[..behind].contains(&"mutants"), "the feature is missing");
     }
 }

@@ -20,8 +20,8 @@ use jepsen_style_tests::random::Seed;
 
 /// Size of a message.
 const MESSAGE: usize = 200_000;
-/// Time after which a connection without packets fails.
-const SILENCE: Duration = Duration::from_millis(700);
+/// Connect timeout on a cut link.
+const CUT_TIMEOUT: Duration = Duration::from_millis(700);
 /// Timeout of every other condition: the router may be starved of CPU for seconds.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -81,7 +81,7 @@ fn send_under(network: &Network, rule: Rule) -> (io::Result<Duration>, network::
     network.set(&both_directions(), rule);
     // Counted from here: packets of earlier connections may pass until the rule takes effect.
     let before = network.counts(&both_directions());
-    let asked = ask(network, if rule.cut { SILENCE } else { TIMEOUT });
+    let asked = ask(network, if rule.cut { CUT_TIMEOUT } else { TIMEOUT });
     let counts = || network.counts(&both_directions()) - before;
     until("the router has seen a packet", || counts().sent > 0);
     let counts = counts();
@@ -111,7 +111,7 @@ fn rules_apply_to_connections_through_the_router() {
     let [there, back] = both_directions();
     let before = network.counts(&[back]);
     network.set(&[back], Rule::cut());
-    let asked = ask(&network, SILENCE);
+    let asked = ask(&network, CUT_TIMEOUT);
     assert_eq!(asked.unwrap_err().kind(), io::ErrorKind::TimedOut);
     until("a reply is cut", || (network.counts(&[back]) - before).cut > 0);
     network.set(&[there, back], Rule::default());

@@ -43,8 +43,8 @@ async fn every_workload_mostly_commits_and_no_outcome_is_unknown() {
         let path = folder.path().join(format!("{}.jsonl", workload.name()));
         let before = epoch(&cluster).await;
         let history = timeout(LOAD, history(&cluster, &path, workload.as_ref())).await;
-        let is_elected = epoch(&cluster).await != before;
-        judge(workload.name(), &history.unwrap(), is_elected);
+        let had_election = epoch(&cluster).await != before;
+        judge(workload.name(), &history.unwrap(), had_election);
     }
 }
 
@@ -98,8 +98,8 @@ async fn history(cluster: &Cluster, path: &Path, workload: &dyn Workload) -> His
     recorder.finish(path).unwrap()
 }
 
-/// Checks the history of a workload. `is_elected` says that the leader has changed, which late heartbeats may cause on a busy machine.
-fn judge(name: &str, history: &History, is_elected: bool) {
+/// Checks the history of a workload. Late heartbeats may cause an election on a busy machine.
+fn judge(name: &str, history: &History, had_election: bool) {
     let mut completed: BTreeMap<&str, usize> = BTreeMap::new();
     for (invoked, event) in history.operations() {
         let event = event.unwrap_or_else(|| panic!("{name}: {invoked:?} did not complete"));
@@ -117,7 +117,7 @@ fn judge(name: &str, history: &History, is_elected: bool) {
             {
                 "unanswered"
             }
-            Kind::Fail if is_elected && says(event, UNREACHED) => "unreached",
+            Kind::Fail if had_election && says(event, UNREACHED) => "unreached",
             Kind::Fail => "failed",
             Kind::Invoke => unreachable!("an invocation is not a completion"),
         };

@@ -49,9 +49,9 @@ pub fn unavailable() -> Option<String> {
     static TRIED: OnceLock<Option<String>> = OnceLock::new();
     let tried = TRIED.get_or_init(|| {
         let network = Network::new([Host::Clients], Seed(0));
-        network
-            .err()
-            .map(|error| format!("network namespaces with TUN devices need root: {error}"))
+        network.err().map(|error| {
+            format!("cannot create a network namespace (needs root, /dev/net/tun and iproute2): {error}")
+        })
     });
     tried.clone()
 }
@@ -148,7 +148,7 @@ impl Network {
                 }
             }
             NetworkBackend::Proxies(proxies) => {
-                assert!(!rule.is_about_packets(), "proxies have no packets: {rule:?}");
+                assert!(!rule.affects_packets(), "proxies have no packets: {rule:?}");
                 proxies.set(links, rule);
             }
         }

@@ -295,9 +295,9 @@ mod tests {
 
     async fn ask(stream: &mut TcpStream) {
         stream.write_all(b"hello").await.unwrap();
-        let mut heard = [0; 5];
-        stream.read_exact(&mut heard).await.unwrap();
-        assert_eq!(&heard, b"hello");
+        let mut echoed = [0; 5];
+        stream.read_exact(&mut echoed).await.unwrap();
+        assert_eq!(&echoed, b"hello");
     }
 
     #[tokio::test(flavor = "multi_thread")]
@@ -315,8 +315,8 @@ mod tests {
             };
             timeout(TIMEOUT, is_cut).await.unwrap();
             proxies.set(&[link], Rule::default());
-            let mut heard = [0; 5];
-            timeout(TIMEOUT, stream.read_exact(&mut heard))
+            let mut echoed = [0; 5];
+            timeout(TIMEOUT, stream.read_exact(&mut echoed))
                 .await
                 .unwrap()
                 .unwrap();
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn delayed_data_arrives_in_order() {
+    async fn a_delay_applies_to_one_direction() {
         let (proxies, mut stream) = echo().await;
         let rule = Rule {
             delay: Duration::from_millis(100),

@@ -37,7 +37,7 @@ pub struct Flapping {
 pub struct Reordering {
     /// Probability that a packet is held back, from 0 to 1.
     pub share: f64,
-    /// Duration of the delay.
+    /// How long a packet is held back.
     pub held: Duration,
 }
 
@@ -73,17 +73,17 @@ impl Rule {
     }
 
     /// Whether the rule affects individual packets. The proxies cannot apply such a rule, because they forward streams.
-    pub(super) fn is_about_packets(&self) -> bool {
+    pub(super) fn affects_packets(&self) -> bool {
         self.loss > 0.0 || self.duplication > 0.0 || self.reordering.is_some()
     }
 }
 
-/// Packet counters of one or more links.
+/// Packet counters of one or more links. Proxies count chunks of a stream instead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Packets that were sent.
     pub sent: u64,
-    /// Dropped because the link was down.
+    /// Dropped because the link was down. Proxies hold the chunk back instead.
     pub cut: u64,
     /// Dropped randomly.
     pub lost: u64,

@@ -18,7 +18,7 @@ const QUEUE_LIMIT: usize = 50_000;
 pub(super) struct Traffic {
     seed: Seed,
     links: BTreeMap<Link, LinkState>,
-    flying: BinaryHeap<Reverse<PacketInTransit>>,
+    in_transit: BinaryHeap<Reverse<PacketInTransit>>,
     next: u64,
 }
 
@@ -47,7 +47,7 @@ impl Traffic {
         Self {
             seed,
             links: BTreeMap::new(),
-            flying: BinaryHeap::new(),
+            in_transit: BinaryHeap::new(),
             next: 0,
         }
     }
@@ -68,10 +68,10 @@ impl Traffic {
     pub(super) fn arrive(&mut self, link: Link, packet: &[u8], now: Instant) {
         let number = self.next;
         self.next += 1;
-        let room = self.flying.len() < QUEUE_LIMIT;
+        let room = self.in_transit.len() < QUEUE_LIMIT;
         let state = self.state(link, now);
-        for due in state.fate(now, room) {
-            self.flying.push(Reverse(PacketInTransit {
+        for due in state.delivery_times(now, room) {
+            self.in_transit.push(Reverse(PacketInTransit {
                 due,
                 number,
                 link,
@@ -87,7 +87,7 @@ impl Traffic {
         }
         let Reverse(PacketInTransit {
             number, link, packet, ..
-        }) = self.flying.pop()?;
+        }) = self.in_transit.pop()?;
         let state = self.state(link, now);
         if state.newest.is_some_and(|newest| number < newest) {
             state.counts.overtaken += 1;
@@ -98,7 +98,7 @@ impl Traffic {
 
     /// Delivery time of the next packet, if any.
     pub(super) fn due(&self) -> Option<Instant> {
-        self.flying.peek().map(|Reverse(flying)| flying.due)
+        self.in_transit.peek().map(|Reverse(packet)| packet.due)
     }
 
     fn state(&mut self, link: Link, now: Instant) -> &mut LinkState {
@@ -116,7 +116,7 @@ impl Traffic {
 
 impl LinkState {
     /// Delivery times of a packet's copies: none if it is dropped.
-    fn fate(&mut self, now: Instant, room: bool) -> Vec<Instant> {
+    fn delivery_times(&mut self, now: Instant, room: bool) -> Vec<Instant> {
         self.counts.sent += 1;
         if self.rule.is_down(now.saturating_duration_since(self.since)) {
             self.counts.cut += 1;

@@ -210,7 +210,7 @@ impl Context<'_> {
 
 impl Context<'_> {
     /// The faults during the bad operation, or the last one before it.
-    pub(super) fn disturbed(&self, seen: &RunView<'_>) -> Option<String> {
+    pub(super) fn describe_faults(&self, seen: &RunView<'_>) -> Option<String> {
         let bad = self.around.iter().find(|near| near.why == Relation::Bad)?;
         let (from, until) = span(seen, &(bad.asked, bad.done));
         let named = |(place, fault): (usize, &InjectedFault)| format!("{} {}", place + 1, fault.fault);

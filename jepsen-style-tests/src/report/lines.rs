@@ -129,7 +129,7 @@ fn parse(line: &str, began_unix_ms: Option<u64>) -> Line {
     }
 }
 
-/// The text without numbers, by which similar lines are recognised.
+/// The level and the text without hexadecimal digits, by which similar lines are recognised.
 fn shape(line: &Line) -> String {
     let letters = line
         .text

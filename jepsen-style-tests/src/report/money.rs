@@ -17,7 +17,7 @@ struct BalanceAudit {
 }
 
 /// The opening total, if the `conservation` checker applies to the workload.
-fn opened_with(seen: &RunView<'_>) -> Option<i128> {
+fn opening_total(seen: &RunView<'_>) -> Option<i128> {
     let checkers = checker::all();
     let conservation = checkers.iter().find(|checker| checker.name() == "conservation")?;
     let deltas = seen
@@ -97,7 +97,7 @@ fn is_audit(seen: &RunView<'_>, call: &Call) -> bool {
 }
 
 pub(super) fn draw(seen: &RunView<'_>, size: Size) -> Option<Markup> {
-    let opened = opened_with(seen)?;
+    let opened = opening_total(seen)?;
     let audits = audits(seen);
     let end = at_the_end(seen);
     let totals = || audits.iter().map(|audit| audit.total).chain(end).chain([opened]);

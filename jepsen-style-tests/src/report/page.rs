@@ -51,7 +51,7 @@ impl Page<'_> {
         self.write_faults(&mut page);
         self.write_checkers(&mut page);
         self.write_logs(&mut page);
-        self.write_words(&mut page);
+        self.write_terms(&mut page);
         page.raw("</main>\n</body>\n</html>\n");
         page.as_str().to_owned()
     }
@@ -108,7 +108,7 @@ impl Page<'_> {
                 " The first violation, found by the {} checker: {}. {}",
                 bad.checker,
                 bad.violation.what,
-                bad.disturbed(self.seen).unwrap_or_default()
+                bad.describe_faults(self.seen).unwrap_or_default()
             ),
             None => String::new(),
         };
@@ -435,7 +435,7 @@ impl Page<'_> {
         }
     }
 
-    fn write_words(&self, page: &mut Markup) {
+    fn write_terms(&self, page: &mut Markup) {
         page.raw("<h2 id=\"words\">Terms and files</h2>\n<ul>\n")
             .raw("<li><span class=\"k ok\">ok</span> it took effect, and the client received the outcome.</li>\n")
             .raw("<li><span class=\"k fail\">fail</span> it did not happen and will not: it was refused or aborted.</li>\n")

@@ -76,7 +76,7 @@ fn latency(seen: &RunView<'_>, size: Size) -> Option<Markup> {
         260.0,
         Axis::log_ms(least, most),
     );
-    seen.explain_ends(&mut plot);
+    seen.explain_outcomes(&mut plot);
     for (kind, class, _) in ENDS {
         let mut points = Shapes::new(class);
         for operation in &seen.operations {
@@ -112,7 +112,7 @@ fn rate(seen: &RunView<'_>, size: Size) -> Option<Markup> {
         .map(|bin| per_second(bin.iter().sum()))
         .reduce(f64::max)?;
     let mut plot = seen.plot(size, "Operations per second", 170.0, Axis::up_to(most));
-    seen.explain_ends(&mut plot);
+    seen.explain_outcomes(&mut plot);
     for (bin, counts) in &bins {
         let (left, right) = (plot.x(bin * bin_ns), plot.x((bin + 1) * bin_ns));
         let mut below = 0;

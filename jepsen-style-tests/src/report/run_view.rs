@@ -38,7 +38,7 @@ impl<'a> RunView<'a> {
         ended.count() as u64
     }
 
-    pub(super) fn explain_ends(&self, plot: &mut Plot<'_>) {
+    pub(super) fn explain_outcomes(&self, plot: &mut Plot<'_>) {
         for (kind, class, text) in ENDS {
             plot.explain(class, format!("{text} ({})", number(self.ended(kind))));
         }

@@ -108,13 +108,13 @@ impl Summary {
 }
 
 fn list_violations(findings: &Findings) -> Vec<ReportedViolation> {
-    let objection = |violation: &crate::checker::Violation| ReportedViolation {
+    let reported = |violation: &crate::checker::Violation| ReportedViolation {
         checker: findings.checker.clone(),
         kind: violation.kind.clone(),
         what: violation.what.clone(),
         event: violation.event,
     };
-    findings.violations.iter().map(objection).collect()
+    findings.violations.iter().map(reported).collect()
 }
 
 /// Missing evidence and problems with their sources, except missing faults.
@@ -169,13 +169,9 @@ impl fmt::Display for Summary {
                 writeln!(f, "  {what}: p50 {p50}, p99 {p99}, maximum {max}")?;
             }
         }
-        for objection in &self.violations {
-            let kind = words::kind(&objection.kind);
-            writeln!(
-                f,
-                "  violation: {kind} ({}): {}",
-                objection.checker, objection.what
-            )?;
+        for reported in &self.violations {
+            let kind = words::kind(&reported.kind);
+            writeln!(f, "  violation: {kind} ({}): {}", reported.checker, reported.what)?;
         }
         for fault in &self.faults_missing {
             writeln!(f, "  did not happen: {fault}")?;

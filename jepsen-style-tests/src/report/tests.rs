@@ -414,7 +414,7 @@ fn the_first_bad_operation_is_found_by_its_transaction_too() {
         (asked.call.transaction(), asked.time_ns),
         (Some(tx(9)), 3_000 * MS)
     );
-    let disturbed = bad.disturbed(&seen).unwrap();
+    let disturbed = bad.describe_faults(&seen).unwrap();
     assert!(
         disturbed.ends_with("1 kill-leader, 2 pause-leader."),
         "{disturbed}"

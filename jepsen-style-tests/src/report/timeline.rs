@@ -19,7 +19,7 @@ pub(super) fn draw(seen: &RunView<'_>, size: Size) -> Option<Markup> {
     let row = 14.0;
     let height = shown as f64 * row;
     let mut plot = seen.plot(size, "What each process did", height, Axis::none());
-    seen.explain_ends(&mut plot);
+    seen.explain_outcomes(&mut plot);
     if shown < count {
         plot.explain(
             "none",

@@ -213,7 +213,7 @@ impl Cells {
                 batch.put(cell_key(&name), cell.encode_to_vec());
             }
             batch.put(key, effect.encode_to_vec());
-            batch.put(heard_key(transaction), unix_ms().to_be_bytes());
+            batch.put(decision_time_key(transaction), unix_ms().to_be_bytes());
             self.table.apply(batch)?;
         }
         Ok(())
@@ -248,7 +248,7 @@ struct LockQueueGuard<'a>(&'a Cells, TransactionId);
 impl Drop for LockQueueGuard<'_> {
     fn drop(&mut self) {
         let Self(cells, transaction) = self;
-        cells.lock().locks.give_up(*transaction);
+        cells.lock().locks.leave_queues(*transaction);
         cells.released.notify_waiters();
     }
 }
@@ -261,7 +261,7 @@ fn effect_key(transaction: TransactionId) -> Vec<u8> {
     [&[EFFECT], &transaction.as_u128().to_be_bytes()[..]].concat()
 }
 
-fn heard_key(transaction: TransactionId) -> Vec<u8> {
+fn decision_time_key(transaction: TransactionId) -> Vec<u8> {
     [&[HEARD], &transaction.as_u128().to_be_bytes()[..]].concat()
 }
 
@@ -310,7 +310,7 @@ impl ResourceManager for Cells {
     }
 
     async fn abort(&self, transaction: TransactionId, promised: Option<Bytes>) -> Result<(), ResourceError> {
-        let key = heard_key(transaction);
+        let key = decision_time_key(transaction);
         if promised.is_some() && self.table.get(&key).map_err(CellsError::from)?.is_none() {
             // Evidence only, so it is not synced: after a crash the time is unknown.
             let mut batch = Batch::new();

@@ -58,12 +58,11 @@ impl Locks {
         })
     }
 
-    /// Leaves all queues.
-    pub(super) fn give_up(&mut self, transaction: TransactionId) {
+    pub(super) fn leave_queues(&mut self, transaction: TransactionId) {
         for lock in self.cells.values_mut() {
             lock.waiting.retain(|(waiter, _)| *waiter != transaction);
         }
-        self.cells.retain(|_, lock| lock.matters());
+        self.cells.retain(|_, lock| lock.is_in_use());
     }
 
     pub(super) fn release(&mut self, transaction: TransactionId) {
@@ -71,7 +70,7 @@ impl Locks {
             lock.readers.remove(&transaction);
             lock.writers.remove(&transaction);
             lock.waiting.retain(|(waiter, _)| *waiter != transaction);
-            lock.matters()
+            lock.is_in_use()
         });
     }
 
@@ -94,7 +93,7 @@ impl Lock {
         };
     }
 
-    fn matters(&self) -> bool {
+    fn is_in_use(&self) -> bool {
         !self.writers.is_empty() || !self.readers.is_empty() || !self.waiting.is_empty()
     }
 
@@ -137,7 +136,7 @@ mod tests {
         assert_eq!(locks.holding(), 1);
         assert!(locks.take_or_wait(a, "x", LockMode::Write));
         assert!(!locks.take_or_wait(b, "x", LockMode::Read));
-        locks.give_up(b);
+        locks.leave_queues(b);
         locks.release(a);
         assert!(locks.cells.is_empty());
     }
@@ -161,7 +160,7 @@ mod tests {
         // b has a read lock, and its upgrade bypasses the queue.
         assert!(locks.take_or_wait(b, "x", LockMode::Write));
         locks.release(b);
-        locks.give_up(c);
+        locks.leave_queues(c);
         assert!(locks.take_or_wait(d, "x", LockMode::Read));
     }
 }

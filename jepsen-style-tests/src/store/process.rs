@@ -63,7 +63,7 @@ pub enum StoreError {
     Listen {
         /// The listen address, as configured.
         address: String,
-        /// Why the operating system refused to listen there.
+        /// The error of the bind.
         source: std::io::Error,
     },
     /// The data folder or the file of recorded replies cannot be created, or a thread cannot be started.
@@ -102,7 +102,7 @@ pub enum StoreError {
     /// The participant stopped.
     #[error("the participant stopped: {0}")]
     Stopped(StopReason),
-    /// Signal handlers are unavailable, so the process could not be terminated.
+    /// The signal handlers for a graceful shutdown cannot be installed.
     #[error("cannot listen for signals: {source}")]
     Signals {
         /// Why the handlers could not be installed.

@@ -46,7 +46,7 @@ pub(super) fn apply_all(
     Ok(written)
 }
 
-/// The cell of each read, in the order of the steps.
+/// The cell of each read, in the order of the steps. Callers pass the cells after all steps, so a read sees later writes of its call.
 pub(super) fn cells_read(cells: &BTreeMap<String, Cell>, steps: &[Step]) -> Vec<Cell> {
     let reads = steps.iter().filter(|step| is_read(step));
     reads.filter_map(|step| cells.get(&step.cell).cloned()).collect()

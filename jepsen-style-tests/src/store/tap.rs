@@ -28,7 +28,7 @@ const PAGE: usize = 500;
 #[derive(Clone, Default)]
 pub(super) struct Tap {
     state: Arc<Mutex<TapState>>,
-    said: Option<Arc<ReplyLog>>,
+    replies: Option<Arc<ReplyLog>>,
 }
 
 #[derive(Default)]
@@ -68,16 +68,16 @@ pub(super) struct TappedService {
 
 impl Tap {
     /// A tap that records binding replies before they are sent.
-    pub(super) fn with_reply_log(said: Arc<ReplyLog>) -> Self {
+    pub(super) fn with_reply_log(replies: Arc<ReplyLog>) -> Self {
         Self {
-            said: Some(said),
+            replies: Some(replies),
             ..Self::default()
         }
     }
 
     fn note(&self, method: &str, transaction: &str, answer: &Reaction) -> Result<(), Status> {
-        match &self.said {
-            Some(said) => said.note(method, transaction, answer),
+        match &self.replies {
+            Some(replies) => replies.note(method, transaction, answer),
             None => Ok(()),
         }
     }

@@ -134,7 +134,7 @@ impl Work for Traveller {
             }
             // The journey is still booked.
             (PendingOperation::Cancellation(journey), Some(Answer::Aborted(_))) => self.booked.push(journey),
-            // There is no booking, its outcome is unknown, or the client remembers enough others.
+            // No journey is known to be booked, or the client remembers enough others.
             (
                 PendingOperation::Purchase(_) | PendingOperation::Cancellation(_) | PendingOperation::Nothing,
                 _,

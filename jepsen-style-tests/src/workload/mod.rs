@@ -35,7 +35,8 @@ pub trait Workload: Send + Sync {
     /// The state before the history starts. Written by one transaction at each participant.
     fn opening(&self, layout: Layout) -> Vec<Step>;
 
-    /// The operations of one client. Deterministic for a random stream and a sequence of answers.
+    /// The operations of one client. They depend on the random stream and the answers; in `append` also on the other clients' appends,
+    /// and in `register` on the clock.
     fn client(&self, layout: Layout, number: usize, random: StdRng) -> Box<dyn Work>;
 
     /// A call that is retried after all clients have stopped, until it commits. While clients run, every audit may time out at

@@ -97,7 +97,7 @@ impl Work for RegisterClient {
         }
         self.known.push_back(call.clone());
         if lot.is(ABORTED_FIRST) {
-            // The cluster has to refuse a later submission under the aborted id.
+            // A later submission under the aborted id must not commit.
             let abort = abort_of(tx, &call);
             let submit = self.through_any_node(call);
             let questions = Request::Together(self.query_all_nodes(tx, 0));

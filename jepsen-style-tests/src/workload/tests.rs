@@ -110,7 +110,7 @@ fn operations_depend_on_the_seed() {
     for make in make {
         let [one, again, other] = [7, 7, 8].map(|seed| drawn(make().as_ref(), seed));
         let name = make().name();
-        assert!(one == again, "{name}: the same seed gave other operations");
+        assert!(one == again, "{name}: the same seed gave different operations");
         assert!(one != other, "{name}: every seed gives the same operations");
     }
 }
