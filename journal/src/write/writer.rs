@@ -52,6 +52,9 @@ struct Group {
     records: Vec<QueuedRecord>,
     release: Option<Sequence>,
     must_sync: bool,
+    /// Whether the journal was closed when the group was taken. Read under the same lock as the queue, because a record may be appended
+    /// directly before the close.
+    is_closing: bool,
 }
 
 impl Writer {
@@ -110,11 +113,16 @@ impl Writer {
             };
         }
         let group = self.take_group();
+        self.process(group)
+    }
+
+    fn process(&mut self, group: Group) -> Step {
         let records = group.records.len();
         let outcome = if records > 0 || group.release.is_some() {
             self.write(group).map(|durable| Step::Wrote { records, durable })
         } else {
-            self.step_idle().map_err(|failed| (failed, Vec::new()))
+            self.step_idle(group.is_closing)
+                .map_err(|failed| (failed, Vec::new()))
         };
         match outcome {
             Ok(step) => {
@@ -130,8 +138,7 @@ impl Writer {
     }
 
     /// Idle work: creates and removes segments, writes the seal, and ends a closed journal.
-    fn step_idle(&mut self) -> Result<Step, JournalFailure> {
-        let closing = self.shared.lock().closing;
+    fn step_idle(&mut self, closing: bool) -> Result<Step, JournalFailure> {
         if !closing && self.allocator.step()? {
             return Ok(Step::Kept);
         }
@@ -171,6 +178,7 @@ impl Writer {
             records,
             release,
             must_sync,
+            is_closing: state.closing,
         }
     }
 
@@ -180,6 +188,7 @@ impl Writer {
             mut records,
             release,
             must_sync,
+            ..
         } = group;
         let callbacks: Vec<Callback> = records
             .iter_mut()
@@ -282,5 +291,29 @@ impl Drop for Writer {
         if !self.finished {
             self.shared.fail(self.shared.writer_lost(), Vec::new());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Journal, Options, SimulatedDisk};
+
+    #[test]
+    fn a_record_appended_directly_before_the_close_is_written() {
+        let options = Options {
+            segment_bytes: 1024 * 1024,
+            max_record_bytes: 64 * 1024,
+            ..Options::new("test")
+        };
+        let opened = Journal::open(Arc::new(SimulatedDisk::new()), options, &mut |_, _| Ok(()));
+        let (journal, mut writer) = opened.unwrap();
+        while writer.step() != Step::Idle {}
+        let empty = writer.take_group();
+        let sequence = journal.append_lazily("record").unwrap();
+        journal.close();
+        writer.process(empty);
+        while !matches!(writer.step(), Step::Closed | Step::Failed) {}
+        assert_eq!(journal.durable(), sequence);
     }
 }
