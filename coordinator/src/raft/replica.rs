@@ -34,6 +34,8 @@ use super::{blocking, entry_size, raft_config, status};
 
 /// How long a node waits for a snapshot that an operator requests.
 pub(crate) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
+/// Interval between triggers of a requested snapshot.
+const SNAPSHOT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Cheap to clone; clones share one replica.
 ///
@@ -259,23 +261,26 @@ impl Replica {
     /// [`ProposeError::Failed`], and [`ProposeError::Unknown`] if it took longer than ten minutes.
     pub(crate) async fn take_snapshot(&self) -> Result<(), ProposeError> {
         let applied = self.metrics().last_applied;
-        if self.metrics().snapshot >= applied {
-            return Ok(());
-        }
-        self.shared
-            .raft
-            .trigger()
-            .snapshot()
-            .await
-            .map_err(|fatal| self.stopped(&fatal))?;
-        let wait = self.shared.raft.wait(Some(SNAPSHOT_TIMEOUT));
-        match wait
-            .metrics(|metrics| metrics.snapshot >= applied, "snapshot taken")
-            .await
-        {
-            Ok(_) => Ok(()),
-            Err(WaitError::Timeout(..)) => Err(ProposeError::Unknown),
-            Err(WaitError::ShuttingDown) => Err(self.stopped(&Fatal::Stopped)),
+        let deadline = Instant::now() + SNAPSHOT_TIMEOUT;
+        // openraft ignores a trigger while it builds a snapshot, and that snapshot may lack entries that are applied by now.
+        loop {
+            let newest = self.metrics().snapshot;
+            if newest >= applied {
+                return Ok(());
+            }
+            if Instant::now() >= deadline {
+                return Err(ProposeError::Unknown);
+            }
+            let triggered = self.shared.raft.trigger().snapshot().await;
+            triggered.map_err(|fatal| self.stopped(&fatal))?;
+            let wait = self.shared.raft.wait(Some(SNAPSHOT_RETRY_INTERVAL));
+            match wait
+                .metrics(|metrics| metrics.snapshot > newest, "snapshot taken")
+                .await
+            {
+                Ok(_) | Err(WaitError::Timeout(..)) => {}
+                Err(WaitError::ShuttingDown) => return Err(self.stopped(&Fatal::Stopped)),
+            }
         }
     }
 

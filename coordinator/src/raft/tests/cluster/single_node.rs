@@ -178,6 +178,31 @@ async fn a_log_older_than_the_table_is_refused() {
 }
 
 #[tokio::test]
+async fn a_snapshot_requested_during_another_one_covers_the_later_entries() {
+    let (log, table, snapshots) = (SimulatedDisk::new(), MemoryTable::new(), SimulatedDisk::new());
+    let (options, mut parts) = single_node_parts(&log, &table, &snapshots);
+    parts.background = DiskExecutor::Threads;
+    let replica = start_leader(options, parts).await;
+    // A large table, so that a snapshot takes much longer than a proposal.
+    for entry in 0..20 {
+        let decisions = (0..250).map(|number| decide(entry * 250 + number, 2, 1));
+        replica.propose(decisions.collect::<Vec<_>>()).await.unwrap();
+    }
+    for number in 5000..5005 {
+        replica.propose(vec![decide(2 * number, 2, 1)]).await.unwrap();
+        let later = async {
+            replica.propose(vec![decide(2 * number + 1, 2, 1)]).await.unwrap();
+            replica.take_snapshot().await
+        };
+        let both = timeout(DEADLINE, async {
+            tokio::try_join!(replica.take_snapshot(), later)
+        });
+        both.await.unwrap().unwrap();
+    }
+    replica.shutdown().await;
+}
+
+#[tokio::test]
 async fn a_stale_table_is_brought_up_to_date() {
     for seed in 0..12 {
         let (log, table, snapshots) = (SimulatedDisk::new(), MemoryTable::new(), SimulatedDisk::new());
