@@ -29,6 +29,15 @@ pub struct CustomerOrder {
 ///
 /// After an error the order may have been placed. Retry the call to find out, in any process: it never places the order twice.
 pub async fn place(client: &Client, order: &CustomerOrder) -> Result<Decision, Box<dyn Error + Send + Sync>> {
+    place_until(client, order, Instant::now() + TIMEOUT).await
+}
+
+/// Like [`place`], with the time after which it starts no further attempt.
+pub async fn place_until(
+    client: &Client,
+    order: &CustomerOrder,
+    deadline: Instant,
+) -> Result<Decision, Box<dyn Error + Send + Sync>> {
     let record = json!({
         "number": order.number,
         "customer": order.customer,
@@ -44,14 +53,20 @@ pub async fn place(client: &Client, order: &CustomerOrder) -> Result<Decision, B
         ("orders".parse()?, Operation::new(record.to_string())),
         ("stock".parse()?, Operation::new(goods.to_string())),
     ];
-    let (begun, deadline) = (client.new_transaction(), Instant::now() + TIMEOUT);
+    let begun = client.new_transaction();
     let (mut attempt, mut pause) = (1, Duration::from_millis(10));
     loop {
         // The outcome of a key is final, so each attempt has its own key.
         let key = IdempotencyKey::new(&format!("order {}, attempt {attempt}", order.number))?;
         let (id, decision) = client.submit_with_key(&key, branches.clone(), TIMEOUT).await?;
         match decision {
-            Decision::Abort(reason) if reason.may_succeed_later() && Instant::now() < deadline => {
+            Decision::Abort(reason) if reason.may_succeed_later() => {
+                // This abort is not the outcome of the order, because an earlier call may have committed a later attempt.
+                if Instant::now() >= deadline {
+                    return Err(
+                        format!("order {} timed out, outcome unknown: {reason}", order.number).into(),
+                    );
+                }
                 // Transaction ids rise with time, so a higher id belongs to this call. Attempts of an earlier call have backed off
                 // already; if this call backed off for each of them again, it might never reach a new attempt.
                 if id > begun {

@@ -4,11 +4,13 @@
 
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
-use orders::checkout::{CustomerOrder, place};
-use orders::demo::{Answers, Books, Shop, audit, open};
+use orders::checkout::{CustomerOrder, place, place_until};
+use orders::demo::{Answers, Books, Process, Shop, audit, open};
 use serde_json::{Value, json};
-use unanimo_client::{AbortReason, Decision};
+use unanimo_client::{AbortReason, Client, ClientOptions, Decision};
+use unanimo_proto::transport::TcpConnector;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_orders");
 
@@ -66,6 +68,31 @@ async fn a_sold_out_item_leaves_no_order() {
     assert_eq!(books.orders.keys().collect::<Vec<_>>(), [&1]);
     assert_eq!(books.deliveries, books.orders);
     assert_eq!(books.free["lamp"], 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_timeout_is_never_reported_as_an_abort() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().to_owned();
+    let starting = tokio::task::spawn_blocking(move || Shop::start(Path::new(PROGRAM), &path));
+    let mut shop = starting.await.unwrap().unwrap();
+    let client = open(&mut shop).await.unwrap();
+    let order = CustomerOrder {
+        number: 1,
+        customer: "ada".to_owned(),
+        item: "lamp".to_owned(),
+        quantity: 1,
+    };
+    // The first attempt aborts, because a restarting service cannot vote within a millisecond.
+    let mut options = ClientOptions::new("shop".parse().unwrap(), shop.coordinators());
+    options.voting_timeout = Some(Duration::from_millis(1));
+    let hasty = Client::new(options, TcpConnector::shared().as_ref()).unwrap();
+    shop.restart(Process::StockService).unwrap();
+    place_until(&hasty, &order, Instant::now()).await.unwrap_err();
+    assert_eq!(place(&client, &order).await.unwrap(), Decision::Commit);
+    // This retry times out at the aborted attempt, before it reaches the committed one.
+    let error = place_until(&client, &order, Instant::now()).await.unwrap_err();
+    assert!(error.to_string().contains("outcome unknown"), "{error}");
 }
 
 #[test]
