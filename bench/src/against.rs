@@ -17,7 +17,7 @@ use crate::ratio::{Ratio, write_ratios};
 use crate::single_point::SinglePoint;
 
 /// Minimum number of pairs. With fewer pairs, machine noise dominates the median.
-pub const LEAST_PAIRS: u16 = 15;
+pub const MIN_PAIRS: u16 = 15;
 
 /// The two builds, the workload and the number of pairs.
 #[derive(Clone, Debug)]

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use bench::against::LEAST_PAIRS;
+use bench::against::MIN_PAIRS;
 use bench::single_point::SinglePoint;
 use bench::{DatabaseUrl, MAX_MEMBERS, PaymentMode, PoolSizes, Size, Storage, VaultConfig};
 use clap::{ArgGroup, Args, Parser, Subcommand};
@@ -47,8 +47,8 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "BINARY")]
     pub(crate) against: Option<PathBuf>,
     /// With --against: number of measurements of each build.
-    #[arg(long, value_name = "COUNT", default_value_t = LEAST_PAIRS, requires = "against")]
-    #[arg(value_parser = clap::value_parser!(u16).range(i64::from(LEAST_PAIRS)..))]
+    #[arg(long, value_name = "COUNT", default_value_t = MIN_PAIRS, requires = "against")]
+    #[arg(value_parser = clap::value_parser!(u16).range(i64::from(MIN_PAIRS)..))]
     pub(crate) pairs: u16,
     /// With --only or --against: payments in flight.
     #[arg(long, value_name = "COUNT", default_value_t = 256, requires = "single")]

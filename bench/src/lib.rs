@@ -26,7 +26,7 @@ pub use cluster::coordinator::{CoordinatorError, serve as serve_coordinator};
 pub use cluster::stage::StageError;
 pub use cluster::world::{MAX_MEMBERS, Place, Size};
 pub use databases::{DatabaseUrl, PoolSizes, Storage};
-pub use experiments::alone::AloneTurn;
+pub use experiments::alone::SingleTransactionTurn;
 pub use experiments::in_turns::MembersTurn;
 pub use experiments::leader_kill::{Kill, LeaderKills};
 pub use experiments::point::{Point, PointResult, Turns};
@@ -37,7 +37,7 @@ pub use load::{Pace, PaymentMode};
 pub use ratio::Ratio;
 pub use run::{Plan, Results, RunError, run};
 pub use summary::Summary;
-pub use system::disk::{NoDisk, folder_on_disk};
+pub use system::disk::{DataFolderError, folder_on_disk};
 pub use vault::{ServingError, VaultConfig, serve as serve_bank};
 
 /// The name of [`PaymentMode`] in 0.1.0.

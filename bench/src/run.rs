@@ -12,7 +12,8 @@ use crate::experiments::{alone, tls_cost};
 use crate::summary::find;
 use crate::system::cpu_steal::ProcessorTime;
 use crate::{
-    AloneTurn, Figures, MembersTurn, Pace, PaymentMode, Place, Point, PointResult, Size, Summary, Turns,
+    Figures, MembersTurn, Pace, PaymentMode, Place, Point, PointResult, SingleTransactionTurn, Size, Summary,
+    Turns,
 };
 
 /// The plan of a run.
@@ -41,7 +42,7 @@ pub struct Results {
     /// Results of the points.
     pub measured: Vec<PointResult>,
     /// Latency of single transactions, turn by turn.
-    pub alone: Vec<AloneTurn>,
+    pub alone: Vec<SingleTransactionTurn>,
     /// Latency with two and with ten members, turn by turn.
     pub members: Vec<MembersTurn>,
     /// The effect of leader kills.
@@ -60,7 +61,7 @@ pub enum RunError {
     #[error(
         "{way:?} requested {syncs:.2} forced writes per payment at 1 in flight, expected at least 1; payments are not durable, so no figures"
     )]
-    TooFewForced {
+    TooFewForcedWrites {
         /// The payment mode.
         way: PaymentMode,
         /// Forced writes for each payment.
@@ -195,7 +196,7 @@ pub async fn run(place: &Place, plan: &Plan, say: impl Fn(&str)) -> Result<Resul
 fn check_forced(way: PaymentMode, figures: &Figures) -> Result<(), RunError> {
     let syncs = figures.syncs;
     if syncs < 1.0 {
-        return Err(RunError::TooFewForced { way, syncs });
+        return Err(RunError::TooFewForcedWrites { way, syncs });
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use crate::experiments::in_turns::ten_over_two;
 use crate::experiments::leader_kill::LeaderKills;
 use crate::experiments::tls_cost::TlsCost;
 use crate::figures::median;
-use crate::{AloneTurn, Figures, Floor, MembersTurn, Pace, PaymentMode, PointResult, Size};
+use crate::{Figures, Floor, MembersTurn, Pace, PaymentMode, PointResult, SingleTransactionTurn, Size};
 
 /// The last line of the output of `--json`. Figures that were not measured are `null`.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -49,7 +49,7 @@ impl Summary {
     /// Computes the figures.
     pub(crate) fn of(
         measured: &[PointResult],
-        alone: &[AloneTurn],
+        alone: &[SingleTransactionTurn],
         members: &[MembersTurn],
         tls: Option<TlsCost>,
         kills: Option<&LeaderKills>,
@@ -147,7 +147,7 @@ mod tests {
         }
     }
 
-    const ALONE: AloneTurn = AloneTurn {
+    const ALONE: SingleTransactionTurn = SingleTransactionTurn {
         floor: Floor {
             fdatasync: 100.0,
             echo: 50.0,

@@ -9,7 +9,7 @@ use crate::{Floor, Pace, PaymentMode, Place, Size, Turns};
 
 /// One turn, in microseconds. Both values are measured within the same few seconds, so a slow machine affects both.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub struct AloneTurn {
+pub struct SingleTransactionTurn {
     /// The hardware floor, measured directly before the transactions.
     pub floor: Floor,
     /// Median latency of the transactions.
@@ -17,7 +17,7 @@ pub struct AloneTurn {
 }
 
 /// Measures the floor and then single transactions in each turn, on a new cluster.
-pub(crate) async fn measure(place: &Place, turns: Turns) -> Result<Vec<AloneTurn>, StageError> {
+pub(crate) async fn measure(place: &Place, turns: Turns) -> Result<Vec<SingleTransactionTurn>, StageError> {
     on_stage(place, Size::USUAL, false, async |stage| {
         let mut alone = Vec::new();
         for _ in 0..turns.count {
@@ -26,7 +26,7 @@ pub(crate) async fn measure(place: &Place, turns: Turns) -> Result<Vec<AloneTurn
                 .slice(PaymentMode::Unanimo, Pace::InFlight(1), turns.lasting)
                 .await?;
             let transaction = slice.median_us();
-            alone.push(AloneTurn { floor, transaction });
+            alone.push(SingleTransactionTurn { floor, transaction });
         }
         Ok(alone)
     })
@@ -43,7 +43,7 @@ async fn measure_floor(stage: &Stage<'_>) -> Result<Floor, Problem> {
 }
 
 /// Ratio of transaction latency to the hardware floor, median of the turns.
-pub(crate) fn over_floor(turns: &[AloneTurn]) -> f64 {
+pub(crate) fn over_floor(turns: &[SingleTransactionTurn]) -> f64 {
     median(
         turns
             .iter()
@@ -57,7 +57,7 @@ mod tests {
 
     #[test]
     fn each_turn_is_compared_with_its_own_floor() {
-        let turn = |each, transaction| AloneTurn {
+        let turn = |each, transaction| SingleTransactionTurn {
             floor: Floor {
                 fdatasync: each,
                 echo: each,

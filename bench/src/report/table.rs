@@ -6,7 +6,8 @@ use serde::Serialize;
 
 use crate::ratio::write_ratios;
 use crate::{
-    AloneTurn, Figures, LeaderKills, MembersTurn, PaymentMode, Point, PointResult, Results, Summary,
+    Figures, LeaderKills, MembersTurn, PaymentMode, Point, PointResult, Results, SingleTransactionTurn,
+    Summary,
 };
 
 /// One line of `--json`: the figures of one mode at one point.
@@ -22,7 +23,7 @@ struct Line<'a> {
 /// The line of `--json` with results turn by turn.
 #[derive(Serialize)]
 struct TurnsLine<'a> {
-    alone: &'a [AloneTurn],
+    alone: &'a [SingleTransactionTurn],
     members: &'a [MembersTurn],
 }
 

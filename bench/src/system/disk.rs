@@ -12,7 +12,7 @@ const IN_MEMORY: [&str; 3] = ["tmpfs", "ramfs", "devtmpfs"];
 
 /// The data folder is unsuitable.
 #[derive(Debug, Error)]
-pub enum NoDisk {
+pub enum DataFolderError {
     /// The folder is in memory.
     #[error(
         "{} is kept in memory ({kind}), where forced writes have no effect; name a folder on a disk with --data",
@@ -35,7 +35,7 @@ pub enum NoDisk {
 }
 
 /// Chooses the data folder: the named one, or else the system's temporary folder or, if that is in memory, the folder of this program.
-pub fn folder_on_disk(named: Option<&Path>, executable: &Path) -> Result<PathBuf, NoDisk> {
+pub fn folder_on_disk(named: Option<&Path>, executable: &Path) -> Result<PathBuf, DataFolderError> {
     if let Some(named) = named {
         return on_disk(named);
     }
@@ -43,15 +43,15 @@ pub fn folder_on_disk(named: Option<&Path>, executable: &Path) -> Result<PathBuf
     on_disk(&std::env::temp_dir()).or_else(|_| on_disk(beside))
 }
 
-fn on_disk(folder: &Path) -> Result<PathBuf, NoDisk> {
-    let unusable = |source| NoDisk::Unusable {
+fn on_disk(folder: &Path) -> Result<PathBuf, DataFolderError> {
+    let unusable = |source| DataFolderError::Unusable {
         folder: folder.to_owned(),
         source,
     };
     let folder = folder.canonicalize().map_err(unusable)?;
     let mounts = fs::read_to_string("/proc/self/mounts").map_err(unusable)?;
     match kind_of(&folder, &mounts) {
-        Some(kind) if IN_MEMORY.contains(&kind) => Err(NoDisk::InMemory {
+        Some(kind) if IN_MEMORY.contains(&kind) => Err(DataFolderError::InMemory {
             kind: kind.to_owned(),
             folder,
         }),
