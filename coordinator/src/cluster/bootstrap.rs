@@ -92,7 +92,7 @@ impl Bootstrap {
     pub(crate) async fn run(self) -> BootstrapError {
         match self.enter_cluster().await {
             Ok(()) => BootstrapError::Copy {
-                reason: self.replica.until_copy().await,
+                reason: self.replica.until_stale_copy().await,
             },
             Err(error) => error,
         }
@@ -101,7 +101,7 @@ impl Bootstrap {
     async fn enter_cluster(&self) -> Result<(), BootstrapError> {
         if !self.replica.is_formed() {
             if self.markers.has(Marker::Formed)? {
-                return Err(BootstrapError::LogIsGone { node: self.local.id });
+                return Err(BootstrapError::LogMissing { node: self.local.id });
             }
             self.find_cluster().await?;
         }
@@ -121,7 +121,7 @@ impl Bootstrap {
             if self.replica.is_formed() {
                 return Ok(());
             }
-            self.check_not_forgotten(&replies, &peers, is_new)?;
+            self.check_no_data_lost(&replies, &peers, is_new)?;
             self.check_configuration(&replies)?;
             if !is_new && self.is_confirmed_new(&replies) {
                 self.markers.write(Marker::Waiting)?;
@@ -225,7 +225,7 @@ impl Bootstrap {
                     process: Some(process),
                     ..
                 }) if *process == self.local.process => {
-                    return Err(BootstrapError::OtherPlace {
+                    return Err(BootstrapError::WrongAddress {
                         node,
                         address: address.clone(),
                         other: *expected,
@@ -234,7 +234,7 @@ impl Bootstrap {
                 PeerReply::Failed(problem @ (PeerError::OtherNode { .. } | PeerError::Foreign { .. })) => {
                     problems.push(problem.clone());
                 }
-                PeerReply::Failed(PeerError::Silent { .. })
+                PeerReply::Failed(PeerError::Unreachable { .. })
                 | PeerReply::New { .. }
                 | PeerReply::Member(_) => {}
             }
@@ -247,7 +247,7 @@ impl Bootstrap {
 
     /// Refuses to start if a peer's report shows that this node has lost its log. Until the node has confirmed that it is new, a peer that
     /// knows its id is evidence enough. Afterwards the peer must have received confirmations from the node, or have seen it removed.
-    fn check_not_forgotten(
+    fn check_no_data_lost(
         &self,
         replies: &[PeerReply],
         peers: &[PeerNode],
@@ -259,7 +259,7 @@ impl Bootstrap {
             };
             let was_removed = member.is_known && !member.is_listed;
             if member.has_confirmed || was_removed || (member.is_known && !is_new) {
-                return Err(BootstrapError::Forgot {
+                return Err(BootstrapError::DataLost {
                     node: self.local.id,
                     peer: peer.address.clone(),
                 });
@@ -272,7 +272,7 @@ impl Bootstrap {
 fn log_missing(replies: &[PeerReply], peers: &[PeerNode]) {
     for (reply, PeerNode { node, address, .. }) in replies.iter().zip(peers) {
         match reply {
-            PeerReply::Failed(error @ PeerError::Silent { .. }) => {
+            PeerReply::Failed(error @ PeerError::Unreachable { .. }) => {
                 tracing::info!(%node, %error, "waiting for a peer");
             }
             PeerReply::Failed(error) => {

@@ -18,7 +18,7 @@ pub enum BootstrapError {
          its own folder, or replace the node: add this one under a new id (`unanimo add-node`), and remove node {node} \
          (`unanimo remove-node`)"
     )]
-    Forgot {
+    DataLost {
         /// This node.
         node: NodeId,
         /// The peer that knows it.
@@ -31,7 +31,7 @@ pub enum BootstrapError {
          elsewhere, and never one from a backup; or replace the node: add an empty one under a new id (`unanimo add-node`), and remove \
          node {node} (`unanimo remove-node`)"
     )]
-    LogIsGone {
+    LogMissing {
         /// This node.
         node: NodeId,
     },
@@ -51,7 +51,7 @@ pub enum BootstrapError {
         "the configuration says that this is node {node}, but it runs at {address}, the address of node {other}. Correct \
          `node`, `listen` or `peers` in it"
     )]
-    OtherPlace {
+    WrongAddress {
         /// This node.
         node: NodeId,
         /// Where this node runs.

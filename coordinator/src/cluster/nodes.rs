@@ -209,7 +209,7 @@ impl ClusterNodes {
         let deadline = Instant::now() + timeout;
         loop {
             match self.status(peer).await {
-                Err(PeerError::Silent { .. }) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+                Err(PeerError::Unreachable { .. }) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
                 answer => return answer,
             }
         }
@@ -277,7 +277,7 @@ impl ClusterNodes {
             });
         }
         // Read before the node's last entry, because the node may confirm more at any time.
-        let confirmed = self.replica.confirmed_by(node);
+        let confirmed = self.replica.match_index(node);
         let answer = self.status(peer).await.map_err(not_moved)?;
         if let Err(outdated) = check_log(peer, answer.status.last_log_index, confirmed) {
             // A newer leader may have truncated entries that the node confirmed only to this leader.

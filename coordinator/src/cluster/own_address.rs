@@ -63,7 +63,7 @@ impl OwnAddress {
             reason = self.keep_listed() => reason,
             reason = self.until_original_found() => reason,
         };
-        self.nodes.replica.end_as_copy(reason);
+        self.nodes.replica.stop_as_stale_copy(reason);
     }
 
     /// Asks the leader to correct the address whenever it is wrong. Returns with the reason if this node is a copy.

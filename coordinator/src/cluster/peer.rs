@@ -35,7 +35,7 @@ pub(super) struct Answer {
 pub enum PeerError {
     /// No answer; a retry may succeed.
     #[error("no answer from {address}: {reason}")]
-    Silent {
+    Unreachable {
         /// The address that was called.
         address: String,
         /// The cause, such as a name that does not resolve, or a refused connection.
@@ -85,7 +85,7 @@ impl PeerNode {
             omit_participants: true,
             participants_after: String::new(),
         };
-        let (address, silent) = (self.address.clone(), |reason| PeerError::Silent {
+        let (address, silent) = (self.address.clone(), |reason| PeerError::Unreachable {
             address: self.address.clone(),
             reason,
         });

@@ -211,7 +211,7 @@ impl DriverState {
     }
 
     /// Proposes the first settings, if all members support them.
-    pub(super) async fn try_begin_settings(self: &Arc<Self>) -> Result<(), SettingError> {
+    pub(super) async fn try_initialize_settings(self: &Arc<Self>) -> Result<(), SettingError> {
         let supported_by_all = |members: &[Member]| {
             let lowest = members.iter().map(|member| member.highest_level).min();
             Ok(lowest.unwrap_or_default())
@@ -221,7 +221,7 @@ impl DriverState {
 
     /// Proposes the first settings of a new cluster before it takes transactions. If a member does not reply in time, the retention task
     /// proposes them later.
-    pub(super) async fn begin_settings(self: &Arc<Self>, term: u64) {
+    pub(super) async fn initialize_settings(self: &Arc<Self>, term: u64) {
         self.participants.identify(self.replica.settings());
         let deadline = Instant::now() + FIRST_LEVELS_TIMEOUT;
         while self.is_new() {
@@ -229,7 +229,7 @@ impl DriverState {
             if !leadership.this_node_leads || leadership.term != term {
                 return;
             }
-            match self.try_begin_settings().await {
+            match self.try_initialize_settings().await {
                 Ok(()) => break,
                 Err(error) if Instant::now() >= deadline => {
                     tracing::warn!(

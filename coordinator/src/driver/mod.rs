@@ -47,7 +47,7 @@ pub(crate) use operators::{
 };
 pub(crate) use participant_calls::{Failure, HealthReport, is_without_reply};
 use participant_versions::ParticipantVersions;
-use registrations::Newcomers;
+use registrations::PendingRegistrations;
 use state::DriverState;
 use state::in_doubt::InDoubtTransactions;
 use transaction_usage::Load;
@@ -61,7 +61,7 @@ pub(crate) struct Driver {
 
 /// State of registrations, inquiries and operators' commands that the tasks of transactions do not need.
 struct RequestState {
-    newcomers: Newcomers,
+    newcomers: PendingRegistrations,
     doubts: InDoubtTransactions,
     versions: ParticipantVersions,
     backups: Backups,
@@ -86,7 +86,7 @@ impl Driver {
             .tasks
             .spawn(shared.replica.watched("the leader task", leading));
         let requests = Arc::new(RequestState {
-            newcomers: Newcomers::default(),
+            newcomers: PendingRegistrations::default(),
             doubts: InDoubtTransactions::default(),
             versions: ParticipantVersions::default(),
             backups: Backups::default(),
@@ -112,8 +112,8 @@ impl Driver {
 
     /// Marks participants as healthy some time after a missed vote, if they acknowledge decisions and miss no other vote. To be called
     /// every second.
-    pub(crate) fn forgive_missed_votes(&self) {
-        self.shared.participants.forgive_missed_votes();
+    pub(crate) fn expire_missed_votes(&self) {
+        self.shared.participants.expire_missed_votes();
     }
 
     /// The addresses of a participant that get no calls, because they fail while others answer.

@@ -11,20 +11,20 @@ use super::{Driver, DriverError};
 
 /// New participants whose registrations are in flight. They count against `limits.participants`.
 #[derive(Default)]
-pub(super) struct Newcomers(AtomicUsize);
+pub(super) struct PendingRegistrations(AtomicUsize);
 
 /// Drop guard: counts one new participant.
-struct Newcomer<'a>(&'a AtomicUsize);
+struct PendingRegistration<'a>(&'a AtomicUsize);
 
-impl Newcomers {
+impl PendingRegistrations {
     /// Counts one more new participant. Returns the number including it.
-    fn admit(&self) -> (Newcomer<'_>, usize) {
+    fn admit(&self) -> (PendingRegistration<'_>, usize) {
         let before = self.0.fetch_add(1, Ordering::SeqCst);
-        (Newcomer(&self.0), before + 1)
+        (PendingRegistration(&self.0), before + 1)
     }
 }
 
-impl Drop for Newcomer<'_> {
+impl Drop for PendingRegistration<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::SeqCst);
     }
@@ -101,7 +101,7 @@ impl Driver {
     async fn admit_participant(
         &self,
         participant: &ParticipantId,
-    ) -> Result<Option<Newcomer<'_>>, DriverError> {
+    ) -> Result<Option<PendingRegistration<'_>>, DriverError> {
         let shared = &self.shared;
         if shared.replica.is_registered(participant)? {
             return Ok(None);

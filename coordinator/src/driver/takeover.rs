@@ -39,7 +39,7 @@ pub(super) async fn lead_whenever_elected(weak: Weak<DriverState>, quorum_timeou
             sleep(Duration::from_millis(5)).await;
             continue;
         }
-        shared.begin_settings(term).await;
+        shared.initialize_settings(term).await;
         tracing::info!(term, "leading");
         shared.participants.take_over();
         shared.ready.send_replace(Some(term));

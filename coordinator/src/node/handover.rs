@@ -28,7 +28,7 @@ pub(super) async fn hand_over(replica: &Replica, driver: &Driver) {
                 let _ = timeout(TRANSFER_TIMEOUT, ready.wait_for(Option::is_none)).await;
                 return tracing::info!(to = %successor, "leadership handed over");
             }
-            Err(error @ (MembershipError::Silent { .. } | MembershipError::Lagging { .. })) => {
+            Err(error @ (MembershipError::Unreachable { .. } | MembershipError::Lagging { .. })) => {
                 tracing::info!(to = %successor, %error, "leadership not handed over; trying the next voter");
             }
             Err(error) => return tracing::info!(%error, "leadership not handed over"),
@@ -43,7 +43,7 @@ fn successors(replica: &Replica) -> Vec<NodeId> {
     let mut successors: Vec<_> = others.filter(|other| other.voter).collect();
     successors.sort_by_key(|other| {
         (
-            other.since_heard_ms.unwrap_or(u64::MAX) / 1000,
+            other.since_reply_ms.unwrap_or(u64::MAX) / 1000,
             Reverse(other.matched),
         )
     });

@@ -37,7 +37,7 @@ pub(super) async fn observe(
         readiness.borrow_and_update();
         let status = replica.status();
         peers.update(&status, driver.is_ready());
-        driver.forgive_missed_votes();
+        driver.expire_missed_votes();
         disk.refresh();
         gauges(
             &status,
@@ -80,7 +80,7 @@ impl Peers {
         for other in others {
             let (lag, silent) = match self.leads_since {
                 Some(since) => {
-                    let since_reply = other.since_heard_ms.map(Duration::from_millis);
+                    let since_reply = other.since_reply_ms.map(Duration::from_millis);
                     let last_log = status.last_log.unwrap_or_default();
                     (
                         last_log.saturating_sub(other.matched.unwrap_or_default()),

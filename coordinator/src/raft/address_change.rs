@@ -44,12 +44,12 @@ impl Replica {
     }
 
     /// Makes this node stop, because it runs on a copy of a member's data folder.
-    pub(crate) fn end_as_copy(&self, reason: String) {
+    pub(crate) fn stop_as_stale_copy(&self, reason: String) {
         self.shared.network.addresses().set_stale_copy(reason);
     }
 
     /// Waits until this node has to stop as a copy. Returns the reason.
-    pub(crate) async fn until_copy(&self) -> String {
+    pub(crate) async fn until_stale_copy(&self) -> String {
         self.shared.network.addresses().until_stale_copy().await
     }
 

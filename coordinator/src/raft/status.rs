@@ -56,7 +56,7 @@ pub(super) fn of(metrics: &Metrics, known_nodes: BTreeSet<u64>, log_syncs: u64) 
             .replication
             .as_ref()
             .and_then(|matched| matched.get(id)?.index()),
-        since_heard_ms: last_answer(metrics, *id).map(|at| millis(at.elapsed())),
+        since_reply_ms: last_answer(metrics, *id).map(|at| millis(at.elapsed())),
     });
     ReplicaStatus {
         node: NodeId(metrics.id),

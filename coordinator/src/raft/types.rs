@@ -129,7 +129,7 @@ pub(crate) struct NodeStatus {
     /// The last entry that the node has confirmed. Known on the leader only.
     pub(crate) matched: Option<u64>,
     /// Time since the node's last answer. Known on the leader only.
-    pub(crate) since_heard_ms: Option<u64>,
+    pub(crate) since_reply_ms: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

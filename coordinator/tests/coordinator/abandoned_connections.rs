@@ -12,7 +12,7 @@ use unanimo_proto::transport::raise_descriptor_limit;
 
 use crate::authority::{Authority, Validity};
 use crate::cluster::{TIMEOUT, eventually};
-use crate::idle_client::{BEGINNING, is_closed_within};
+use crate::idle_client::{HTTP2_PREFACE, is_closed_within};
 use crate::process::Node;
 use crate::until::until;
 
@@ -23,7 +23,7 @@ const CONNECTIONS_PER_ADDRESS: usize = 200;
 const MAX_BYTES_PER_CONNECTION: usize = 32 * 1024;
 
 /// What idle connections send: nothing, a part of the HTTP/2 preface, or the whole preface with empty settings. None answers pings.
-const PREFIXES: [&[u8]; 3] = [b"", b"PRI * HTTP/2.0\r\n", BEGINNING];
+const PREFIXES: [&[u8]; 3] = [b"", b"PRI * HTTP/2.0\r\n", HTTP2_PREFACE];
 /// If a connection stays open longer, the node has set no deadline for it.
 const LONG: Duration = Duration::from_secs(12);
 
@@ -72,7 +72,7 @@ async fn connect(node: &Node, count: usize) -> Vec<TcpStream> {
         let mut stream = stream.into_std().unwrap();
         stream.set_nonblocking(false).unwrap();
         stream.write_all(beginning).unwrap();
-        if *beginning == BEGINNING {
+        if *beginning == HTTP2_PREFACE {
             // Waits until the node has accepted the connection and sends its settings. Otherwise the listener's queue overflows, which
             // costs a second each time, and the node closes the first connections before the last ones are open.
             stream.set_read_timeout(Some(TIMEOUT)).unwrap();

@@ -37,7 +37,7 @@ impl Collector {
 
     /// The spans of a trace, each as its path of names from the root, with the service, and with the participant if there is one:
     /// `shop:order > shop:Participant/Prepare(stock)`.
-    pub(crate) fn ways(&self, trace: u128) -> BTreeSet<String> {
+    pub(crate) fn span_paths(&self, trace: u128) -> BTreeSet<String> {
         let spans = self.spans.lock().unwrap();
         let of_trace = spans
             .iter()

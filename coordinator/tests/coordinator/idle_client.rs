@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 /// The HTTP/2 preface with empty settings.
-pub(crate) const BEGINNING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+pub(crate) const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 const PING: u8 = 6;
 const ACK_FLAG: u8 = 1;
 
@@ -14,7 +14,7 @@ pub(crate) fn is_closed_within(limit: Duration, address: &str) -> bool {
     let deadline = Instant::now() + limit;
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(limit)).unwrap();
-    stream.write_all(BEGINNING).unwrap();
+    stream.write_all(HTTP2_PREFACE).unwrap();
     while Instant::now() < deadline {
         if let Err(error) = answer(&mut stream) {
             return error.kind() != ErrorKind::WouldBlock;

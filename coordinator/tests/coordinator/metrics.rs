@@ -44,7 +44,7 @@ async fn an_inquiry_for_another_cluster_is_refused_and_counted_without_effect() 
     let a = TestParticipant::start(&cluster, "a").await;
     let transaction = new_transaction();
     let mut client = cluster.coordinator(0).await;
-    metrics.risen();
+    metrics.counter_deltas();
     let foreign = v1::InquireRequest {
         cluster: "other".to_owned(),
         ..inquiry(transaction, &["a"])
@@ -52,7 +52,7 @@ async fn an_inquiry_for_another_cluster_is_refused_and_counted_without_effect() 
     let error = client.inquire(foreign).await.unwrap_err();
     assert_eq!(reason_of(&error), Some(ErrorReason::WrongCluster), "{error}");
     assert_eq!(
-        metrics.risen(),
+        metrics.counter_deltas(),
         once(&["refusals_total{call=inquire,reason=WRONG_CLUSTER}"])
     );
     assert!(is_undecided(&cluster, 0, transaction).await);
@@ -76,7 +76,7 @@ async fn unknown_members_are_refused_and_counted_once_by_every_node() {
     for place in 0..3 {
         let transaction = new_transaction();
         let client = cluster.coordinator(place).await;
-        metrics.risen();
+        metrics.counter_deltas();
         let mut submit = submit_request(transaction, &[(&a, "x")]);
         submit.branches.push(v1::Branch {
             participant: "ghost".to_owned(),
@@ -110,7 +110,7 @@ async fn unknown_members_are_refused_and_counted_once_by_every_node() {
             "refusals_total{call=inquire,reason=MALFORMED}",
             "refusals_total{call=inquire,reason=UNKNOWN_PARTICIPANT}",
         ];
-        let mut risen = metrics.risen();
+        let mut risen = metrics.counter_deltas();
         // On a busy machine leaders may change at any time.
         risen.retain(|name, _| !name.contains("NO_LEADER") && !name.starts_with("leader_changes"));
         assert_eq!(
@@ -136,11 +136,11 @@ async fn a_vote_of_a_non_member_is_not_counted_as_a_vote() {
     b.change(|b| b.poses_as = Some("c".to_owned()));
     let transaction = new_transaction();
     let client = cluster.coordinator(0).await;
-    metrics.risen();
+    metrics.counter_deltas();
     let request = submit_request(transaction, &[(&a, "x"), (&b, "y")]);
     let submitted = submit_until_decided(&client, request);
     eventually("the reply is ignored", async || {
-        let risen = metrics.risen();
+        let risen = metrics.counter_deltas();
         let expected = "replies_refused_total{reason=wrong_sender,reply=vote}";
         assert!(risen.keys().all(|name| name == expected), "{risen:?}");
         (!risen.is_empty()).then_some(())
@@ -171,7 +171,7 @@ async fn an_acknowledgement_from_a_non_member_is_ignored() {
     });
     eventually("the reply is ignored", async || {
         let name = "replies_refused_total{reason=wrong_sender,reply=acknowledgement}";
-        metrics.risen().contains_key(name).then_some(())
+        metrics.counter_deltas().contains_key(name).then_some(())
     })
     .await;
     assert_eq!(cluster.status(0).await.completing, 1);
@@ -193,12 +193,12 @@ async fn a_yes_of_another_generation_is_not_counted_as_a_vote() {
     a.change(|a| a.generation = 2);
     let transaction = new_transaction();
     let client = cluster.coordinator(0).await;
-    metrics.risen();
+    metrics.counter_deltas();
     let request = submit_request(transaction, &[(&a, "x")]);
     let submitted = submit_until_decided(&client, request);
     eventually("the reply is ignored", async || {
         let name = "replies_refused_total{reason=other_generation,reply=vote}";
-        metrics.risen().contains_key(name).then_some(())
+        metrics.counter_deltas().contains_key(name).then_some(())
     })
     .await;
     assert!(is_undecided(&cluster, 0, transaction).await);
@@ -211,7 +211,7 @@ async fn begins_beyond_the_rate_limit_are_counted_and_start_nothing() {
     let metrics = TestMetrics::start();
     let cluster = TestCluster::start_with(1, "[limits]\nbegins_per_second = 1\n").await;
     let mut client = cluster.coordinator(0).await;
-    metrics.risen();
+    metrics.counter_deltas();
     let mut refused = 0;
     for _ in 0..50 {
         let begin = v1::BeginRequest {
@@ -223,7 +223,7 @@ async fn begins_beyond_the_rate_limit_are_counted_and_start_nothing() {
         }
     }
     assert!(refused > 0, "no call is refused");
-    let risen = metrics.risen();
+    let risen = metrics.counter_deltas();
     assert_eq!(risen["refusals_total{call=begin,reason=OVERLOADED}"], refused);
     assert_eq!(risen.len(), 1, "{risen:?}");
     assert_eq!(cluster.status(0).await.in_flight, 0);
@@ -249,12 +249,12 @@ async fn expired_and_premature_ids_and_overload_are_counted_by_reason() {
         (TransactionId::new(Timestamp::from_unix_ms(1), 1), "EXPIRED"),
         (TransactionId::new(ahead, 1), "PREMATURE"),
     ];
-    metrics.risen();
+    metrics.counter_deltas();
     for (transaction, reason) in cases {
         let error = cluster.submit_at(0, transaction, &[(&b, "")]).await.unwrap_err();
         assert_eq!(reason_of(&error).unwrap().as_str(), reason, "{error}");
         let name = format!("refusals_total{{call=submit,reason={reason}}}");
-        assert_eq!(metrics.risen(), once(&[&name]));
+        assert_eq!(metrics.counter_deltas(), once(&[&name]));
     }
     // A transaction in flight takes the only slot.
     a.change(|a| a.vote = None);
@@ -271,7 +271,7 @@ async fn expired_and_premature_ids_and_overload_are_counted_by_reason() {
     let error = cluster.submit_at(0, refused, &[(&a, "")]).await.unwrap_err();
     assert_eq!(reason_of(&error), Some(ErrorReason::Overloaded));
     assert_eq!(
-        metrics.risen(),
+        metrics.counter_deltas(),
         once(&["refusals_total{call=submit,reason=OVERLOADED}"])
     );
     eventually("the gauges show the transaction", async || {
@@ -300,16 +300,16 @@ async fn transactions_are_counted_by_outcome_and_abort_reason() {
             let submitted = cluster.submit_at(0, transaction, &[(&a, "x")]).await;
             submitted.unwrap();
         };
-        metrics.risen();
+        metrics.counter_deltas();
         let committed = new_transaction();
         submit(committed, Vote::Yes).await;
         let times = metrics.histograms();
         submit(committed, Vote::Yes).await;
-        let retried = metrics.risen();
+        let retried = metrics.counter_deltas();
         submit(new_transaction(), Vote::Yes).await;
-        let committed = metrics.risen();
+        let committed = metrics.counter_deltas();
         submit(new_transaction(), no("out of stock")).await;
-        let refused = metrics.risen();
+        let refused = metrics.counter_deltas();
         let abort = v1::AbortTransactionRequest {
             cluster: "test".to_owned(),
             transaction: new_transaction().to_string(),
@@ -317,7 +317,7 @@ async fn transactions_are_counted_by_outcome_and_abort_reason() {
         };
         let aborted = until_known(async || client.abort(abort.clone()).await).await;
         aborted.unwrap();
-        let risen = [retried, committed, refused, metrics.risen()];
+        let risen = [retried, committed, refused, metrics.counter_deltas()];
         (begun.elapsed(), (times, risen))
     })
     .await;
@@ -344,26 +344,26 @@ async fn adoptions_and_answers_to_inquiries_are_counted() {
     let mut question = inquiry(transaction, &["a"]);
     question.inquiries[0].request_hash = request_hash(&[(&a, "x")]).as_bytes().to_vec().into();
     let mut client = cluster.coordinator(0).await;
-    metrics.risen();
+    metrics.counter_deltas();
     client.inquire(question.clone()).await.unwrap();
     let expected = [
         "adopted_total{}",
         "inquiries_total{answer=undecided}",
         "inquiry_calls_total{}",
     ];
-    assert_eq!(metrics.risen(), once(&expected));
+    assert_eq!(metrics.counter_deltas(), once(&expected));
     // A second inquiry while the transaction runs does not adopt it again.
     client.inquire(question.clone()).await.unwrap();
-    assert_eq!(metrics.risen(), once(&expected[1..]));
+    assert_eq!(metrics.counter_deltas(), once(&expected[1..]));
     a.change(|a| a.vote_again = Some(Vote::Yes));
     a.until_received(&ReceivedMessage::Commit {
         transaction: transaction.to_string(),
     })
     .await;
-    metrics.risen();
+    metrics.counter_deltas();
     client.inquire(question).await.unwrap();
     let expected = ["inquiries_total{answer=committed}", "inquiry_calls_total{}"];
-    assert_eq!(metrics.risen(), once(&expected));
+    assert_eq!(metrics.counter_deltas(), once(&expected));
     assert_eq!(
         cluster.submit_at(0, transaction, &[(&a, "x")]).await.unwrap(),
         Decision::Commit

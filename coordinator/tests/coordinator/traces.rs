@@ -63,7 +63,10 @@ async fn span_export_follows_the_environment_and_flushes_at_shutdown() {
         "node:transaction > node:Participant/Commit(bank)",
         "node:transaction > node:Participant/Prepare(bank)",
     ];
-    assert_eq!(collector.ways(TRACE), BTreeSet::from(ways.map(str::to_owned)));
+    assert_eq!(
+        collector.span_paths(TRACE),
+        BTreeSet::from(ways.map(str::to_owned))
+    );
     assert_eq!(
         collector.traces(),
         BTreeSet::from([TRACE]),

@@ -28,14 +28,14 @@ async fn a_commit_of_an_unprepared_branch_is_refused_and_counted() {
     let world = World::new();
     let (participant, peer) = world.start().await;
     peer.yes(transaction(1)).await;
-    metrics.risen();
+    metrics.counter_deltas();
     let status = peer.commit(transaction(2)).await.unwrap_err();
     assert_eq!(reason(&status), Some(ErrorReason::Violation));
     let expected = [
         "refusals_total{call=commit,reason=VIOLATION}",
         "violations_total{}",
     ];
-    assert_eq!(metrics.risen(), once(&expected));
+    assert_eq!(metrics.counter_deltas(), once(&expected));
     assert_eq!(world.recorder.holds(), [transaction(1)]);
     assert_eq!(world.recorder.applied(transaction(2)), 0);
     assert_eq!(participant.statistics().in_flight, 1);
@@ -43,7 +43,7 @@ async fn a_commit_of_an_unprepared_branch_is_refused_and_counted() {
     let vote = peer.prepare_again(transaction(3)).await.unwrap().vote;
     assert!(matches!(vote, Vote::No { .. }), "{vote}");
     let expected = ["branches_total{outcome=aborted}", "votes_total{vote=no}"];
-    assert_eq!(metrics.risen(), once(&expected));
+    assert_eq!(metrics.counter_deltas(), once(&expected));
     assert_eq!(world.recorder.holds(), [transaction(1)]);
 }
 
@@ -52,25 +52,25 @@ async fn messages_of_another_cluster_or_for_another_participant_are_counted_by_c
     let metrics = TestMetrics::start();
     let world = World::new();
     let (participant, peer) = world.start().await;
-    metrics.risen();
+    metrics.counter_deltas();
     let foreign = Peer::message(transaction(1), Some("yes")).to_wire(&"elsewhere".parse().unwrap());
     peer.refused_prepare(foreign).await;
     assert_eq!(
-        metrics.risen(),
+        metrics.counter_deltas(),
         once(&["refusals_total{call=prepare,reason=WRONG_CLUSTER}"])
     );
     let mut commit = Peer::commit_request(transaction(1));
     commit.participant = "other".to_owned();
     peer.commit_wire(commit).await.unwrap_err();
     assert_eq!(
-        metrics.risen(),
+        metrics.counter_deltas(),
         once(&["refusals_total{call=commit,reason=WRONG_TARGET}"])
     );
     let mut abort = Peer::abort_request(transaction(1));
     abort.transaction = "t1".to_owned();
     peer.abort_wire(abort).await.unwrap_err();
     assert_eq!(
-        metrics.risen(),
+        metrics.counter_deltas(),
         once(&["refusals_total{call=abort,reason=MALFORMED}"])
     );
     assert!(world.recorder.calls().is_empty());
@@ -113,7 +113,7 @@ async fn calls_on_a_stream_are_answered_and_counted_like_unary_calls() {
     assert_eq!(ask(abort).await.unwrap(), ParticipantReply::Aborted);
     assert!(world.recorder.holds().is_empty());
     assert_eq!([committed, aborted].map(|tx| world.recorder.applied(tx)), [1, 0]);
-    metrics.risen();
+    metrics.counter_deltas();
     assert_eq!(
         reason(&ask(commit(transaction(3))).await.unwrap_err()),
         Some(ErrorReason::Violation)
@@ -122,7 +122,7 @@ async fn calls_on_a_stream_are_answered_and_counted_like_unary_calls() {
         "refusals_total{call=commit,reason=VIOLATION}",
         "violations_total{}",
     ];
-    assert_eq!(metrics.risen(), once(&expected));
+    assert_eq!(metrics.counter_deltas(), once(&expected));
 }
 
 #[tokio::test]
@@ -143,7 +143,7 @@ async fn invalid_contexts_are_counted_by_kind() {
         (expired.to_wire(), ErrorReason::BadContext, "expired"),
         (foreign.to_wire(), ErrorReason::WrongCluster, "other_cluster"),
     ];
-    metrics.risen();
+    metrics.counter_deltas();
     for (text, expected, kind) in cases {
         let mut request = Request::new("yes");
         request.headers_mut().append(CONTEXT_KEY, text.parse().unwrap());
@@ -151,7 +151,7 @@ async fn invalid_contexts_are_counted_by_kind() {
         let response = service.ready().await.unwrap().call(request).await.unwrap();
         assert_eq!(refused(&response), Some(expected), "{text}");
         assert_eq!(
-            metrics.risen(),
+            metrics.counter_deltas(),
             once(&[&format!("bad_contexts_total{{kind={kind}}}")]),
             "{text}"
         );
@@ -163,11 +163,11 @@ async fn invalid_contexts_are_counted_by_kind() {
         "bad_contexts_total{kind=other_cluster}",
         "joins_total{result=bad_context}",
     ];
-    assert_eq!(metrics.risen(), once(&expected));
+    assert_eq!(metrics.counter_deltas(), once(&expected));
     assert!(world.recorder.calls().is_empty());
     assert_eq!(in_flight(&participant), 0);
     participant.join(&good, Bytes::from("yes")).await.unwrap();
-    assert_eq!(metrics.risen(), once(&["joins_total{result=joined}"]));
+    assert_eq!(metrics.counter_deltas(), once(&["joins_total{result=joined}"]));
 }
 
 fn in_flight(participant: &Participant) -> usize {
@@ -184,7 +184,7 @@ async fn times_in_doubt_are_exported_by_decision_with_a_gauge_of_the_oldest() {
         peer.yes(tx).await;
     }
     peer.no(transaction(4), "no").await;
-    let votes = metrics.risen();
+    let votes = metrics.counter_deltas();
     assert_eq!(
         (votes["votes_total{vote=yes}"], votes["votes_total{vote=no}"]),
         (3, 1)
@@ -227,7 +227,7 @@ async fn inquiries_are_counted_in_calls_and_in_branches() {
         participant.statistics().in_doubt == 0
     })
     .await;
-    let (risen, statistics) = (metrics.risen(), participant.statistics());
+    let (risen, statistics) = (metrics.counter_deltas(), participant.statistics());
     assert!(statistics.inquiries >= 3);
     assert_eq!(risen["inquiries_total{}"], statistics.inquiries);
     assert_eq!(risen["inquiry_calls_total{}"], statistics.inquiry_calls);

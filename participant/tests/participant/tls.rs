@@ -83,7 +83,7 @@ async fn messages_are_accepted_from_nodes_only() {
         .await;
         sent.unwrap();
     }
-    metrics.risen();
+    metrics.counter_deltas();
     let connectors =
         ["participant/other", "client/billing", "operator/alice"].map(|role| authority.connector(role));
     let plain = TcpConnector::default();
@@ -102,7 +102,10 @@ async fn messages_are_accepted_from_nodes_only() {
     assert_eq!(participant.statistics().in_flight, 2);
     let roles = ["client", "none", "operator", "participant"];
     let expected = roles.map(|role| format!("forbidden_total{{role={role}}}"));
-    assert_eq!(metrics.risen(), once(&expected.each_ref().map(String::as_str)));
+    assert_eq!(
+        metrics.counter_deltas(),
+        once(&expected.each_ref().map(String::as_str))
+    );
     assert!(idle.await.unwrap(), "the idle connection was not closed");
 }
 
@@ -184,7 +187,10 @@ async fn the_metrics_show_when_the_certificate_expires_and_that_changed_files_ar
     .await;
     std::fs::write(folder.join("tls.key"), "no key").unwrap();
     let reported = async {
-        while !metrics.risen().contains_key("certificate_reloads_failed_total{}") {
+        while !metrics
+            .counter_deltas()
+            .contains_key("certificate_reloads_failed_total{}")
+        {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };

@@ -82,8 +82,8 @@ impl Participants {
 
     /// Marks participants as healthy some time after a missed vote, if they acknowledge decisions and miss no other vote. To be called
     /// every second.
-    pub(crate) fn forgive_missed_votes(&self) {
-        self.health.forgive_missed_votes();
+    pub(crate) fn expire_missed_votes(&self) {
+        self.health.expire_missed_votes();
     }
 
     /// Whether transactions wait for an overdue vote of one of these members.
@@ -92,7 +92,12 @@ impl Participants {
     }
 
     /// Records that a transaction has waited this long for the votes of these members.
-    pub(crate) fn have_not_voted(&self, transaction: TransactionId, missing: &Members, waited: Duration) {
+    pub(crate) fn record_missing_votes(
+        &self,
+        transaction: TransactionId,
+        missing: &Members,
+        waited: Duration,
+    ) {
         for participant in missing {
             if let Ok(connection) = self.connection(participant, transaction) {
                 connection

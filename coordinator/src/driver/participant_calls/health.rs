@@ -146,9 +146,9 @@ impl HealthRegistry {
 
     /// Marks participants as healthy [`MISSED_VOTE_TTL`] after a missed vote, if they acknowledge decisions and miss no other vote. To be
     /// called every second.
-    pub(super) fn forgive_missed_votes(&self) {
+    pub(super) fn expire_missed_votes(&self) {
         for health in self.lock().known.values() {
-            health.forgive_missed_vote();
+            health.expire_missed_vote();
         }
     }
 
@@ -280,7 +280,7 @@ impl ParticipantHealth {
     }
 
     /// Clears the failure without waiting for a vote, because the participant may get no further transaction.
-    fn forgive_missed_vote(&self) {
+    fn expire_missed_vote(&self) {
         let mut record = self.lock();
         let HealthState::Failing {
             failure,
@@ -461,7 +461,7 @@ mod tests {
     async fn a_missed_vote_expires_unless_more_votes_are_missed() {
         let (registry, health, name) = health();
         let is_failing = || {
-            registry.forgive_missed_votes();
+            registry.expire_missed_votes();
             registry.report(&name).unwrap().failure == Some(Failure::NoVote)
         };
         let miss = || health.record_missing_vote(ADDRESS, Duration::from_secs(1));
@@ -488,7 +488,7 @@ mod tests {
     async fn a_vote_error_expires_only_if_it_was_brief() {
         let (registry, health, name) = health();
         let is_failing = || {
-            registry.forgive_missed_votes();
+            registry.expire_missed_votes();
             registry.report(&name).unwrap().failure == Some(Failure::Errors)
         };
         for (lasted, is_lasting) in [(Duration::ZERO, false), (BRIEF_ERRORS, true)] {

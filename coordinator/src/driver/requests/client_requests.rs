@@ -8,7 +8,7 @@ use unanimo_core::table::Proposal;
 use unanimo_core::{Decision, Members, PromiseReports, Request, RequestHash, TransactionId};
 
 use crate::driver::state::active_transactions::TransactionResult;
-use crate::driver::transaction::{NewRun, StartResult};
+use crate::driver::transaction::{NewTransaction, StartResult};
 use crate::driver::transaction_usage::InFlightSlot;
 use crate::driver::{Driver, DriverError};
 
@@ -101,7 +101,7 @@ impl Driver {
         admitted: Option<InFlightSlot>,
     ) -> Result<Decision, DriverError> {
         let (transaction, asked) = (request.transaction, request.request_hash);
-        let mut new = NewRun {
+        let mut new = NewTransaction {
             transaction,
             members: request.members().clone(),
             request_hash: asked,

@@ -5,7 +5,7 @@ use unanimo_core::coordinator::{self, Freshness, InquiryStep};
 use unanimo_core::{Decision, ParticipantId, Transaction};
 use unanimo_proto::{Inquiry, InquiryAnswer};
 
-use crate::driver::transaction::{NewRun, StartResult};
+use crate::driver::transaction::{NewTransaction, StartResult};
 use crate::driver::{Driver, DriverError};
 
 impl Driver {
@@ -75,7 +75,7 @@ impl Driver {
             request_hash,
             members,
         } = inquiry;
-        let mut new = NewRun {
+        let mut new = NewTransaction {
             transaction,
             members: members.clone(),
             request_hash,

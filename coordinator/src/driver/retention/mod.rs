@@ -40,7 +40,7 @@ pub(super) async fn run(weak: &Weak<DriverState>, term: u64) {
         // The first settings precede the first cluster time, because a cluster with a time does not count as new.
         if began.elapsed() < FIRST_SETTINGS_TIMEOUT
             && shared.is_new()
-            && shared.try_begin_settings().await.is_err()
+            && shared.try_initialize_settings().await.is_err()
         {
             // The leader takes transactions meanwhile, and needs the time to check their ids.
             shared.time.read(&read_clocks(&shared).await);

@@ -4,5 +4,5 @@ mod new_run;
 mod start;
 mod task;
 
-pub(crate) use new_run::NewRun;
+pub(crate) use new_run::NewTransaction;
 pub(crate) use start::StartResult;

@@ -7,7 +7,7 @@ use unanimo_core::{Members, RequestHash, TransactionId};
 use crate::driver::transaction_usage::InFlightSlot;
 
 /// A transaction to be started.
-pub(crate) struct NewRun {
+pub(crate) struct NewTransaction {
     pub(crate) transaction: TransactionId,
     pub(crate) members: Members,
     pub(crate) request_hash: RequestHash,

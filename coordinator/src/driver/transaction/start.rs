@@ -9,7 +9,7 @@ use unanimo_core::{
     Decision, Members, RequestHash, Timestamp, Transaction, TransactionEffect, TransactionId,
 };
 
-use super::new_run::NewRun;
+use super::new_run::NewTransaction;
 use super::task::TransactionTask;
 use crate::driver::DriverError;
 use crate::driver::state::DriverState;
@@ -30,7 +30,7 @@ impl DriverState {
     /// Starts a transaction, or joins it if it is active.
     pub(crate) fn start_run(
         self: &Arc<Self>,
-        new: &mut NewRun,
+        new: &mut NewTransaction,
         term: u64,
         begin: impl FnOnce(Timestamp) -> (Transaction, Vec<TransactionEffect>),
     ) -> Result<StartResult, DriverError> {

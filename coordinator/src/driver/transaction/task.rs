@@ -16,7 +16,7 @@ use unanimo_core::{
 };
 use unanimo_trace::{Span, SpanKind};
 
-use super::new_run::NewRun;
+use super::new_run::NewTransaction;
 use crate::driver::DriverError;
 use crate::driver::participant_calls::{CallOutcome, FanOut, MemberCall, Messages, OverdueVotes};
 use crate::driver::state::DriverState;
@@ -79,7 +79,7 @@ impl TransactionTask {
     pub(super) fn voting(
         shared: Arc<DriverState>,
         transaction: Transaction,
-        (term, new): (u64, &NewRun),
+        (term, new): (u64, &NewTransaction),
         slot: InFlightSlot,
     ) -> (Self, ActiveTransaction) {
         Self::new(
@@ -264,7 +264,7 @@ impl TransactionTask {
         let id = self.transaction.id();
         self.shared
             .participants
-            .have_not_voted(id, &missing, VOTE_OVERDUE);
+            .record_missing_votes(id, &missing, VOTE_OVERDUE);
         for member in missing.iter() {
             self.mark_overdue(member);
         }
@@ -351,7 +351,9 @@ impl TransactionTask {
         if let Decision::Abort(AbortReason::DeadlinePassed { missing }) = &proposal.decision {
             let voting_phase = self.deadline - self.started;
             let id = self.transaction.id();
-            self.shared.participants.have_not_voted(id, missing, voting_phase);
+            self.shared
+                .participants
+                .record_missing_votes(id, missing, voting_phase);
         }
         let (shared, tx) = (Arc::clone(&self.shared), self.transaction.id());
         let reports = self.transaction.reports();

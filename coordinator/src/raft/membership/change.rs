@@ -117,7 +117,7 @@ impl Replica {
     }
 
     /// The node's match index: the last entry that it has acknowledged to this leader.
-    pub(crate) fn confirmed_by(&self, node: NodeId) -> Option<u64> {
+    pub(crate) fn match_index(&self, node: NodeId) -> Option<u64> {
         let metrics = self.metrics();
         metrics.replication.as_ref()?.get(&node.0)?.index()
     }

@@ -45,7 +45,7 @@ pub(crate) enum MembershipError {
     NotAVoter { node: NodeId },
     /// The node did not answer. Nothing was changed.
     #[error("node {node} is unreachable from the leader; check its process and network, then try again")]
-    Silent { node: NodeId },
+    Unreachable { node: NodeId },
     /// The node cannot lead yet. This node keeps leading.
     #[error("node {node} lacks {entries} entries of the log; try again when it has caught up")]
     Lagging { node: NodeId, entries: u64 },
@@ -54,7 +54,7 @@ pub(crate) enum MembershipError {
     Unconfirmed,
     /// The successor did not become leader within the timeout. This node or another one leads.
     #[error("node {node} has not become leader within {timeout:?}; `unanimo status` shows the leader")]
-    NotTakenOver { node: NodeId, timeout: Duration },
+    TransferTimedOut { node: NodeId, timeout: Duration },
     /// The node's version does not support the cluster's level. Nothing was changed.
     #[error(
         "node {node} at {address} speaks level {speaks}, but the cluster is at level {level}: run the version there that the \
@@ -87,7 +87,7 @@ impl MembershipError {
         matches!(
             self,
             Self::CatchingUp { .. }
-                | Self::NotTakenOver { .. }
+                | Self::TransferTimedOut { .. }
                 | Self::Unfinished { .. }
                 | Self::Unknown { .. }
                 | Self::Failed(_)

@@ -22,7 +22,7 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// After any error except [`MembershipError::NotLeader`], [`MembershipError::NotTakenOver`] and [`MembershipError::Failed`] this
+    /// After any error except [`MembershipError::NotLeader`], [`MembershipError::TransferTimedOut`] and [`MembershipError::Failed`] this
     /// node still leads.
     pub(crate) async fn transfer_leader(&self, to: NodeId) -> Result<(), MembershipError> {
         let metrics = self.leading()?;
@@ -41,7 +41,7 @@ impl Replica {
             .await?
             .contains(&to.0)
         {
-            return Err(MembershipError::Silent { node: to });
+            return Err(MembershipError::Unreachable { node: to });
         }
         if let Some(entries) = lag(&self.leading()?, to).filter(|entries| *entries > MAX_LAG) {
             return Err(MembershipError::Lagging { node: to, entries });
@@ -78,7 +78,7 @@ impl Replica {
         match tokio::time::timeout(timeout, led).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(MembershipError::Failed("shut down".to_owned())),
-            Err(_) => Err(MembershipError::NotTakenOver { node: to, timeout }),
+            Err(_) => Err(MembershipError::TransferTimedOut { node: to, timeout }),
         }
     }
 }

@@ -23,7 +23,7 @@ impl TestMetrics {
     }
 
     /// The increments of counters since the last snapshot, by `name{label=value,…}`.
-    pub(crate) fn risen(&self) -> BTreeMap<String, u64> {
+    pub(crate) fn counter_deltas(&self) -> BTreeMap<String, u64> {
         let all = self.snapshotter.snapshot().into_vec().into_iter();
         all.filter_map(|(key, _, _, value)| match value {
             DebugValue::Counter(count) if count > 0 => Some((text(key.key()), count)),

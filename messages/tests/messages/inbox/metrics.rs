@@ -50,7 +50,10 @@ async fn metrics_count_messages_by_outcome() {
         "set_aside_total",
     ]
     .map(name);
-    assert_eq!(metrics.risen(), once(&expected.each_ref().map(String::as_str)));
+    assert_eq!(
+        metrics.counter_deltas(),
+        once(&expected.each_ref().map(String::as_str))
+    );
     let blocked = name("blocked_keys");
     wait_until("the blocked key", async || {
         metrics.gauges().get(&blocked) == Some(&1.0)

@@ -156,7 +156,7 @@ async fn a_trace_goes_through_all_nodes_participants_and_messages() {
                 let flushed = tokio::task::spawn_blocking(move || provider.force_flush());
                 // The exporter retries after a failure.
                 let _ = flushed.await.unwrap();
-                let ways = collector.ways(trace);
+                let ways = collector.span_paths(trace);
                 let is_by_follower = are_complete(&ways, by_follower);
                 if is_by_follower || are_complete(&ways, direct) {
                     return is_by_follower;

@@ -34,7 +34,7 @@ async fn a_node_is_added_and_removed_and_its_id_is_not_reused() {
     cluster.assert_same().await;
     let last = replica.status().last_log;
     cluster.nodes[&leader]
-        .until("confirmed", |_| replica.confirmed_by(NodeId(4)) >= last)
+        .until("confirmed", |_| replica.match_index(NodeId(4)) >= last)
         .await;
     let status = cluster.nodes[&4]
         .until("votes", |status| status.role == Role::Follower)

@@ -45,7 +45,7 @@ async fn a_leader_keeps_leading_if_the_successor_does_not_take_over() {
         let node = &cluster.nodes[&1];
         let term = node.replica.status().term;
         let is_expected = |error: &MembershipError| match reply {
-            TransferReply::Accepted => matches!(error, MembershipError::NotTakenOver { .. }),
+            TransferReply::Accepted => matches!(error, MembershipError::TransferTimedOut { .. }),
             TransferReply::LogBehind => matches!(error, MembershipError::Lagging { .. }),
         };
         let refused = timeout(DEADLINE, async {
@@ -90,8 +90,8 @@ async fn a_transfer_to_itself_or_to_a_node_that_cannot_lead_changes_nothing() {
     assert!(
         matches!(
             dead,
-            Err(MembershipError::Silent { node: NodeId(2) }
-                | MembershipError::NotTakenOver { node: NodeId(2), .. })
+            Err(MembershipError::Unreachable { node: NodeId(2) }
+                | MembershipError::TransferTimedOut { node: NodeId(2), .. })
         ),
         "{dead:?}"
     );
