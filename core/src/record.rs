@@ -104,7 +104,7 @@ pub struct Reach {
 
 impl Reach {
     /// Restores a value from its [`position`](Self::position).
-    pub const fn that_said(position: Option<Position>) -> Self {
+    pub const fn from_position(position: Option<Position>) -> Self {
         Self {
             unconfirmed_from: position,
         }

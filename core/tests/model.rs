@@ -55,14 +55,14 @@ fn scopes() -> Vec<Scope> {
         ..named("leader deposed")
     };
     let same_id = Scope {
-        asked: &[(0, 0b11), (0, 0b11)],
+        requests: &[(0, 0b11), (0, 0b11)],
         leader: LeaderChange::Dies,
         retries: true,
         prompt: true,
         ..named("two requests, one id")
     };
     let two_transactions = Scope {
-        asked: &[(0, 0b11), (1, 0b01)],
+        requests: &[(0, 0b11), (1, 0b01)],
         begun: 2,
         contended: true,
         prompt: true,
@@ -95,7 +95,7 @@ fn scopes() -> Vec<Scope> {
         either(
             Scope {
                 answers: ANY,
-                tardy: true,
+                late_votes: true,
                 crashes: 2,
                 deadlines: true,
                 ..crashes.clone()
@@ -159,7 +159,7 @@ fn scopes() -> Vec<Scope> {
         ),
         shared_journal,
         Scope {
-            asked: &[(0, 0b11), (1, 0b01)],
+            requests: &[(0, 0b11), (1, 0b01)],
             one_key: true,
             ..same_id.renamed("two requests, one key")
         },
@@ -178,12 +178,12 @@ fn scopes() -> Vec<Scope> {
             ..leader_dies.renamed("leader dies, two crashes")
         });
         scopes.push(Scope {
-            asked: &[(0, 0b11), (0, 0b10)],
+            requests: &[(0, 0b11), (0, 0b10)],
             leader: LeaderChange::Deposed,
             ..same_id.renamed("two requests, one id, leader deposed")
         });
         scopes.push(Scope {
-            asked: &[(0, 0b11), (1, 0b11)],
+            requests: &[(0, 0b11), (1, 0b11)],
             prompt: false,
             ..two_transactions.renamed("two transactions of the same members")
         });

@@ -122,7 +122,7 @@ transcripts! {
     crash_before_the_prepared_record
     crash_before_the_sync
     crash_before_the_sync_record_kept
-    crash_before_the_vote_is_heard
+    crash_before_the_vote_is_received
     crash_during_recovery
     crash_while_committing
     inquiry_adopts
@@ -131,7 +131,7 @@ transcripts! {
     interactive_abort_while_joining
     interactive_abort_while_voting
     interactive_commit
-    interactive_commit_of_a_stranger
+    interactive_commit_without_a_join
     interactive_commit_with_a_reader
     interactive_crash_before_prepare
     interactive_deadline_passes
@@ -140,7 +140,7 @@ transcripts! {
     interactive_join_after_prepare
     interactive_join_refused
     interactive_join_twice
-    interactive_join_twice_at_once
+    interactive_concurrent_joins
     interactive_join_twice_refused
     interactive_leader_dies
     interactive_other_request
@@ -157,7 +157,7 @@ transcripts! {
     late_prepare_after_restart
     leader_dies_after_proposing
     leader_dies_before_deciding
-    leader_dies_before_telling
+    leader_dies_before_delivery
     one_of_three_refuses
     one_reads_only
     prepare_after_its_deadline

@@ -33,7 +33,7 @@ fn release(transaction: TransactionId, work: Work, reason: &str, then: BranchEff
 /// Abandons a running operation. Its holds are released once the resource manager has finished it.
 fn interrupt(done: Option<Work>, reason: &str, mut then: BranchEffects) -> Transition {
     let reason = reason.to_owned();
-    then.insert(0, BranchEffect::TellJoiner(refused(&reason)));
+    then.insert(0, BranchEffect::AnswerPendingJoin(refused(&reason)));
     (Phase::Interrupted { done, reason }, then)
 }
 
@@ -110,30 +110,30 @@ pub(super) fn resolved(
         (Resolution::ReadOnly, done) => done.unwrap_or(Work::Read),
         // One refused operation aborts the branch, as in `join`.
         (Resolution::No { reason }, done) => {
-            let reply = smallvec![BranchEffect::TellJoiner(refused(&reason))];
+            let reply = smallvec![BranchEffect::AnswerPendingJoin(refused(&reason))];
             return release(transaction, done.unwrap_or(Work::Read), &reason, reply);
         }
         (Resolution::NoWithHolds { reason, redo }, _) => {
-            let reply = smallvec![BranchEffect::TellJoiner(refused(&reason))];
+            let reply = smallvec![BranchEffect::AnswerPendingJoin(refused(&reason))];
             return release(transaction, Work::Held { redo }, &reason, reply);
         }
         (Resolution::Promised { promise, .. }, _) => {
-            let reply = smallvec![BranchEffect::TellJoiner(refused(COMMITTING))];
+            let reply = smallvec![BranchEffect::AnswerPendingJoin(refused(COMMITTING))];
             return (Phase::Prepared(promise), reply);
         }
         (Resolution::Committed { request_hash }, _) => {
-            let reply = smallvec![BranchEffect::TellJoiner(refused(COMMITTING))];
+            let reply = smallvec![BranchEffect::AnswerPendingJoin(refused(COMMITTING))];
             return (Phase::Finished(super::Finish::Committed { request_hash }), reply);
         }
     };
     if now >= request.deadline {
-        let reply = smallvec![BranchEffect::TellJoiner(refused(EXPIRED))];
+        let reply = smallvec![BranchEffect::AnswerPendingJoin(refused(EXPIRED))];
         return release(transaction, work, EXPIRED, reply);
     }
     let deadline = request.deadline;
     (
         Phase::Joined { work, deadline },
-        smallvec![BranchEffect::TellJoiner(JoinAnswer::Joined)],
+        smallvec![BranchEffect::AnswerPendingJoin(JoinAnswer::Joined)],
     )
 }
 

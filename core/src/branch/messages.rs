@@ -170,7 +170,7 @@ pub enum BranchEffect {
         redo: Bytes,
     },
     /// Answer the call whose operation was running.
-    TellJoiner(JoinAnswer),
+    AnswerPendingJoin(JoinAnswer),
     /// Answer the call of this input.
     AnswerJoin(JoinAnswer),
     /// Make the record durable, **then** continue with [`BranchInput::Recorded`]; no message may be sent before that.

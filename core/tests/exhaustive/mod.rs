@@ -115,14 +115,14 @@ pub(crate) enum Action {
 impl Protocol {
     pub(crate) fn new(scope: Scope) -> Self {
         Self {
-            names: Names::new(scope.asked),
+            names: Names::new(scope.requests),
             tally: Tally::default(),
             scope,
         }
     }
 
     fn members_of(&self, request: u8) -> u8 {
-        self.scope.asked[usize::from(request)].1
+        self.scope.requests[usize::from(request)].1
     }
 
     fn first_state(&self) -> State {
@@ -281,7 +281,7 @@ impl Protocol {
                             .iter()
                             .map(|vote| finish(WorkResult::Answered(*vote))),
                     );
-                    if self.scope.tardy {
+                    if self.scope.late_votes {
                         actions.push(finish(WorkResult::Tardy));
                     }
                 }

@@ -706,7 +706,7 @@ impl State {
                 BranchEffect::Join(_)
                 | BranchEffect::Extend { .. }
                 | BranchEffect::RequestVote { .. }
-                | BranchEffect::TellJoiner(_)
+                | BranchEffect::AnswerPendingJoin(_)
                 | BranchEffect::AnswerJoin(_) => unreachable!("the model has no joins"),
             }
         }
@@ -804,7 +804,8 @@ impl State {
         let committed = match self.facts.decided.get(&transaction) {
             Some(outcome) => outcome.request.filter(|_| outcome.commit),
             None => {
-                return self.record_violation(Rule::DecideBeforeSpeak, "a Commit or Abort without a decision");
+                return self
+                    .record_violation(Rule::DecideBeforeSpeak, "a Commit or Abort without a decision");
             }
         };
         let durable = from.has_committed(model.names.id(transaction));

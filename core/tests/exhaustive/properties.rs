@@ -52,7 +52,7 @@ pub(crate) fn of(scope: &Scope) -> Vec<Property<Protocol>> {
     let mut properties = Vec::from(always);
     properties.push(Property::sometimes("committed everywhere", committed_everywhere));
     let may_refuse =
-        scope.answers.contains(&MemberVote::No) || scope.tardy || scope.deadlines || scope.contended;
+        scope.answers.contains(&MemberVote::No) || scope.late_votes || scope.deadlines || scope.contended;
     if may_refuse {
         properties.push(Property::sometimes("aborted everywhere", aborted_everywhere));
     }

@@ -18,13 +18,13 @@ pub(crate) enum LeaderChange {
 pub(crate) struct Scope {
     pub(crate) name: &'static str,
     /// Transaction and members (as bits) of each request. Two may share a transaction's id.
-    pub(crate) asked: &'static [(u8, u8)],
+    pub(crate) requests: &'static [(u8, u8)],
     /// The number of requests that have been submitted at the beginning.
     pub(crate) begun: u8,
     /// The possible answers of resource managers.
     pub(crate) answers: &'static [MemberVote],
     /// Whether a resource manager may take longer than the deadline.
-    pub(crate) tardy: bool,
+    pub(crate) late_votes: bool,
     /// Whether all transactions need the same resource, so that its holder blocks the others.
     pub(crate) contended: bool,
     /// Whether participants sync records and apply decisions within the step that causes them, so that a crash loses no records.
@@ -55,10 +55,10 @@ impl Scope {
     pub(crate) const fn named(name: &'static str) -> Self {
         Self {
             name,
-            asked: &[(0, 0b11)],
+            requests: &[(0, 0b11)],
             begun: 1,
             answers: &[MemberVote::Yes],
-            tardy: false,
+            late_votes: false,
             contended: false,
             prompt: false,
             crashes: 0,

@@ -39,7 +39,7 @@ impl Invariant for Atomicity {
                     return Ok(());
                 };
                 let promised = history
-                    .said_yes
+                    .voted_yes
                     .contains(&(at.clone(), *transaction, record.request_hash));
                 if record.decision.is_commit() && promised {
                     Err("a member that voted Yes aborts a committed transaction".to_owned())

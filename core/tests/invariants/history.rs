@@ -18,7 +18,7 @@ pub(crate) struct History {
     /// The records on each participant's disk.
     pub(crate) durable: BTreeMap<ParticipantId, Vec<Record>>,
     /// The branches that have voted Yes, in any generation.
-    pub(crate) said_yes: BTreeSet<RequestBranch>,
+    pub(crate) voted_yes: BTreeSet<RequestBranch>,
 }
 
 impl History {
@@ -45,7 +45,7 @@ impl History {
                     },
                 ) = (&envelope.from, &envelope.message)
                 {
-                    self.said_yes
+                    self.voted_yes
                         .insert((participant.clone(), envelope.transaction, *request_hash));
                 }
             }

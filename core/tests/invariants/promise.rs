@@ -4,7 +4,7 @@
 use unanimo_core::{BranchPhase, Record, Vote};
 
 use super::{History, Invariant};
-use crate::world::{Address, Event, Message, Presence, World, transaction_name};
+use crate::world::{Address, Event, Message, ParticipantState, World, transaction_name};
 
 pub(super) struct Promise;
 
@@ -49,7 +49,7 @@ impl Invariant for Promise {
 
     fn inspect(&mut self, history: &History, world: &World) -> Result<(), String> {
         for (at, participant) in world.participants() {
-            if participant.presence == Presence::Down {
+            if participant.presence == ParticipantState::Down {
                 continue;
             }
             for (id, entry) in &participant.branches {
@@ -63,9 +63,9 @@ impl Invariant for Promise {
                 }
             }
         }
-        for (at, id, request_hash) in &history.said_yes {
+        for (at, id, request_hash) in &history.voted_yes {
             let participant = world.participant(at);
-            let lost = participant.presence != Presence::Down
+            let lost = participant.presence != ParticipantState::Down
                 && history.commits(*id, *request_hash) != Some(false)
                 && !participant.resource.holds().contains(id)
                 && !participant.resource.committed().contains(id);

@@ -73,7 +73,7 @@ impl Invariant for Idempotence {
 impl Idempotence {
     fn voted(&mut self, history: &History, asked: RequestBranch, vote: &Vote) -> Result<(), String> {
         let aborted = history.commits(asked.1, asked.2) == Some(false);
-        let promised = history.said_yes.contains(&asked);
+        let promised = history.voted_yes.contains(&asked);
         if promised && !matches!(vote, Vote::Yes) && !aborted {
             return Err("member retracted its Yes without an Abort decision".to_owned());
         }
@@ -102,7 +102,7 @@ fn acknowledged(history: &History, at: &ParticipantId, envelope: &Envelope) -> R
     let Some(record) = history.decided.get(&id) else {
         return Err("acknowledgement without a decision".to_owned());
     };
-    let promised = history.said_yes.contains(&(at.clone(), id, record.request_hash));
+    let promised = history.voted_yes.contains(&(at.clone(), id, record.request_hash));
     let durable = history.has_record(at, id, |record| matches!(record, Record::Committed { .. }));
     if record.decision.is_commit() && promised && !durable {
         return Err("commit acknowledged before sync".to_owned());

@@ -3,7 +3,7 @@
 use unanimo_core::{BranchPhase, TransactionPhase};
 
 use super::Run;
-use crate::world::{Action, Presence, participant, transaction_name};
+use crate::world::{Action, ParticipantState, participant, transaction_name};
 
 /// More rounds than any run needs.
 const ROUNDS: usize = 12;
@@ -81,7 +81,7 @@ impl Run<'_> {
     /// Describes the first unfinished participant, branch or transaction.
     fn unfinished(&self) -> Option<String> {
         for (at, participant) in self.world.participants() {
-            if participant.presence != Presence::Serving {
+            if participant.presence != ParticipantState::Serving {
                 return Some(format!("{at} does not serve"));
             }
             if let Some(id) = participant.resource.holds().first() {

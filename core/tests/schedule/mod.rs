@@ -8,7 +8,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use crate::invariants::Checker;
-use crate::world::{Action, Presence, World, participant};
+use crate::world::{Action, ParticipantState, World, participant};
 
 pub(crate) use coverage::Coverage;
 
@@ -40,7 +40,7 @@ enum Choice {
     RestartCoordinator { which: u8 },
     Ask { which: u8, transaction: u8, node: u8 },
     Deadline { transaction: u8, node: u8 },
-    AskForAbort { transaction: u8, node: u8 },
+    RequestAbort { transaction: u8, node: u8 },
     Resend { transaction: u8, node: u8 },
     Read { transaction: u8, node: u8 },
     TakeOver { node: u8 },
@@ -103,7 +103,7 @@ fn choices() -> impl Strategy<Value = Choice> {
         5 => any::<u8>().prop_map(|which| C::RestartCoordinator { which }),
         6 => any::<(u8, u8, u8)>().prop_map(|(which, transaction, node)| C::Ask { which, transaction, node }),
         1 => any::<(u8, u8)>().prop_map(|(transaction, node)| C::Deadline { transaction, node }),
-        1 => any::<(u8, u8)>().prop_map(|(transaction, node)| C::AskForAbort { transaction, node }),
+        1 => any::<(u8, u8)>().prop_map(|(transaction, node)| C::RequestAbort { transaction, node }),
         4 => any::<(u8, u8)>().prop_map(|(transaction, node)| C::Resend { transaction, node }),
         2 => any::<(u8, u8)>().prop_map(|(transaction, node)| C::Read { transaction, node }),
         2 => any::<u8>().prop_map(|node| C::TakeOver { node }),
@@ -250,9 +250,9 @@ impl Run<'_> {
                 node: self.node(node),
                 transaction: self.transaction(transaction),
             },
-            Choice::AskForAbort { transaction, node } => {
+            Choice::RequestAbort { transaction, node } => {
                 let (transaction, participants) = self.interactive(transaction);
-                Action::AskForAbort {
+                Action::RequestAbort {
                     node: self.node(node),
                     transaction,
                     participants,
@@ -298,7 +298,7 @@ impl Run<'_> {
         let at = self.world.participant(&participant(number));
         let id = self.transaction(transaction);
         let known = at.branches.contains_key(&crate::world::transaction(id));
-        (known && at.presence == Presence::Serving).then(|| Action::Ask {
+        (known && at.presence == ParticipantState::Serving).then(|| Action::Ask {
             participant: number,
             transaction: id,
             node: self.node(node),

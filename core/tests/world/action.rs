@@ -35,7 +35,7 @@ pub(crate) enum Action {
     },
     /// `abort c1 t1 p1 p2`: the initiator requests an abort. The members matter only if the node neither runs the transaction nor knows its
     /// decision.
-    AskForAbort {
+    RequestAbort {
         node: usize,
         transaction: u64,
         participants: Vec<usize>,
@@ -95,7 +95,7 @@ pub(crate) enum Action {
         address: String,
     },
     /// `fall-back p1 2`: the disk of a stopped participant is an old copy with that many records.
-    FallBack { participant: usize, records: usize },
+    RestoreOldCopy { participant: usize, records: usize },
     /// `forge c1 p1 commit t1`: a message that violates the protocol.
     Forge {
         node: usize,
@@ -169,7 +169,7 @@ impl Action {
                 transaction: transaction(1)?,
                 participants: (2..words.len()).map(participant).collect::<Result<_, _>>()?,
             },
-            "abort" => Self::AskForAbort {
+            "abort" => Self::RequestAbort {
                 node: node(0)?,
                 transaction: transaction(1)?,
                 participants: (2..words.len()).map(participant).collect::<Result<_, _>>()?,
@@ -238,7 +238,7 @@ impl Action {
                 node: node(1)?,
                 address: (*words.get(2).ok_or_else(malformed)?).to_owned(),
             },
-            "fall-back" => Self::FallBack {
+            "fall-back" => Self::RestoreOldCopy {
                 participant: participant(0)?,
                 records: plain(1)? as usize,
             },
@@ -310,7 +310,7 @@ impl fmt::Display for Action {
                     .iter()
                     .try_for_each(|participant| write!(f, " p{participant}"))
             }
-            Self::AskForAbort {
+            Self::RequestAbort {
                 node,
                 transaction,
                 participants,
@@ -354,7 +354,7 @@ impl fmt::Display for Action {
                 node,
                 address,
             } => write!(f, "register p{participant} c{node} {address}"),
-            Self::FallBack { participant, records } => write!(f, "fall-back p{participant} {records}"),
+            Self::RestoreOldCopy { participant, records } => write!(f, "fall-back p{participant} {records}"),
             Self::Forge {
                 node,
                 participant,

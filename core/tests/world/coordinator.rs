@@ -162,7 +162,7 @@ impl World {
         asked: RequestHash,
         answer: Result<Decision, Refusal>,
     ) {
-        self.happened(match answer {
+        self.record_event(match answer {
             Ok(decision) => Event::OutcomeReported {
                 at,
                 transaction,
@@ -201,9 +201,9 @@ impl World {
     }
 
     /// The initiator requests an abort, and names the members that it knows.
-    pub(crate) fn ask_for_abort(&mut self, node: usize, id: TransactionId, members: Members) {
+    pub(crate) fn request_abort(&mut self, node: usize, id: TransactionId, members: Members) {
         let (now, at) = (self.coordinator(node).now, self.coordinator(node).node_run);
-        self.happened(Event::AbortRequested { at, transaction: id });
+        self.record_event(Event::AbortRequested { at, transaction: id });
         let table = self.table_with(&members);
         let rules = Rules::new(&table, self.coordinator(node));
         match coordinator::abort(&rules, id, &members, now, Freshness::Confirmed) {
@@ -221,7 +221,7 @@ impl World {
     /// The voting deadline passes by this leader's clock.
     pub(crate) fn deadline(&mut self, node: usize, id: TransactionId) {
         let at = self.coordinator(node).node_run;
-        self.happened(Event::DeadlineFired { at, transaction: id });
+        self.record_event(Event::DeadlineFired { at, transaction: id });
         self.step_transaction(node, id, TransactionInput::TimerFired);
     }
 
@@ -293,7 +293,7 @@ impl World {
             Ok(InquiryStep::Undecided) => InquiryAnswer::Undecided,
             Ok(InquiryStep::Adopt) => {
                 let at = self.coordinator(node).node_run;
-                self.happened(Event::Adopted {
+                self.record_event(Event::Adopted {
                     at,
                     transaction: id,
                     request_hash: hash,
@@ -428,7 +428,7 @@ impl World {
         effects: Vec<TransactionEffect>,
     ) {
         let id = transaction.id();
-        self.happened(Event::TransactionMoved {
+        self.record_event(Event::TransactionMoved {
             at: self.coordinator(node).node_run,
             transaction: id,
             request_hash: transaction.request_hash(),
@@ -454,7 +454,7 @@ impl World {
         let to = running.transaction.phase().clone();
         let request_hash = running.transaction.request_hash();
         if from.to_string() != to.to_string() {
-            self.happened(Event::TransactionMoved {
+            self.record_event(Event::TransactionMoved {
                 at,
                 transaction: id,
                 request_hash,
@@ -473,13 +473,13 @@ impl World {
             match effect {
                 TransactionEffect::Prepare { participant, .. } => self.send_prepare(node, id, participant),
                 TransactionEffect::Decide(proposal) => self.propose(at, Command::Decide(proposal)),
-                TransactionEffect::Answer(decision) => self.happened(Event::OutcomeReported {
+                TransactionEffect::Answer(decision) => self.record_event(Event::OutcomeReported {
                     at,
                     transaction: id,
                     request_hash,
                     decision,
                 }),
-                TransactionEffect::AnswerMismatch { .. } => self.happened(Event::MismatchReported {
+                TransactionEffect::AnswerMismatch { .. } => self.record_event(Event::MismatchReported {
                     at,
                     transaction: id,
                     request_hash,
@@ -489,12 +489,12 @@ impl World {
                     decision,
                 } => self.send_decision(node, id, participant, decision),
                 TransactionEffect::RecordAcknowledged(command) => self.propose(at, command),
-                TransactionEffect::Ignored(why) => self.happened(Event::TransactionIgnored {
+                TransactionEffect::Ignored(why) => self.record_event(Event::TransactionIgnored {
                     at,
                     transaction: id,
                     why,
                 }),
-                TransactionEffect::Alarm(violation) => self.happened(Event::TransactionAlarmed {
+                TransactionEffect::Alarm(violation) => self.record_event(Event::TransactionAlarmed {
                     at,
                     transaction: id,
                     violation,
@@ -504,7 +504,7 @@ impl World {
     }
 
     pub(super) fn propose(&mut self, by: NodeRun, command: Command) {
-        self.happened(Event::Proposed {
+        self.record_event(Event::Proposed {
             by,
             command: command.clone(),
         });

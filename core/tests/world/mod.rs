@@ -34,7 +34,7 @@ pub(crate) use event::Event;
 use keys::KeyedRequest;
 pub(crate) use message::{Address, Envelope, InquiryAnswer, Message};
 pub(crate) use names::{Names, NodeRun, participant, request, transaction, transaction_name};
-pub(crate) use participant::{Participant, Presence};
+pub(crate) use participant::{Participant, ParticipantState};
 pub(crate) use raft::Raft;
 pub(crate) use resource::{Work, WorkResult};
 
@@ -95,7 +95,7 @@ impl World {
     /// Performs one action. An impossible action returns the reason, and changes no node, message or proposal.
     pub(crate) fn perform(&mut self, action: &Action) -> Result<(), String> {
         self.check(action)?;
-        self.happened(Event::Performed(action.to_string()));
+        self.record_event(Event::Performed(action.to_string()));
         match action {
             Action::Submit {
                 node,
@@ -133,13 +133,13 @@ impl World {
                 let members = participants.iter().copied().map(participant).collect();
                 self.commit(*node, transaction(*id), members);
             }
-            Action::AskForAbort {
+            Action::RequestAbort {
                 node,
                 transaction: id,
                 participants,
             } => {
                 let members = participants.iter().copied().map(participant).collect();
-                self.ask_for_abort(*node, transaction(*id), members);
+                self.request_abort(*node, transaction(*id), members);
             }
             Action::Deadline {
                 node,
@@ -197,7 +197,7 @@ impl World {
                 node,
                 address,
             } => self.register(*number, *node, address.clone()),
-            Action::FallBack {
+            Action::RestoreOldCopy {
                 participant: number,
                 records,
             } => self.restore_old_copy(&participant(*number), *records),
@@ -219,7 +219,7 @@ impl World {
             | Action::SubmitWithKey { node, .. }
             | Action::TickCoordinator { node, .. }
             | Action::Commit { node, .. }
-            | Action::AskForAbort { node, .. }
+            | Action::RequestAbort { node, .. }
             | Action::Deadline { node, .. }
             | Action::Resend { node, .. }
             | Action::Read { node, .. }
@@ -234,14 +234,15 @@ impl World {
             | Action::Join { participant, .. }
             | Action::Expire { participant, .. }
             | Action::Register { participant, .. } => (
-                presence(participant) == Presence::Serving,
+                presence(participant) == ParticipantState::Serving,
                 "the participant is not serving",
             ),
-            Action::CrashParticipant { participant, .. } => {
-                (presence(participant) != Presence::Down, "the participant is down")
-            }
-            Action::RestartParticipant { participant } | Action::FallBack { participant, .. } => (
-                presence(participant) == Presence::Down,
+            Action::CrashParticipant { participant, .. } => (
+                presence(participant) != ParticipantState::Down,
+                "the participant is down",
+            ),
+            Action::RestartParticipant { participant } | Action::RestoreOldCopy { participant, .. } => (
+                presence(participant) == ParticipantState::Down,
                 "the participant is already running",
             ),
             Action::Do(_)
@@ -273,7 +274,7 @@ impl World {
     }
 
     fn send(&mut self, envelope: Envelope) {
-        self.happened(Event::Sent(envelope.clone()));
+        self.record_event(Event::Sent(envelope.clone()));
         self.network.push(envelope);
     }
 
@@ -305,7 +306,7 @@ impl World {
         coordinator.awaiting_binding.clear();
         (coordinator.cluster_clock, coordinator.uptime) = Default::default();
         let node_run = coordinator.node_run;
-        self.happened(Event::CoordinatorCrashed(node_run));
+        self.record_event(Event::CoordinatorCrashed(node_run));
     }
 
     fn restart_coordinator(&mut self, node: usize) {
@@ -313,15 +314,15 @@ impl World {
         coordinator.up = true;
         coordinator.node_run.run += 1;
         let node_run = coordinator.node_run;
-        self.happened(Event::CoordinatorStarted(node_run));
+        self.record_event(Event::CoordinatorStarted(node_run));
     }
 
-    fn happened(&mut self, event: Event) {
+    fn record_event(&mut self, event: Event) {
         self.events.push(event);
     }
 
     fn remark(&mut self, text: String) {
-        self.happened(Event::Remark(text));
+        self.record_event(Event::Remark(text));
     }
 
     pub(crate) fn coordinator(&self, node: usize) -> &Coordinator {

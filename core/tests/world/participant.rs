@@ -25,7 +25,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_millis(1000);
 
 /// Whether a participant accepts messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Presence {
+pub(crate) enum ParticipantState {
     Down,
     /// The participant has restarted, and sends no messages until its start record is durable.
     Recovering,
@@ -71,7 +71,7 @@ struct DeferredEffects {
 /// One participant.
 #[derive(Clone, Debug)]
 pub(crate) struct Participant {
-    pub(crate) presence: Presence,
+    pub(crate) presence: ParticipantState,
     pub(crate) now: Timestamp,
     /// Its monotonic clock.
     pub(crate) uptime: Duration,
@@ -96,7 +96,7 @@ impl Participant {
         });
         journal.sync();
         Self {
-            presence: Presence::Serving,
+            presence: ParticipantState::Serving,
             now: Timestamp::from_unix_ms(0),
             uptime: Duration::ZERO,
             watermark: Watermark::default(),
@@ -163,7 +163,7 @@ impl World {
 
     /// The application sends an operation.
     pub(crate) fn join(&mut self, at: &ParticipantId, id: TransactionId, operation: &str) {
-        self.happened(Event::JoinRequested {
+        self.record_event(Event::JoinRequested {
             at: at.clone(),
             transaction: id,
             operation: operation.to_owned(),
@@ -193,7 +193,7 @@ impl World {
     pub(crate) fn finish_work(&mut self, at: &ParticipantId, index: usize) {
         let (work, finished) = self.participant_mut(at).resource.finish(index);
         let id = work.transaction();
-        self.happened(Event::ResourceFinished {
+        self.record_event(Event::ResourceFinished {
             at: at.clone(),
             work,
             finished: finished.clone(),
@@ -210,13 +210,13 @@ impl World {
     /// The records become durable, and the effects that waited for them follow.
     pub(crate) fn sync(&mut self, at: &ParticipantId) {
         let records = self.participant_mut(at).journal.sync();
-        self.happened(Event::Synced {
+        self.record_event(Event::Synced {
             at: at.clone(),
             records,
         });
-        if self.participant(at).presence == Presence::Recovering {
-            self.participant_mut(at).presence = Presence::Serving;
-            self.happened(Event::Serving { at: at.clone() });
+        if self.participant(at).presence == ParticipantState::Recovering {
+            self.participant_mut(at).presence = ParticipantState::Serving;
+            self.record_event(Event::Serving { at: at.clone() });
         }
         for deferred in std::mem::take(&mut self.participant_mut(at).deferred) {
             self.carry_out_branch(at, deferred.transaction, deferred.then, None);
@@ -228,13 +228,13 @@ impl World {
     pub(crate) fn crash_participant(&mut self, at: &ParticipantId, keep: usize) {
         let participant = self.participant_mut(at);
         let (kept, lost) = participant.journal.crash(keep);
-        participant.presence = Presence::Down;
+        participant.presence = ParticipantState::Down;
         participant.resource.crash();
         participant.branches.clear();
         participant.deferred.clear();
         participant.watermark = Watermark::default();
         participant.in_doubt = InquirySchedule::new(INQUIRY_AFTER);
-        self.happened(Event::ParticipantCrashed {
+        self.record_event(Event::ParticipantCrashed {
             at: at.clone(),
             kept,
             lost,
@@ -245,7 +245,7 @@ impl World {
     pub(crate) fn restore_old_copy(&mut self, at: &ParticipantId, records: usize) {
         self.participant_mut(at).journal.restore_old_copy(records);
         let records = self.participant(at).journal.durable().to_vec();
-        self.happened(Event::OldCopyRestored {
+        self.record_event(Event::OldCopyRestored {
             at: at.clone(),
             records,
         });
@@ -267,8 +267,8 @@ impl World {
             // The record of the new start follows, and does not change the position if an earlier start is unconfirmed.
             position: state.registered_position(participant.journal.end()),
         };
-        participant.presence = Presence::Recovering;
-        self.happened(Event::Recovering {
+        participant.presence = ParticipantState::Recovering;
+        self.record_event(Event::Recovering {
             at: at.clone(),
             generation,
         });
@@ -276,7 +276,7 @@ impl World {
             let transaction = recovered.branch.transaction();
             if recovered.redo_to_restore().is_some() {
                 self.participant_mut(at).resource.restore(transaction);
-                self.happened(Event::ResourceRestored {
+                self.record_event(Event::ResourceRestored {
                     at: at.clone(),
                     transaction,
                 });
@@ -301,7 +301,7 @@ impl World {
     /// The cluster has confirmed a registration, perhaps of an earlier generation.
     pub(crate) fn registration_confirmed(&mut self, at: &ParticipantId, generation: Generation) {
         let participant = self.participant(at);
-        if participant.presence == Presence::Serving && participant.start.generation == generation {
+        if participant.presence == ParticipantState::Serving && participant.start.generation == generation {
             self.write(
                 at,
                 Record::Registered {
@@ -314,7 +314,7 @@ impl World {
     }
 
     fn write(&mut self, at: &ParticipantId, record: Record, lazily: bool) -> Position {
-        self.happened(Event::Written {
+        self.record_event(Event::Written {
             at: at.clone(),
             record: record.clone(),
             lazily,
@@ -363,7 +363,7 @@ impl World {
             waiting.push(caller);
         }
         if from.to_string() != to.to_string() {
-            self.happened(Event::BranchMoved {
+            self.record_event(Event::BranchMoved {
                 at: at.clone(),
                 transaction: id,
                 from,
@@ -388,8 +388,8 @@ impl World {
                 BranchEffect::Join(operation) => self.start_work(at, Work::Join(id, operation)),
                 BranchEffect::Extend { operation, .. } => self.start_work(at, Work::Extend(id, operation)),
                 BranchEffect::RequestVote { redo } => self.start_work(at, Work::Vote(id, redo)),
-                BranchEffect::TellJoiner(answer) | BranchEffect::AnswerJoin(answer) => {
-                    self.happened(Event::JoinAnswered {
+                BranchEffect::AnswerPendingJoin(answer) | BranchEffect::AnswerJoin(answer) => {
+                    self.record_event(Event::JoinAnswered {
                         at: at.clone(),
                         transaction: id,
                         answer,
@@ -431,12 +431,12 @@ impl World {
                     }
                 }
                 BranchEffect::Inquire => self.inquire(at, id, inquire_at),
-                BranchEffect::Refuse(violation) => self.happened(Event::BranchRefused {
+                BranchEffect::Refuse(violation) => self.record_event(Event::BranchRefused {
                     at: at.clone(),
                     transaction: id,
                     violation,
                 }),
-                BranchEffect::Ignored(why) => self.happened(Event::BranchIgnored {
+                BranchEffect::Ignored(why) => self.record_event(Event::BranchIgnored {
                     at: at.clone(),
                     transaction: id,
                     why,
@@ -446,7 +446,7 @@ impl World {
     }
 
     fn start_work(&mut self, at: &ParticipantId, work: Work) {
-        self.happened(Event::ResourceStarted {
+        self.record_event(Event::ResourceStarted {
             at: at.clone(),
             work: work.clone(),
         });

@@ -6,7 +6,7 @@ use unanimo_core::ParticipantId;
 use super::World;
 use super::event::{Event, command_line};
 use super::message::{Address, Envelope};
-use super::participant::Presence;
+use super::participant::ParticipantState;
 
 /// A pending step, in the order in which `run` prefers them: messages first, the table last. Messages, proposals and the work
 /// of one participant are each ordered oldest first.
@@ -85,7 +85,7 @@ impl World {
             Step::Sync(id) => self.sync(&id),
             Step::Proposal(index) => {
                 let (proposal, applied) = self.raft.apply(index);
-                self.happened(Event::Applied {
+                self.record_event(Event::Applied {
                     by: proposal.by,
                     command: proposal.command.clone(),
                     applied: applied.clone(),
@@ -134,12 +134,12 @@ impl World {
         match self.find(words)? {
             Step::Message(index) => {
                 let envelope = self.network.remove(index);
-                self.happened(Event::Lost(envelope));
+                self.record_event(Event::Lost(envelope));
                 Ok(())
             }
             Step::Proposal(index) if !self.is_running(self.raft.pending()[index].by) => {
                 let proposal = self.raft.lose(index);
-                self.happened(Event::ProposalLost {
+                self.record_event(Event::ProposalLost {
                     by: proposal.by,
                     command: proposal.command,
                 });
@@ -157,15 +157,15 @@ impl World {
             }
             Address::Coordinator(_) => None,
             Address::Participant(id) => match self.participant(id).presence {
-                Presence::Serving => None,
-                Presence::Recovering => Some("it is recovering"),
-                Presence::Down => Some("it is down"),
+                ParticipantState::Serving => None,
+                ParticipantState::Recovering => Some("it is recovering"),
+                ParticipantState::Down => Some("it is down"),
             },
         };
         if let Some(why) = undeliverable {
-            return self.happened(Event::Undeliverable(envelope, why));
+            return self.record_event(Event::Undeliverable(envelope, why));
         }
-        self.happened(Event::Delivered(envelope.clone()));
+        self.record_event(Event::Delivered(envelope.clone()));
         match envelope.to.clone() {
             Address::Coordinator(node_run) => self.deliver_to_coordinator(node_run.node, envelope),
             Address::Participant(id) => self.deliver_to_participant(id, envelope),

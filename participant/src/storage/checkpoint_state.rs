@@ -25,7 +25,7 @@ impl CheckpointState {
         let at_last_end = bookmark.map(|bookmark| JournalState {
             generation: bookmark.generation,
             identity: bookmark.identity,
-            reach: Reach::that_said(bookmark.reach),
+            reach: Reach::from_position(bookmark.reach),
             closed: bookmark.closed.map(closed),
         });
         Self {

@@ -66,7 +66,7 @@ impl World {
     ) -> Option<Reply> {
         let node = &self.participants[place];
         Some(match (caller.kind, effect) {
-            (CallKind::Join, BranchEffect::TellJoiner(answer) | BranchEffect::AnswerJoin(answer)) => {
+            (CallKind::Join, BranchEffect::AnswerPendingJoin(answer) | BranchEffect::AnswerJoin(answer)) => {
                 Reply::Joined(Some((node.process, answer.clone())))
             }
             (CallKind::Vote, BranchEffect::Vote(vote) | BranchEffect::Answer(vote)) => {

@@ -111,7 +111,7 @@ impl EffectRunner {
                         Some(BranchInput::Resolved(resolution))
                     }));
                 }
-                BranchEffect::TellJoiner(answer) => {
+                BranchEffect::AnswerPendingJoin(answer) => {
                     self.count_join(&answer);
                     if let Some(waiter) = entry.joiner.take() {
                         let _ = waiter.send(Ok(answer));
