@@ -16,7 +16,7 @@ use crate::checks::audit::audit;
 use crate::checks::evidence::{EvidenceError, collect, early_promises, load_accounts, read_bank_files};
 use crate::checks::in_doubt::InDoubtTimes;
 use crate::database::{Database, DatabaseError, Databases, Product};
-use crate::harness::alerts::AlertWatch;
+use crate::harness::alerts::AlertMonitor;
 use crate::harness::certificates::{self, APPLICATION};
 use crate::harness::cluster::{CLUSTER, Cluster, Programs, Tls};
 use crate::harness::faults::{FaultError, Faults, InjectedFaults};
@@ -200,7 +200,7 @@ async fn run_and_audit(
     let roles = cluster.addresses().roles();
     let targets: Vec<String> = roles.filter_map(|role| cluster.metrics_of(role)).collect();
     let watch = options.alerts.as_deref();
-    let watch = watch.map(|rules| AlertWatch::start(rules, &options.folder, &targets));
+    let watch = watch.map(|rules| AlertMonitor::start(rules, &options.folder, &targets));
     let watch = watch.transpose().map_err(Problem::Alerts)?;
 
     progress.show_step("");
@@ -240,7 +240,10 @@ async fn run_and_audit(
     };
     let alerts = async {
         match &watch {
-            Some(watch) => watch.stay_silent(progress).await.map_err(Problem::Alerts),
+            Some(watch) => watch
+                .check_no_alert_fires(progress)
+                .await
+                .map_err(Problem::Alerts),
             None => Ok(()),
         }
     };

@@ -93,7 +93,7 @@ impl AuditLocks {
 }
 
 /// Sleeps until the grace period after the cut has passed, so that earlier transfers can arrive.
-pub(crate) async fn until_past(cut: Timestamp) {
+pub(crate) async fn wait_for_cut(cut: Timestamp) {
     let to_lock = cut.after(GRACE_PERIOD).since(SystemClock.now());
     if !to_lock.is_zero() {
         sleep(to_lock).await;

@@ -9,7 +9,7 @@ use unanimo_core::{Timestamp, TransactionId};
 use unanimo_participant::Preparation;
 use unanimo_table::{Checkpointer, Table};
 
-use super::audit_locks::{AuditLocks, until_past};
+use super::audit_locks::{AuditLocks, wait_for_cut};
 use super::bank_request::Redo;
 use super::books::{Books, MAX_PAGE, Totals};
 use super::holds::{Holds, Refusal};
@@ -220,7 +220,7 @@ impl Bank {
         if let Err(reason) = self.promises().audits.announce(audit, cut) {
             return Ok(Preparation::No { reason });
         }
-        until_past(cut).await;
+        wait_for_cut(cut).await;
         let mut longest = None;
         loop {
             // Subscribed before the check, so that no release is missed.

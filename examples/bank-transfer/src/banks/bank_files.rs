@@ -47,7 +47,7 @@ pub enum BankFilesError {
     Record(#[from] UnreadableRecord),
     /// The journal was truncated, so prepared branches may be missing.
     #[error("the journal is truncated: the bank's first start is missing")]
-    Shortened,
+    Truncated,
 }
 
 impl BankFiles {
@@ -131,7 +131,7 @@ fn read_promises(journal: &Path) -> Result<BTreeMap<TransactionId, Timestamp>, B
     match (opened, unreadable) {
         (_, Some(error)) => Err(error.into()),
         (Err(error), None) => Err(error.into()),
-        (Ok(_), None) if !complete => Err(BankFilesError::Shortened),
+        (Ok(_), None) if !complete => Err(BankFilesError::Truncated),
         (Ok(_), None) => Ok(promised),
     }
 }
@@ -199,7 +199,7 @@ mod tests {
     fn a_truncated_journal_is_refused_as_evidence() {
         let shortened = folder(&[started(2), prepared(2)]);
         let error = BankFiles::read(shortened.path()).unwrap_err();
-        assert!(matches!(error, BankFilesError::Shortened), "{error}");
+        assert!(matches!(error, BankFilesError::Truncated), "{error}");
         let nothing = tempfile::tempdir().unwrap();
         let error = BankFiles::read(nothing.path()).unwrap_err().to_string();
         assert!(

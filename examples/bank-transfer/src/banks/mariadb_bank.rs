@@ -16,7 +16,7 @@ use unanimo_participant::{
 };
 use unanimo_proto::transport::{Clock as _, SystemClock};
 
-use super::audit_locks::{AuditLocks, until_past};
+use super::audit_locks::{AuditLocks, wait_for_cut};
 use super::bank::TRANSFER_TIMEOUT;
 use super::bank_request::BankRequest;
 use crate::{AccountId, Cents, Operation, Refusal};
@@ -136,7 +136,7 @@ impl ResourceManager for MariaDbBank {
                     self.release(transaction);
                     return Err(ResourceError::unavailable(error));
                 }
-                until_past(cut).await;
+                wait_for_cut(cut).await;
                 (deadline, pause) = (Instant::now() + AUDIT_TIMEOUT, AUDIT_RETRY_EVERY);
             }
             // `reserve` reports malformed operations.

@@ -13,7 +13,7 @@ use unanimo_participant::{
 };
 use unanimo_postgres::{BoxError, ConnectError, Postgres, Sql, Vote};
 
-use super::audit_locks::{AuditLocks, until_past};
+use super::audit_locks::{AuditLocks, wait_for_cut};
 use super::bank::{TRANSFER_TIMEOUT, busy};
 use super::bank_request::BankRequest;
 use crate::{AccountId, Cents, Operation, Refusal};
@@ -117,7 +117,7 @@ impl ResourceManager for PostgresBank {
                 if let Err(reason) = self.audits().announce(transaction, cut) {
                     return Ok(Preparation::No { reason });
                 }
-                until_past(cut).await;
+                wait_for_cut(cut).await;
             }
             // `run` reports malformed operations.
             Ok(BankRequest::Move(_) | BankRequest::Check { .. }) | Err(_) => {}

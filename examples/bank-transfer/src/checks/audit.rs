@@ -218,7 +218,7 @@ fn audit_unrequested(evidence: &Evidence, violations: &mut Vec<Violation>) {
     for (&bank, ledger) in &evidence.ledgers {
         for (&transaction, &found) in ledger {
             if !asked.contains(&transaction) {
-                violations.push(Violation::UnaskedEffect {
+                violations.push(Violation::UnrequestedEffect {
                     bank,
                     transaction,
                     found,

@@ -84,7 +84,7 @@ pub enum Violation {
     #[error(
         "unrequested effect: {bank} applied {found:?} in transaction {transaction}, which was not submitted"
     )]
-    UnaskedEffect {
+    UnrequestedEffect {
         /// The bank that applied the operation.
         bank: BankName,
         /// The transaction under which it was applied.

@@ -17,12 +17,12 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_EVERY: Duration = Duration::from_millis(500);
 
 /// The alerts of a run.
-pub(crate) struct AlertWatch {
+pub(crate) struct AlertMonitor {
     prometheus: PrometheusServer,
     targets: usize,
 }
 
-impl AlertWatch {
+impl AlertMonitor {
     /// Starts the server in this folder. It scrapes the targets, `host:port`, and evaluates the rules of a file.
     pub(crate) fn start(rules: &Path, folder: &Path, targets: &[String]) -> Result<Self, String> {
         let read = fs::read_to_string(rules);
@@ -35,7 +35,7 @@ impl AlertWatch {
     }
 
     /// Watches until the load is over. Fails if an alert fires after the cluster has settled.
-    pub(crate) async fn stay_silent(&self, progress: &Progress) -> Result<(), String> {
+    pub(crate) async fn check_no_alert_fires(&self, progress: &Progress) -> Result<(), String> {
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         while let Some(missing) = self.unsettled()? {
             if progress.now().over || Instant::now() >= deadline {

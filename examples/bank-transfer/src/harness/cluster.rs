@@ -31,7 +31,7 @@ pub enum Role {
     /// The process of the named bank.
     Bank(BankName),
     /// Another process of a bank whose journal is in its database, numbered from 2.
-    FurtherBank(BankName, u16),
+    AdditionalBankProcess(BankName, u16),
 }
 
 impl Role {
@@ -52,7 +52,7 @@ impl fmt::Display for Role {
         match self {
             Self::Coordinator(node) => write!(f, "coordinator-{node}"),
             Self::Bank(bank) => write!(f, "{bank}"),
-            Self::FurtherBank(bank, number) => write!(f, "{bank}-{number}"),
+            Self::AdditionalBankProcess(bank, number) => write!(f, "{bank}-{number}"),
         }
     }
 }
@@ -117,7 +117,7 @@ impl Addresses {
     /// The processes of a bank.
     pub fn processes_of(&self, bank: BankName) -> Vec<Role> {
         let is_of_bank = |role: &Role| match role {
-            Role::Bank(of) | Role::FurtherBank(of, _) => *of == bank,
+            Role::Bank(of) | Role::AdditionalBankProcess(of, _) => *of == bank,
             Role::Coordinator(_) => false,
         };
         self.addresses.keys().copied().filter(is_of_bank).collect()
@@ -127,7 +127,7 @@ impl Addresses {
     pub fn nodes(&self) -> Vec<u64> {
         let node = |role: &Role| match role {
             Role::Coordinator(node) => Some(*node),
-            Role::Bank(_) | Role::FurtherBank(..) => None,
+            Role::Bank(_) | Role::AdditionalBankProcess(..) => None,
         };
         self.addresses.keys().filter_map(node).collect()
     }
@@ -192,7 +192,7 @@ impl Programs {
     fn at_start(&self, role: Role, start: usize) -> PathBuf {
         let other = match role {
             Role::Coordinator(_) => &self.other_coordinator,
-            Role::Bank(_) | Role::FurtherBank(..) => &self.other_bank,
+            Role::Bank(_) | Role::AdditionalBankProcess(..) => &self.other_bank,
         };
         let place = Role::all().position(|other| other == role).unwrap_or_default();
         match other {
@@ -224,7 +224,7 @@ impl Cluster {
         let numbers = 2..=processes.unwrap_or(1);
         let further = databases.values().flat_map(|database| {
             let bank = database.bank();
-            let of_bank = move |number| Role::FurtherBank(bank, number);
+            let of_bank = move |number| Role::AdditionalBankProcess(bank, number);
             numbers.clone().map(of_bank)
         });
         let addresses = Addresses::new(&ports, further);
@@ -370,7 +370,7 @@ impl Cluster {
                 };
                 coordinator_arguments(&self.processes.write_config(role, config)?)
             }
-            Role::Bank(bank) | Role::FurtherBank(bank, _) => {
+            Role::Bank(bank) | Role::AdditionalBankProcess(bank, _) => {
                 let mut arguments =
                     participant_arguments("bank", bank.as_str(), listen, &coordinators, &data);
                 if let Some(certificates) = self.certificates_for(role) {

@@ -46,8 +46,8 @@ pub struct InjectedFaults {
 impl InjectedFaults {
     /// Saves the number of violations that a process of a bank has counted, because a kill resets it. Violations after this
     /// call are lost.
-    pub(crate) async fn keep_violations(&mut self, observer: &Observer, role: Role) {
-        let (Role::Bank(bank) | Role::FurtherBank(bank, _)) = role else {
+    pub(crate) async fn save_violation_count(&mut self, observer: &Observer, role: Role) {
+        let (Role::Bank(bank) | Role::AdditionalBankProcess(bank, _)) = role else {
             return;
         };
         if let Some(statistics) = observer.statistics(role).await {
@@ -81,7 +81,7 @@ impl KilledProcess {
     fn is_of_bank(&self) -> bool {
         matches!(
             self,
-            Self::Process(Role::Bank(_) | Role::FurtherBank(..)) | Self::Database(_)
+            Self::Process(Role::Bank(_) | Role::AdditionalBankProcess(..)) | Self::Database(_)
         )
     }
 }
@@ -212,7 +212,7 @@ impl<'a> Faults<'a> {
                 // The processes of a bank are killed in turn.
                 let processes = self.cluster.addresses().processes_of(bank);
                 let role = processes[self.injected.participant_kills as usize / 2 % processes.len()];
-                self.injected.keep_violations(&self.observer, role).await;
+                self.injected.save_violation_count(&self.observer, role).await;
                 self.kill_now(role, "a bank", fault.downtime)?;
                 self.injected.participant_kills += 1;
             }

@@ -66,7 +66,7 @@ impl Observer {
     /// The services of all processes of a bank.
     pub fn processes_of(&self, bank: BankName) -> impl Iterator<Item = BankClient<Channel>> {
         let of_bank = self.banks.iter().filter(move |(role, _)| match role {
-            Role::Bank(of) | Role::FurtherBank(of, _) => *of == bank,
+            Role::Bank(of) | Role::AdditionalBankProcess(of, _) => *of == bank,
             Role::Coordinator(_) => false,
         });
         of_bank.map(|(_, client)| client.clone())
@@ -180,7 +180,7 @@ impl Observer {
                 let mut client = self.coordinators[&node].clone();
                 client.get_status(GetStatusRequest::default()).await.err()
             }
-            Role::Bank(_) | Role::FurtherBank(..) => {
+            Role::Bank(_) | Role::AdditionalBankProcess(..) => {
                 let mut client = self.banks[&role].clone();
                 client.get_statistics(GetStatisticsRequest {}).await.err()
             }

@@ -105,7 +105,7 @@ impl ChangeUnderLoad<'_> {
 
     async fn restart(&mut self, role: Role, tls: Tls) -> Result<(), TlsChangeError> {
         self.say(&format!("restarting {role} with TLS {tls}"));
-        self.injected.keep_violations(&self.observer, role).await;
+        self.injected.save_violation_count(&self.observer, role).await;
         self.cluster.restart(role, tls).await?;
         self.settle().await
     }

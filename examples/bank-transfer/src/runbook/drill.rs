@@ -97,7 +97,7 @@ impl Drill<'_> {
             None => Err(format!("{bank} does not answer")),
         };
         self.deployment.until(connected).await?;
-        self.injected.keep_violations(&observer, role).await;
+        self.injected.save_violation_count(&observer, role).await;
         Ok(self.deployment.stop(role).await?)
     }
 }
