@@ -47,7 +47,7 @@ pub enum RunError {
     Address(#[from] BadAddress),
     /// A service does not return its ledger.
     #[error("cannot read the ledger of {service_kind}: {source}")]
-    Silent {
+    LedgerUnreadable {
         /// The service whose call failed.
         service_kind: ServiceKind,
         /// The status of the call.
@@ -136,7 +136,7 @@ impl RunClient {
     pub async fn ledgers(&self) -> Result<Ledgers, RunError> {
         let mut ledgers = Ledgers::new();
         for service_kind in ServiceKind::ALL {
-            let silent = |source| RunError::Silent { service_kind, source };
+            let silent = |source| RunError::LedgerUnreadable { service_kind, source };
             let ledger = ledgers.entry(service_kind).or_default();
             let mut after = String::new();
             loop {
