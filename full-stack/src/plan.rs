@@ -37,7 +37,7 @@ pub(crate) struct Plan {
     pub(crate) fault_phase: Duration,
     pub(crate) faults: Vec<ScheduledFault>,
     /// The coordinator whose membership marker fails to sync. The marker is written only once, when the cluster forms.
-    pub(crate) unmarked: Option<String>,
+    pub(crate) marker_sync_fails_on: Option<String>,
     /// Whether all machines lose power after the faults.
     pub(crate) power_loss_at_end: bool,
 }
@@ -169,7 +169,7 @@ impl Plan {
             voting: milliseconds(draw.between(200, 3_000)),
             fault_phase: milliseconds(draw.between(4_000, 10_000)),
             faults: Vec::new(),
-            unmarked: None,
+            marker_sync_fails_on: None,
             power_loss_at_end: draw.chance(50),
         };
         if plan.window.as_secs() == SHORT_WINDOW_SECONDS {
@@ -179,7 +179,7 @@ impl Plan {
         plan.faults = plan.draw_faults();
         let mut draw = SeededRng::new(seed, "unmarked");
         if draw.chance(12) {
-            plan.unmarked = Some(draw.pick(&plan.coordinator_hosts()).clone());
+            plan.marker_sync_fails_on = Some(draw.pick(&plan.coordinator_hosts()).clone());
         }
         plan
     }

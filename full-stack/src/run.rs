@@ -107,7 +107,7 @@ fn machines(plan: &Plan, notes: &Notes) -> Result<BTreeMap<String, Machine>, una
         let machine = Machine::new(plan.seed, &name, Some(vault), notes);
         machines.insert(name, machine);
     }
-    if let Some(name) = &plan.unmarked {
+    if let Some(name) = &plan.marker_sync_fails_on {
         machines[name].fail_sync_in(Part::Folder, 1, plan.seed.is_multiple_of(2));
     }
     Ok(machines)
