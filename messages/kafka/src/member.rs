@@ -14,7 +14,7 @@ use unanimo_messages::broker::Failure;
 
 use crate::client::connect;
 use crate::failure::{check_topic, connect_failure, is_lost, is_rebalance, topic_failure};
-use crate::offsets::{assigned, check_subscription, commit_offsets, find, partitions};
+use crate::offsets::{assigned, check_subscription, commit_offsets, partitions, reset_offsets};
 use crate::progress::{Position, Progress};
 use crate::source::Source;
 use crate::stored_offsets::StoredOffsets;
@@ -141,7 +141,7 @@ impl<'a> Member<'a> {
                 self.progress.forget(missing.iter().copied());
                 let start = self.start().clone();
                 let stored = self.stored.as_deref();
-                find(&self.consumer, self.source, stored, &missing, start).await?;
+                reset_offsets(&self.consumer, self.source, stored, &missing, start).await?;
                 if let Some(stored) = stored {
                     stored.assign(missing.into_iter());
                 }

@@ -53,7 +53,7 @@ pub(crate) async fn check_subscription(
 
 /// Commits offsets for partitions that have none, or whose next message was deleted. `start` is the result of
 /// [`check_subscription`], or empty if this member has received messages since.
-pub(crate) async fn find(
+pub(crate) async fn reset_offsets(
     consumer: &Consumer,
     source: &Source,
     stored: Option<&StoredOffsets>,
