@@ -9,13 +9,13 @@ pub(crate) struct Causes(Vec<String>);
 
 impl Causes {
     /// Whether a cause still has to be logged.
-    pub(crate) fn lacks(&self, cause: &str) -> bool {
+    pub(crate) fn needs_logging(&self, cause: &str) -> bool {
         self.0.len() < MAX_CAUSES && !self.0.iter().any(|known| known == cause)
     }
 
     /// Adds a cause. True if the caller has to log it.
     pub(crate) fn add(&mut self, cause: &str) -> bool {
-        let is_new = self.lacks(cause);
+        let is_new = self.needs_logging(cause);
         if is_new {
             self.0.push(cause.to_owned());
         }

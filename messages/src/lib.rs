@@ -47,7 +47,7 @@ pub mod border {
     pub use unanimo_core::trim_secret;
 
     pub use crate::dead_letters::to_micros;
-    pub use crate::pool::{Lease, Pool, in_time};
+    pub use crate::pool::{Lease, Pool, with_default_timeout};
     pub use crate::schema::Schema;
 }
 

@@ -100,7 +100,7 @@ impl<D: Database> Pool<D> {
         query: &'static Statement,
         values: &[Value<'_>],
     ) -> Result<Vec<Row>, BoxError> {
-        in_time(async {
+        with_default_timeout(async {
             let mut lease = self.take().await?;
             let query = query.text(lease.connection.dialect());
             let rows = lease.connection.query(query, values).await?;
@@ -116,7 +116,7 @@ impl<D: Database> Pool<D> {
         statement: &'static Statement,
         values: &[Value<'_>],
     ) -> Result<u64, BoxError> {
-        in_time(async {
+        with_default_timeout(async {
             let mut lease = self.take().await?;
             let statement = statement.text(lease.connection.dialect());
             let changed = lease.connection.execute(statement, values).await?;
@@ -151,6 +151,6 @@ fn lock<C>(idle: &Mutex<Vec<C>>) -> MutexGuard<'_, Vec<C>> {
 /// # Errors
 ///
 /// The error of `work`, or a timeout after 30 seconds.
-pub async fn in_time<T>(work: impl Future<Output = Result<T, BoxError>>) -> Result<T, BoxError> {
+pub async fn with_default_timeout<T>(work: impl Future<Output = Result<T, BoxError>>) -> Result<T, BoxError> {
     with_timeout(TIMEOUT, work).await
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use thiserror::Error;
 use tokio::time::Instant;
-use unanimo_messages::border::{Lease, Pool, in_time};
+use unanimo_messages::border::{Lease, Pool, with_default_timeout};
 use unanimo_messages::{BoxError, Connection, Database, Dialect, Sql as _, Value};
 
 use crate::cipher::CipherError;
@@ -109,7 +109,7 @@ impl<D: Database> Store<D> {
                 return claim;
             }
         });
-        in_time(claimed).await
+        with_default_timeout(claimed).await
     }
 
     /// Seconds after which a committed key without a response is free again. At least the timeout, because the key's handler may run until
@@ -148,14 +148,14 @@ impl<D: Database> Store<D> {
             lease.give_back();
             Ok(())
         });
-        in_time(committed).await
+        with_default_timeout(committed).await
     }
 
     /// Deletes the responses that are older than their retention, in batches. Returns their number.
     pub(crate) async fn clean_up(&self) -> Result<u64, BoxError> {
         let mut removed = 0;
         loop {
-            let step = in_time(async {
+            let step = with_default_timeout(async {
                 let mut lease = self.set_limits(self.pool.take().await?).await?;
                 let sql = &mut lease.connection;
                 let removed = match sql.dialect() {
@@ -190,8 +190,8 @@ async fn confirm<C: Connection>(mut lease: Lease<C>, request: &Identity) -> Resu
 pub(crate) async fn roll_back<C: Connection>(mut lease: Lease<C>) {
     let sql = &mut lease.connection;
     let done = match sql.dialect() {
-        Dialect::Postgres => in_time(postgres::roll_back(sql)).await,
-        Dialect::MariaDb => in_time(mariadb::roll_back(sql)).await,
+        Dialect::Postgres => with_default_timeout(postgres::roll_back(sql)).await,
+        Dialect::MariaDb => with_default_timeout(mariadb::roll_back(sql)).await,
     };
     if done.is_ok() {
         lease.give_back();

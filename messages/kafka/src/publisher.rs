@@ -98,7 +98,7 @@ impl Publisher for KafkaPublisher {
     async fn publish(&self, message: &Message) -> Result<(), PublishError> {
         check_topic(&message.topic)?;
         let connection = self.link.session(Connection::open(&self.options)).await;
-        let connection = connection.map_err(Failure::of_unsent)?;
+        let connection = connection.map_err(Failure::into_retryable)?;
         let record = record::write(message);
         let size = record.estimated_size();
         let Err(error) = connection.sender.0.send(record).await else {
@@ -132,7 +132,7 @@ fn refusal(error: &KrafkaError, topic: &str, size: usize) -> PublishError {
         // The client's own check, which concerns only this message.
         KrafkaError::Config { .. } => Failure::Refused(format!("the client cannot send it ({error})")).into(),
         // All other errors concern the whole topic, so the message is not at fault.
-        _ => topic_failure(error, topic).of_unsent(),
+        _ => topic_failure(error, topic).into_retryable(),
     }
 }
 

@@ -39,10 +39,12 @@ impl NatsPublisher {
         };
         let called = connection.run(&format!("Publish to \"{topic}\""), call).await;
         // A missing permission or stream concerns the whole topic, so the message is not at fault.
-        match called.map_err(Failure::of_unsent)? {
+        match called.map_err(Failure::into_retryable)? {
             Ok(_) => Ok(()),
             Err(error) if error.kind() == PublishErrorKind::StreamNotFound => {
-                let stream = stream_of(connection, topic).await.map_err(Failure::of_unsent)?;
+                let stream = stream_of(connection, topic)
+                    .await
+                    .map_err(Failure::into_retryable)?;
                 let reason = format!("the stream {stream} does not answer: it may be electing a leader");
                 Err(PublishError::Unavailable { reason })
             }
@@ -81,7 +83,7 @@ impl Publisher for NatsPublisher {
     async fn publish(&self, message: &Message) -> Result<(), PublishError> {
         check_subject(&message.topic)?;
         let connection = self.link.session(Connection::open(&self.options)).await;
-        let connection = connection.map_err(Failure::of_unsent)?;
+        let connection = connection.map_err(Failure::into_retryable)?;
         self.store(&connection, message).await
     }
 }

@@ -88,7 +88,11 @@ impl RabbitMqPublisher {
 impl Publisher for RabbitMqPublisher {
     async fn publish(&self, message: &Message) -> Result<(), PublishError> {
         let connecting = self.target.connect().map_ok(ChannelPool::new);
-        let pool = self.link.session(connecting).await.map_err(Failure::of_unsent)?;
+        let pool = self
+            .link
+            .session(connecting)
+            .await
+            .map_err(Failure::into_retryable)?;
         let frame_max = pool.connection.configuration().frame_max();
         let properties = properties::write(message, usize::try_from(frame_max).unwrap_or(usize::MAX))?;
         let exchange = to_short_string("exchange", &self.exchange)?;

@@ -55,7 +55,7 @@ impl Publisher for RedisPublisher {
             return Err(PublishError::Refused { reason });
         }
         let connection = self.link.session(Connection::open(&self.options)).await;
-        let connection = connection.map_err(Failure::of_unsent)?;
+        let connection = connection.map_err(Failure::into_retryable)?;
         if !self.has_checked.swap(true, Ordering::Relaxed) {
             warn_of_loss(&connection).await;
         }
@@ -68,7 +68,7 @@ impl Publisher for RedisPublisher {
                     ),
                 }),
                 // All other errors concern the whole topic, not this message.
-                None => Err(failure(&error, &message.topic).of_unsent()),
+                None => Err(failure(&error, &message.topic).into_retryable()),
             },
         }
     }

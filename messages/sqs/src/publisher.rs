@@ -50,7 +50,7 @@ impl SqsPublisher {
                 PublishError::Refused { reason }
             }
             // All other errors concern the whole topic, not this message.
-            _ => queue.failure(&error).of_unsent(),
+            _ => queue.failure(&error).into_retryable(),
         })
     }
 
@@ -61,7 +61,7 @@ impl SqsPublisher {
         }
         let name = queue::name(topic)?;
         let found = Queue::find(&self.options.client, name).await;
-        let queue = found.map_err(Failure::of_unsent)?;
+        let queue = found.map_err(Failure::into_retryable)?;
         self.queues().insert(topic.to_owned(), queue.clone());
         Ok(queue)
     }

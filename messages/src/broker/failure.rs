@@ -13,7 +13,7 @@ pub enum Failure {
 
 impl Failure {
     /// Converts a failure that is not the message's fault, for example before it was sent. The message can be retried.
-    pub fn of_unsent(self) -> PublishError {
+    pub fn into_retryable(self) -> PublishError {
         let (Self::Unavailable(reason) | Self::Refused(reason)) = self;
         PublishError::Unavailable { reason }
     }

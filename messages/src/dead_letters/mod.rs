@@ -11,7 +11,7 @@ use thiserror::Error;
 
 use crate::database::{Connection, Database};
 use crate::inbox::{Inbox, Mark};
-use crate::pool::{Pool, in_time};
+use crate::pool::{Pool, with_default_timeout};
 use crate::sql::{BoxError, Sql, Value};
 pub(crate) use connections::connections;
 pub use letter::{DeadLetter, to_micros};
@@ -124,7 +124,7 @@ impl<D: Database> DeadLetters<D> {
     /// [`DeadLetterError`]
     pub async fn discard(&self, number: i64) -> Result<(), DeadLetterError> {
         let position = self.position(number).await?;
-        let removed = in_time(async {
+        let removed = with_default_timeout(async {
             let mut lease = self.pool.take().await?;
             let query = tables::READ.text(lease.connection.dialect());
             let rows = lease.connection.query(query, &[Value::Integer(number)]).await?;

@@ -13,7 +13,7 @@ use super::tables::{self, NEVER};
 use crate::database::{Connection, Database};
 use crate::inbox::Inbox;
 use crate::message::Message;
-use crate::pool::{Pool, in_time};
+use crate::pool::{Pool, with_default_timeout};
 use crate::sql::{BoxError, Sql as _, Value};
 
 /// Lease of a claim on a key. The process renews it while it handles the key's messages. After a crash the lease expires, and another
@@ -73,7 +73,7 @@ impl<D: Database> Queue<D> {
 
     /// Whether the effects of a message are committed.
     pub(crate) async fn has_handled(&self, inbox: &Inbox, message: &Message) -> Result<bool, BoxError> {
-        in_time(async {
+        with_default_timeout(async {
             let lease = self.pool.take().await?;
             inbox.has(lease.into_connection(), message).await
         })
@@ -82,7 +82,7 @@ impl<D: Database> Queue<D> {
 
     /// Stores the window of this inbox, so that other consumers keep its marks.
     pub(crate) async fn keep_marks(&self, inbox: &Inbox) -> Result<(), BoxError> {
-        in_time(async {
+        with_default_timeout(async {
             let mut lease = self.pool.take().await?;
             inbox.keep_marks(&mut lease.connection).await?;
             lease.give_back();
@@ -93,7 +93,7 @@ impl<D: Database> Queue<D> {
 
     /// Deletes the marks that are older than the windows of all inboxes.
     pub(crate) async fn clean_up(&self, inbox: &Inbox) -> Result<usize, BoxError> {
-        in_time(async {
+        with_default_timeout(async {
             // The connection does not return to the pool, because on MariaDB the clean-up changes the session's lock timeout.
             let mut lease = self.pool.take().await?;
             inbox.clean_up(&mut lease.connection).await
@@ -122,7 +122,7 @@ impl<D: Database> Queue<D> {
 
     /// Queues a message if its key is blocked. Returns false if the key is free.
     pub(crate) async fn wait_behind(&self, delivered: &MessageResult) -> Result<bool, BoxError> {
-        in_time(async {
+        with_default_timeout(async {
             let ordering_key = dead_letter_ordering_key(delivered);
             let key = [Value::Text(&self.consumer), Value::Text(&ordering_key)];
             let mut lease = self.pool.take().await?;
@@ -160,7 +160,7 @@ impl<D: Database> Queue<D> {
         delivered: &MessageResult,
         reason: &Reason<'_>,
     ) -> Result<(), BoxError> {
-        in_time(async {
+        with_default_timeout(async {
             let ordering_key = dead_letter_ordering_key(delivered);
             let (consumer, key_value) = (Value::Text(&self.consumer), Value::Text(&ordering_key));
             let mut lease = self.pool.take().await?;
@@ -219,7 +219,7 @@ impl<D: Database> Queue<D> {
 
     /// Claims keys whose first message is due.
     pub(crate) async fn claim(&self, limit: usize) -> Result<Vec<Claim>, BoxError> {
-        in_time(async {
+        with_default_timeout(async {
             let mut lease = self.pool.take().await?;
             let sql = &mut lease.connection;
             let query = tables::DUE.text(sql.dialect());
@@ -248,7 +248,7 @@ impl<D: Database> Queue<D> {
 
     /// Extends a claim for this long from now. False if another process or an operator has taken it.
     pub(crate) async fn renew(&self, claim: &mut Claim, lease_time: Duration) -> Result<bool, BoxError> {
-        in_time(async {
+        with_default_timeout(async {
             let mut lease = self.pool.take().await?;
             let is_held = self.hold(&mut lease.connection, claim, lease_time).await?;
             lease.give_back();
@@ -284,7 +284,7 @@ impl<D: Database> Queue<D> {
 
     /// Removes the first message of a claimed key after its commit. Returns whether this process continues with the next one.
     pub(crate) async fn finish(&self, claim: &mut Claim, number: i64) -> Result<bool, BoxError> {
-        in_time(async {
+        with_default_timeout(async {
             let mut lease = self.pool.take().await?;
             let next = micros_after(LEASE);
             let held = claim.due;

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 
 use crate::database::{Connection, Database};
 use crate::offset::Offset;
-use crate::pool::{Pool, in_time};
+use crate::pool::{Pool, with_default_timeout};
 use crate::sql::{BoxError, Dialect, Sql, Value};
 use crate::statement::Statement;
 
@@ -103,7 +103,7 @@ impl<D: Database> OffsetTable for Pool<D> {
     }
 
     fn resume<'a>(&'a self, key: Key<'a>) -> TableFuture<'a, Option<i64>> {
-        Box::pin(in_time(async move {
+        Box::pin(with_default_timeout(async move {
             let mut lease = self.take().await?;
             let sql = &mut lease.connection;
             let found = sql.query(READ_CHECKPOINT.text(sql.dialect()), &key).await?;
@@ -120,7 +120,7 @@ impl<D: Database> OffsetTable for Pool<D> {
     }
 
     fn checkpoint<'a>(&'a self, key: Key<'a>, next: i64) -> TableFuture<'a, ()> {
-        Box::pin(in_time(async move {
+        Box::pin(with_default_timeout(async move {
             let mut lease = self.take().await?;
             write_checkpoint(&mut lease.connection, key, next).await?;
             lease.give_back();
@@ -129,7 +129,7 @@ impl<D: Database> OffsetTable for Pool<D> {
     }
 
     fn compact<'a>(&'a self, key @ [consumer, log]: Key<'a>, next: i64) -> TableFuture<'a, ()> {
-        Box::pin(in_time(async move {
+        Box::pin(with_default_timeout(async move {
             let mut lease = self.take().await?;
             let sql = &mut lease.connection;
             match sql.dialect() {
@@ -156,7 +156,7 @@ impl<D: Database> OffsetTable for Pool<D> {
     }
 
     fn reset<'a>(&'a self, key: Key<'a>, next: i64) -> TableFuture<'a, ()> {
-        Box::pin(in_time(async move {
+        Box::pin(with_default_timeout(async move {
             let mut lease = self.take().await?;
             let sql = &mut lease.connection;
             sql.begin().await?;

@@ -207,14 +207,14 @@ impl Outbox {
 }
 
 fn check(name: &'static str, text: &str) -> Result<(), SendError> {
-    match problem_of(text) {
+    match header_problem(text) {
         None => Ok(()),
         Some(problem) => Err(SendError::Malformed { name, problem }),
     }
 }
 
 /// Why a text cannot be a message's header.
-pub(crate) fn problem_of(text: &str) -> Option<String> {
+pub(crate) fn header_problem(text: &str) -> Option<String> {
     if text.is_empty() {
         Some("is empty".to_owned())
     } else if text.contains(char::is_control) {

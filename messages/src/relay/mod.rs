@@ -25,7 +25,7 @@ use tokio::time::{Instant, timeout};
 use unanimo_core::error_chain;
 use unanimo_core::participant::Backoff;
 
-use crate::outbox::problem_of;
+use crate::outbox::header_problem;
 use crate::publisher::Publisher;
 use crate::relay::metrics::RelayMetrics;
 use crate::relay::session::RelaySession;
@@ -67,7 +67,7 @@ impl Relay {
     ///
     /// See [`RelayError`]. Later failures of the database are retried.
     pub async fn start<P: Publisher>(options: RelayOptions, publisher: P) -> Result<Self, RelayError> {
-        if let Some(problem) = problem_of(&options.source) {
+        if let Some(problem) = header_problem(&options.source) {
             return Err(RelayError::Source { problem });
         }
         if options.follow_log && options.is_mariadb() {

@@ -216,7 +216,7 @@ impl<P: Publisher> RelaySession<P> {
             }
             PublishOutcome::Unavailable { reason } => {
                 let causes = self.causes.get(&topic);
-                let must_log = causes.is_none_or(|causes| causes.lacks(&reason));
+                let must_log = causes.is_none_or(|causes| causes.needs_logging(&reason));
                 // If the same line was logged recently, a later retry logs it, unless the outage is over by then.
                 if must_log && self.is_new(format!("{topic}: {reason}")) {
                     self.causes.entry(topic.clone()).or_default().add(&reason);

@@ -14,7 +14,7 @@ use super::tables;
 use crate::database::{Connection as _, Database};
 use crate::dead_letters::{command_ordering_key, connections, is_blocked};
 use crate::outage::Outage;
-use crate::pool::{Pool, in_time};
+use crate::pool::{Pool, with_default_timeout};
 use crate::sql::{BoxError, Sql as _, Value};
 
 /// Interval at which a process looks for sagas that are due.
@@ -61,7 +61,7 @@ impl<D: Database, S> Alarm<D, S> {
     }
 
     async fn wake_one(&self, id: &str) -> Result<(), BoxError> {
-        in_time(async {
+        with_default_timeout(async {
             let mut lease = self.pool.take().await?;
             let sql = &mut lease.connection;
             let (saga, now) = (&self.saga.name, now());
@@ -87,7 +87,7 @@ impl<D: Database, S> Alarm<D, S> {
 
     /// Deletes up to 1000 ended sagas with one statement, because a statement for each could fall behind the load.
     async fn forget(&self) -> Result<(), BoxError> {
-        in_time(async {
+        with_default_timeout(async {
             let mut lease = self.pool.take().await?;
             tables::forget(&mut lease.connection, &self.saga.name, now()).await?;
             lease.give_back();

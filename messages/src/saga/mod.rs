@@ -23,7 +23,7 @@ use crate::consumer::{Consumer, ConsumerOptions};
 use crate::database::{Connection, Database};
 use crate::inbox::Inbox;
 use crate::message::Message;
-use crate::outbox::problem_of;
+use crate::outbox::header_problem;
 use crate::sql::{BoxError, Sql};
 use crate::subscriber::Subscriber;
 use alarm::Alarm;
@@ -130,7 +130,7 @@ where
     /// The id is empty, has a control character or more than 128 bytes, or the state has more than 8 MiB: nothing was written. Or the
     /// database refuses it, and the transaction has to be rolled back.
     pub async fn begin(&self, sql: &mut impl Sql, id: &str, state: &S) -> Result<bool, BoxError> {
-        if let Some(problem) = problem_of(id) {
+        if let Some(problem) = header_problem(id) {
             return Err(format!("the id of the saga {problem}").into());
         }
         if id.len() > MAX_BYTES {
@@ -202,7 +202,7 @@ where
 }
 
 fn check_name(name: &str) {
-    let is_name = problem_of(name).is_none() && name.len() <= MAX_BYTES && !name.contains(['/', ':']);
+    let is_name = header_problem(name).is_none() && name.len() <= MAX_BYTES && !name.contains(['/', ':']);
     assert!(
         is_name,
         "invalid saga or step name {name:?}: use 1 to {MAX_BYTES} bytes without control characters, slashes and colons"

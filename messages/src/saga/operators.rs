@@ -13,7 +13,7 @@ use crate::dead_letters::{
     NEVER, command_ordering_key, connections, from_micros, message_ordering_key, retry_ordering_key,
     to_micros,
 };
-use crate::pool::{Pool, in_time};
+use crate::pool::{Pool, with_default_timeout};
 use crate::sql::{BoxError, Sql, Value};
 
 /// The sagas of one kind, for operators.
@@ -165,7 +165,7 @@ impl<D: Database> Sagas<D> {
     }
 
     async fn send(&self, id: &str, command: Command, seen: Option<&Instance>) -> Result<(), SagaError> {
-        let refused = in_time(async {
+        let refused = with_default_timeout(async {
             let mut lease = self.pool.take().await?;
             let sql = &mut lease.connection;
             sql.begin().await?;

@@ -61,7 +61,7 @@ pub(crate) async fn subscription_refusal(mut subscriber: impl Subscriber<Receipt
     }
 }
 
-pub(crate) fn assert_says((is_refused, reason): (bool, String), expected: (bool, &str)) {
+pub(crate) fn assert_failure((is_refused, reason): (bool, String), expected: (bool, &str)) {
     assert!(
         is_refused == expected.0 && reason.contains(expected.1),
         "{is_refused}: {reason}"

@@ -10,7 +10,7 @@ use unanimo_messages::{Message, PublishError, Subscriber as _};
 use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, Start};
 
 use crate::log;
-use crate::outcomes::{assert_says, publish, publish_until, refusal, subscription_refusal};
+use crate::outcomes::{assert_failure, publish, publish_until, refusal, subscription_refusal};
 use crate::server::{client, create_topic, network, options, subscribe, until_committed};
 use crate::support::{message, number, receive};
 
@@ -31,7 +31,7 @@ async fn an_invalid_message_is_refused_with_the_reason() {
         (large, "max.message.bytes"),
         (message("two words", "a", 1), "cannot be a topic"),
     ] {
-        assert_says(refusal(&publisher, &message).await, (true, expected));
+        assert_failure(refusal(&publisher, &message).await, (true, expected));
     }
     publish(&publisher, &message("small", "a", 1)).await;
 }
@@ -41,7 +41,7 @@ async fn messages_wait_for_their_topic() {
     let network = network().await;
     let publisher = KafkaPublisher::new(options(&network));
     let message = message("later", "a", 1);
-    assert_says(
+    assert_failure(
         refusal(&publisher, &message).await,
         (false, "kafka-topics.sh --create --topic later"),
     );
@@ -83,8 +83,8 @@ async fn errors_name_unreachable_brokers() {
     let expected = format!("cannot connect to Kafka at {address}");
     let publisher = KafkaPublisher::new(options.clone());
     let message = message("orders", "a", 1);
-    assert_says(refusal(&publisher, &message).await, (false, expected.as_str()));
-    assert_says(
+    assert_failure(refusal(&publisher, &message).await, (false, expected.as_str()));
+    assert_failure(
         refused_subscription(options, "orders").await,
         (false, expected.as_str()),
     );
@@ -94,12 +94,12 @@ async fn errors_name_unreachable_brokers() {
 async fn a_subscription_that_would_lose_or_repeat_messages_is_refused() {
     let (name, network) = ("guarded", network().await);
     let refused = refused_subscription(options(&network), name).await;
-    assert_says(refused, (true, "Kafka has no topic guarded"));
+    assert_failure(refused, (true, "Kafka has no topic guarded"));
 
     create_topic(name, 1).await;
     let mut short = options(&network);
     short.redeliver_after = Duration::from_secs(1);
-    assert_says(
+    assert_failure(
         refused_subscription(short, name).await,
         (true, "the option `redeliver_after`"),
     );
@@ -108,7 +108,7 @@ async fn a_subscription_that_would_lose_or_repeat_messages_is_refused() {
     let mut options = options(&network);
     options.start = None;
     let refused = refused_subscription(options.clone(), name).await;
-    assert_says(refused, (true, "Set the option `start`"));
+    assert_failure(refused, (true, "Set the option `start`"));
 
     options.start = Some(Start::Next);
     let mut subscriber = subscribe(options, name);

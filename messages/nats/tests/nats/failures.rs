@@ -7,7 +7,7 @@ use unanimo_messages::{Message, Subscriber as _};
 use unanimo_messages_nats::{NatsOptions, NatsPublisher, NatsSubscriber, Start};
 
 use crate::log;
-use crate::outcomes::{assert_says, publish, refusal, subscription_refusal};
+use crate::outcomes::{assert_failure, publish, refusal, subscription_refusal};
 use crate::server::{SERVER, options, stream};
 use crate::support::{fresh_folder, message, number, receive};
 
@@ -36,7 +36,7 @@ async fn an_invalid_message_is_refused_with_the_reason() {
         (message("two words", "a", 1), "is not a valid NATS subject"),
         (message("small.*", "a", 1), "is not a valid NATS subject"),
     ] {
-        assert_says(refusal(&publisher, &message).await, (true, expected));
+        assert_failure(refusal(&publisher, &message).await, (true, expected));
     }
     publish(&publisher, &message("small", "a", 1)).await;
 }
@@ -45,7 +45,7 @@ async fn an_invalid_message_is_refused_with_the_reason() {
 async fn a_topic_waits_for_its_stream() {
     let publisher = NatsPublisher::new(options(&SERVER.url()));
     let message = message("later", "a", 1);
-    assert_says(
+    assert_failure(
         refusal(&publisher, &message).await,
         (false, "nats stream add NAME --subjects later"),
     );
@@ -64,7 +64,7 @@ async fn a_full_stream_takes_messages_when_it_has_room() {
     let publisher = NatsPublisher::new(options(&SERVER.url()));
     publish(&publisher, &message("full", "a", 1)).await;
     let next = message("full", "a", 2);
-    assert_says(
+    assert_failure(
         refusal(&publisher, &next).await,
         (false, "the stream of full is full"),
     );
@@ -77,12 +77,12 @@ async fn errors_of_an_unusable_server_name_the_remedy() {
     let message = message("orders", "a", 1);
     let mut server = NatsServer::start(&fresh_folder(), &[("jetstream", "disabled")]).unwrap();
     let publisher = NatsPublisher::new(options(&server.url()));
-    assert_says(
+    assert_failure(
         refusal(&publisher, &message).await,
         (false, "enable it with jetstream {}"),
     );
     let subscription = refused_subscription(options(&server.url()), "orders", "billing");
-    assert_says(subscription.await, (false, "enable it with jetstream {}"));
+    assert_failure(subscription.await, (false, "enable it with jetstream {}"));
 
     let users = "{ users: [{ user: shop, password: right, permissions: { publish: { deny: orders } } }] }";
     server.set(&[("jetstream", "{ store_dir: data }"), ("authorization", users)]);
@@ -96,9 +96,9 @@ async fn errors_of_an_unusable_server_name_the_remedy() {
     );
     assert!(!reason.contains("wrong") && !format!("{publisher:?}").contains("wrong"));
     let subscription = refused_subscription(options(&url("wrong")), "orders", "billing").await;
-    assert_says(subscription, (true, "check the name and the password"));
+    assert_failure(subscription, (true, "check the name and the password"));
     let publisher = NatsPublisher::new(options(&url("right")));
-    assert_says(
+    assert_failure(
         refusal(&publisher, &message).await,
         (false, "give the user this permission"),
     );
@@ -106,7 +106,7 @@ async fn errors_of_an_unusable_server_name_the_remedy() {
     server.kill().unwrap();
     let expected = format!("cannot connect to NATS at {}", server.address());
     let publisher = NatsPublisher::new(options(&server.url()));
-    assert_says(refusal(&publisher, &message).await, (false, expected.as_str()));
+    assert_failure(refusal(&publisher, &message).await, (false, expected.as_str()));
     let publisher = NatsPublisher::new(options("http://shop:right@127.0.0.1"));
     let (_, reason) = refusal(&publisher, &message).await;
     assert!(
@@ -119,7 +119,7 @@ async fn errors_of_an_unusable_server_name_the_remedy() {
 async fn a_subscription_that_would_lose_or_repeat_messages_is_refused() {
     let (url, topic) = (SERVER.url(), "guarded");
     let refused = refused_subscription(options(&url), topic, "billing").await;
-    assert_says(refused, (true, "no NATS stream stores the subject guarded"));
+    assert_failure(refused, (true, "no NATS stream stores the subject guarded"));
 
     let stream = stream(&url, topic, Config::default()).await;
     let publisher = NatsPublisher::new(options(&url));
@@ -127,9 +127,9 @@ async fn a_subscription_that_would_lose_or_repeat_messages_is_refused() {
     let mut options = options(&url);
     options.start = None;
     let refused = refused_subscription(options.clone(), topic, "billing").await;
-    assert_says(refused, (true, "Set the option `start`"));
+    assert_failure(refused, (true, "Set the option `start`"));
     for name in ["two words", "a.b"] {
-        assert_says(
+        assert_failure(
             refused_subscription(options.clone(), topic, name).await,
             (true, "choose another name"),
         );
@@ -139,7 +139,7 @@ async fn a_subscription_that_would_lose_or_repeat_messages_is_refused() {
         ..pull::Config::default()
     };
     stream.create_consumer(shared).await.unwrap();
-    assert_says(
+    assert_failure(
         refused_subscription(options.clone(), topic, "shared").await,
         (true, "max-waiting 1"),
     );

@@ -5,7 +5,7 @@ use unanimo_messages::{Message, Subscriber as _};
 use unanimo_messages_redis::{RedisOptions, RedisPublisher, RedisSubscriber, Start};
 
 use crate::log;
-use crate::outcomes::{assert_says, publish, publish_until, refusal, subscription_refusal};
+use crate::outcomes::{assert_failure, publish, publish_until, refusal, subscription_refusal};
 use crate::server::{SERVER, options, redelivering, run};
 use crate::support::{fresh_folder, message, number, receive};
 
@@ -19,8 +19,8 @@ async fn a_key_of_the_wrong_type_is_reported() {
     let publisher = RedisPublisher::new(options(&SERVER.url()));
     let expected = "the key text in Redis is not a stream";
     let text = message("text", "a", 1);
-    assert_says(refusal(&publisher, &text).await, (false, expected));
-    assert_says(
+    assert_failure(refusal(&publisher, &text).await, (false, expected));
+    assert_failure(
         refused_subscription(options(&SERVER.url()), "text").await,
         (true, expected),
     );
@@ -30,7 +30,7 @@ async fn a_key_of_the_wrong_type_is_reported() {
         payload: vec![0; 512 * 1024 * 1024 + 1].into(),
         ..message("others", "a", 1)
     };
-    assert_says(refusal(&publisher, &large).await, (true, "larger than 512 MiB"));
+    assert_failure(refusal(&publisher, &large).await, (true, "larger than 512 MiB"));
     publish(&publisher, &message("others", "a", 1)).await;
 }
 
@@ -44,7 +44,7 @@ async fn an_oversized_message_is_refused_without_blocking_others() {
             payload: vec![0; size].into(),
             ..message("orders", "a", 1)
         };
-        assert_says(refusal(&publisher, &large).await, (true, "proto-max-bulk-len"));
+        assert_failure(refusal(&publisher, &large).await, (true, "proto-max-bulk-len"));
         // The server has closed the connection, which the publisher may notice only with the next message.
         publish_until(&publisher, Result::is_ok).await;
     }
@@ -55,7 +55,7 @@ async fn publishing_resumes_after_an_out_of_memory_error() {
     let server = RedisServer::start(&fresh_folder(), &[("maxmemory", "1")]).unwrap();
     let publisher = RedisPublisher::new(options(&server.url()));
     let message = message("orders", "a", 1);
-    assert_says(refusal(&publisher, &message).await, (false, "raise maxmemory"));
+    assert_failure(refusal(&publisher, &message).await, (false, "raise maxmemory"));
     run(&server.url(), "CONFIG SET maxmemory 0").await.unwrap();
     publish(&publisher, &message).await;
 }
@@ -68,7 +68,7 @@ async fn a_new_group_on_a_nonempty_stream_needs_a_start_option() {
     let mut undecided = options(&url);
     undecided.start = None;
     let refused = refused_subscription(undecided, topic).await;
-    assert_says(refused, (true, "Set the option `start`"));
+    assert_failure(refused, (true, "Set the option `start`"));
 
     let mut subscriber = RedisSubscriber::new(options(&url), topic, "billing");
     let delivery = receive(&mut subscriber).await;
@@ -99,19 +99,19 @@ async fn connection_and_permission_errors_name_the_remedy() {
         );
         assert!(!reason.contains("wrong") && !format!("{publisher:?}").contains("wrong"));
         let subscription = refused_subscription(options(&url), "orders").await;
-        assert_says(subscription, (true, "check the name and the password"));
+        assert_failure(subscription, (true, "check the name and the password"));
     }
     let url = format!("redis://:right@{}", server.address());
     run(&url, "ACL SETUSER reader on >right ~* +@all -xadd")
         .await
         .unwrap();
     let publisher = RedisPublisher::new(options(&format!("redis://reader:right@{}", server.address())));
-    assert_says(refusal(&publisher, &message).await, (false, "with ACL SETUSER"));
+    assert_failure(refusal(&publisher, &message).await, (false, "with ACL SETUSER"));
 
     server.kill().unwrap();
     let expected = format!("cannot connect to Redis at {}", server.address());
     let publisher = RedisPublisher::new(options(&url));
-    assert_says(refusal(&publisher, &message).await, (false, expected.as_str()));
+    assert_failure(refusal(&publisher, &message).await, (false, expected.as_str()));
     let publisher = RedisPublisher::new(options("http://shop:right@127.0.0.1"));
     let (_, reason) = refusal(&publisher, &message).await;
     assert!(

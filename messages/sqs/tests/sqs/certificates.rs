@@ -11,7 +11,7 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use unanimo_messages_sqs::{SqsOptions, SqsPublisher, SqsSubscriber};
 
-use crate::outcomes::{assert_says, publish, refusal};
+use crate::outcomes::{assert_failure, publish, refusal};
 use crate::promises::a_message_arrives_as_it_was_sent;
 use crate::server::{SERVER, client, create_queue};
 use crate::support::message;
@@ -28,7 +28,7 @@ async fn the_server_certificate_is_verified() {
         ("localhost", "other.crt", "invalid peer certificate"),
     ] {
         let publisher = SqsPublisher::new(options(host, port, issuer));
-        assert_says(refusal(&publisher, &sent).await, (false, expected));
+        assert_failure(refusal(&publisher, &sent).await, (false, expected));
     }
     let trusted = options("localhost", port, "root.crt");
     publish(&SqsPublisher::new(trusted.clone()), &sent).await;

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use unanimo_messages::{Message, Publisher as _, Subscriber as _};
 use unanimo_messages_sqs::{SqsOptions, SqsPublisher, SqsSubscriber};
 
-use crate::outcomes::{assert_says, publish_until, refusal, subscription_refusal};
+use crate::outcomes::{assert_failure, publish_until, refusal, subscription_refusal};
 use crate::server::{SERVER, client, create_queue, options};
 use crate::support::{TIMEOUT, message, number, receive};
 
@@ -31,7 +31,7 @@ async fn an_invalid_message_is_refused_with_the_reason() {
         (large(2_000), "raise the queue's MaximumMessageSize"),
         (message("two words", "a", 1), "cannot be the name of a queue"),
     ] {
-        assert_says(refusal(&publisher, &message).await, (true, expected));
+        assert_failure(refusal(&publisher, &message).await, (true, expected));
     }
     publisher.publish(&message("small", "a", 1)).await.unwrap();
 }
@@ -42,10 +42,10 @@ async fn a_topic_waits_for_its_queue() {
     let publisher = SqsPublisher::new(options.clone());
     let expected = "create-queue --queue-name orders.fifo";
     let refused = refusal(&publisher, &message("orders", "a", 1)).await;
-    assert_says(refused, (false, expected));
+    assert_failure(refused, (false, expected));
     let mut subscriber = SqsSubscriber::new(options.clone(), "orders");
     assert!(subscriber.receive().await.is_err());
-    assert_says(refused_subscription(options, "orders").await, (true, expected));
+    assert_failure(refused_subscription(options, "orders").await, (true, expected));
 
     create_queue("orders", &[]).await;
     publish_until(&publisher, Result::is_ok).await;
@@ -68,7 +68,7 @@ async fn a_throttled_publish_can_be_retried() {
     let publisher = SqsPublisher::new(options(&listener.local_addr().unwrap().to_string()));
     let message = message("busy", "a", 1);
     tokio::select! {
-        refused = refusal(&publisher, &message) => assert_says(refused, (false, "FifoThroughputLimit")),
+        refused = refusal(&publisher, &message) => assert_failure(refused, (false, "FifoThroughputLimit")),
         () = throttle_calls(&listener) => {}
     }
     create_queue("busy", &[]).await;
@@ -111,8 +111,8 @@ async fn an_unresponsive_server_is_a_retryable_error() {
     let unreachable = options(&ports.address(0));
     let expected = "check the client's region, endpoint and credentials";
     let publisher = SqsPublisher::new(unreachable.clone());
-    assert_says(refusal(&publisher, &message).await, (false, expected));
-    assert_says(
+    assert_failure(refusal(&publisher, &message).await, (false, expected));
+    assert_failure(
         refused_subscription(unreachable, "orders").await,
         (false, expected),
     );
@@ -123,7 +123,7 @@ async fn an_unresponsive_server_is_a_retryable_error() {
         confirm_timeout: Duration::from_millis(200),
         ..options(&silent.local_addr().unwrap().to_string())
     });
-    assert_says(
+    assert_failure(
         refusal(&publisher, &message).await,
         (false, "has not confirmed a message within 200ms"),
     );
