@@ -14,7 +14,7 @@ use unanimo_messages::{
 use unanimo_messages_nats::NatsSubscriber;
 
 use crate::program::{RelayProcess, run};
-use crate::server::{SERVER, options, stream};
+use crate::server::{SERVER, create_stream, options};
 use crate::servers::TIMEOUT;
 use crate::world::{World, wait_until};
 
@@ -76,7 +76,7 @@ async fn operators_retry_a_dead_letter_and_drop_a_refused_message() {
     let database = world.url.replace("postgres@", "postgres:hidden@");
     let mut sql = world.connect().await;
     Outbox::create_tables(&mut sql).await.unwrap();
-    stream(&SERVER.url(), TOPIC, Config::default()).await;
+    create_stream(&SERVER.url(), TOPIC, Config::default()).await;
     let relay = RelayProcess::start(&database);
     let mut billing = Billing::start(&world);
 

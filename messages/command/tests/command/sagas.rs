@@ -11,7 +11,7 @@ use unanimo_messages_nats::NatsSubscriber;
 
 use crate::letters::list;
 use crate::program::{RelayProcess, run};
-use crate::server::{SERVER, options, stream};
+use crate::server::{SERVER, create_stream, options};
 use crate::session::Session;
 use crate::world::{World, wait_until};
 
@@ -32,7 +32,7 @@ async fn operators_skip_a_step_or_compensate_its_saga() {
     let mut sql = world.connect().await;
     Outbox::create_tables(&mut sql).await.unwrap();
     create_saga_tables(&mut sql).await.unwrap();
-    stream(&SERVER.url(), SAGA, Config::default()).await;
+    create_stream(&SERVER.url(), SAGA, Config::default()).await;
     let _relay = RelayProcess::start(&world.url);
     let consumer_options = ConsumerOptions {
         attempts: 1,
@@ -104,7 +104,7 @@ async fn operators_end_a_saga_that_waits_for_a_message() {
     let mut sql = world.connect().await;
     Outbox::create_tables(&mut sql).await.unwrap();
     create_saga_tables(&mut sql).await.unwrap();
-    stream(&SERVER.url(), DELIVERIES, Config::default()).await;
+    create_stream(&SERVER.url(), DELIVERIES, Config::default()).await;
     let _relay = RelayProcess::start(&world.url);
     let deliveries = Arc::new(Saga::new(DELIVERIES).step(Step::new("deliver", deliver)));
     let subscriber = NatsSubscriber::new(options(&SERVER.url()), DELIVERIES, DELIVERIES);

@@ -7,13 +7,13 @@ use unanimo_messages_nats::{NatsPublisher, NatsSubscriber};
 
 use crate::outcomes::publish;
 use crate::promises;
-use crate::server::{SERVER, options, redelivering, stream};
+use crate::server::{SERVER, create_stream, options, redelivering};
 use crate::support::message;
 
 #[tokio::test]
 async fn a_message_arrives_as_it_was_sent() {
     let (topic, options) = ("whole", options(&SERVER.url()));
-    let mut stream = stream(&SERVER.url(), topic, Config::default()).await;
+    let mut stream = create_stream(&SERVER.url(), topic, Config::default()).await;
     let sent = promises::whole_message(topic);
     let publisher = NatsPublisher::new(options.clone());
     publish(&publisher, &sent).await;
@@ -40,7 +40,7 @@ async fn a_message_arrives_as_it_was_sent() {
 #[tokio::test]
 async fn unacknowledged_messages_are_redelivered_before_later_ones() {
     let (topic, options) = ("again", redelivering(&SERVER.url()));
-    stream(&SERVER.url(), topic, Config::default()).await;
+    create_stream(&SERVER.url(), topic, Config::default()).await;
     let publisher = NatsPublisher::new(options.clone());
     let subscribe = || NatsSubscriber::new(options.clone(), topic, "billing");
     promises::unacknowledged_messages_are_redelivered_before_later_ones(topic, &publisher, subscribe).await;
@@ -49,7 +49,7 @@ async fn unacknowledged_messages_are_redelivered_before_later_ones() {
 #[tokio::test]
 async fn one_process_reads_at_a_time() {
     let (topic, options) = ("alone", redelivering(&SERVER.url()));
-    stream(&SERVER.url(), topic, Config::default()).await;
+    create_stream(&SERVER.url(), topic, Config::default()).await;
     let publisher = NatsPublisher::new(options.clone());
     let subscribe = || NatsSubscriber::new(options.clone(), topic, "billing");
     promises::one_process_reads_at_a_time(topic, &publisher, subscribe, 0).await;
@@ -59,7 +59,7 @@ async fn one_process_reads_at_a_time() {
 #[tokio::test]
 async fn the_deadline_of_a_slow_handler_is_extended() {
     let (topic, options) = ("slow", redelivering(&SERVER.url()));
-    let stream = stream(&SERVER.url(), topic, Config::default()).await;
+    let stream = create_stream(&SERVER.url(), topic, Config::default()).await;
     let publisher = NatsPublisher::new(options.clone());
     let mut subscriber = NatsSubscriber::new(options.clone(), topic, "billing");
     for n in 0..10 {
@@ -78,7 +78,7 @@ async fn the_deadline_of_a_slow_handler_is_extended() {
 #[tokio::test]
 async fn a_dropped_receipt_causes_redelivery() {
     let (topic, options) = ("dropped", redelivering(&SERVER.url()));
-    stream(&SERVER.url(), topic, Config::default()).await;
+    create_stream(&SERVER.url(), topic, Config::default()).await;
     let subscriber = NatsSubscriber::new(options.clone(), topic, "billing");
     let publisher = NatsPublisher::new(options);
     promises::a_dropped_receipt_causes_redelivery(topic, &publisher, subscriber).await;

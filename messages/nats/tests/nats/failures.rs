@@ -8,7 +8,7 @@ use unanimo_messages_nats::{NatsOptions, NatsPublisher, NatsSubscriber, Start};
 
 use crate::log;
 use crate::outcomes::{assert_failure, publish, refusal, subscription_refusal};
-use crate::server::{SERVER, options, stream};
+use crate::server::{SERVER, create_stream, options};
 use crate::support::{fresh_folder, message, number, receive};
 
 async fn refused_subscription(options: NatsOptions, topic: &str, name: &str) -> (bool, String) {
@@ -22,8 +22,8 @@ async fn an_invalid_message_is_refused_with_the_reason() {
         max_message_size: 1000,
         ..Config::default()
     };
-    stream(&url, "small", small).await;
-    stream(&url, "roomy", Config::default()).await;
+    create_stream(&url, "small", small).await;
+    create_stream(&url, "roomy", Config::default()).await;
     let publisher = NatsPublisher::new(options(&url));
     let large = |topic, bytes| Message {
         payload: vec![0; bytes].into(),
@@ -49,7 +49,7 @@ async fn a_topic_waits_for_its_stream() {
         refusal(&publisher, &message).await,
         (false, "nats stream add NAME --subjects later"),
     );
-    stream(&SERVER.url(), "later", Config::default()).await;
+    create_stream(&SERVER.url(), "later", Config::default()).await;
     publish(&publisher, &message).await;
 }
 
@@ -60,7 +60,7 @@ async fn a_full_stream_takes_messages_when_it_has_room() {
         discard: DiscardPolicy::New,
         ..Config::default()
     };
-    let stream = stream(&SERVER.url(), "full", full).await;
+    let stream = create_stream(&SERVER.url(), "full", full).await;
     let publisher = NatsPublisher::new(options(&SERVER.url()));
     publish(&publisher, &message("full", "a", 1)).await;
     let next = message("full", "a", 2);
@@ -121,7 +121,7 @@ async fn a_subscription_that_would_lose_or_repeat_messages_is_refused() {
     let refused = refused_subscription(options(&url), topic, "billing").await;
     assert_failure(refused, (true, "no NATS stream stores the subject guarded"));
 
-    let stream = stream(&url, topic, Config::default()).await;
+    let stream = create_stream(&url, topic, Config::default()).await;
     let publisher = NatsPublisher::new(options(&url));
     publish(&publisher, &message(topic, "a", 1)).await;
     let mut options = options(&url);
@@ -157,7 +157,7 @@ async fn a_subscription_that_would_lose_or_repeat_messages_is_refused() {
 #[tokio::test]
 async fn an_unreadable_message_is_delivered_as_such() {
     let (url, topic) = (SERVER.url(), "foreign");
-    stream(&url, topic, Config::default()).await;
+    create_stream(&url, topic, Config::default()).await;
     let mut subscriber = NatsSubscriber::new(options(&url), topic, "billing");
     let client = async_nats::connect(&url).await.unwrap();
     client.publish(topic, "hello".into()).await.unwrap();
@@ -187,7 +187,7 @@ async fn a_stream_that_drops_messages_is_reported() {
             discard,
             ..Config::default()
         };
-        stream(&url, topic, limited).await;
+        create_stream(&url, topic, limited).await;
         let mut subscriber = NatsSubscriber::new(options(&url), topic, "billing");
         publish(&NatsPublisher::new(options(&url)), &message(topic, "a", 1)).await;
         assert_eq!(number(&receive(&mut subscriber).await), 1);

@@ -10,13 +10,13 @@ use unanimo_messages_nats::{NatsPublisher, NatsSubscriber};
 use crate::network::Network;
 use crate::outcomes::publish;
 use crate::promises;
-use crate::server::{SERVER, redelivering, stream};
+use crate::server::{SERVER, create_stream, redelivering};
 use crate::support::{message, receive};
 
 #[tokio::test]
 async fn a_late_acknowledgement_of_the_former_reader_does_not_reorder() {
     let (url, topic) = (SERVER.url(), "handover");
-    let stream = stream(&url, topic, Config::default()).await;
+    let stream = create_stream(&url, topic, Config::default()).await;
     let network = Network::to(SERVER.address()).await;
     let publisher = NatsPublisher::new(redelivering(&url));
     let far = redelivering(&format!("nats://{}", network.address));
@@ -55,7 +55,7 @@ async fn a_late_acknowledgement_of_the_former_reader_does_not_reorder() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_confirmed_is_lost_or_out_of_order_when_connections_are_cut() {
     let topic = "cut";
-    stream(&SERVER.url(), topic, Config::default()).await;
+    create_stream(&SERVER.url(), topic, Config::default()).await;
     let network = Network::to(SERVER.address()).await;
     let options = redelivering(&format!("nats://{}", network.address));
     let publisher = NatsPublisher::new(options.clone());

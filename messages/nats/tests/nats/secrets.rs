@@ -9,14 +9,14 @@ use unanimo_messages_nats::{NatsOptions, NatsPublisher, NatsSubscriber};
 
 use crate::outcomes::{publish, publish_until};
 use crate::passwords::{wait_for_delivery, wait_for_error};
-use crate::server::{options, stream};
+use crate::server::{create_stream, options};
 use crate::support::{fresh_folder, message};
 
 #[tokio::test]
 async fn a_changed_password_needs_no_restart() {
     let authorization = |password: &str| format!("{{ user: shop, password: \"{password}\" }}");
     let mut server = NatsServer::start(&fresh_folder(), &[]).unwrap();
-    stream(&server.url(), "orders", Config::default()).await;
+    create_stream(&server.url(), "orders", Config::default()).await;
     server.set(&[("authorization", authorization("first one").as_str())]);
     server.start_again().unwrap();
     let url = format!("nats://shop@{}", server.address());
@@ -44,7 +44,7 @@ async fn a_changed_password_needs_no_restart() {
 #[tokio::test]
 async fn tls_authenticates_servers_and_clients() {
     let mut server = NatsServer::start(&fresh_folder(), &[]).unwrap();
-    stream(&server.url(), "orders", Config::default()).await;
+    create_stream(&server.url(), "orders", Config::default()).await;
     make_certificates(server.folder()).unwrap();
     let folder_of_all = server.folder().to_owned();
     let port = server.address().split_off("127.0.0.1:".len());

@@ -32,7 +32,7 @@ pub(crate) fn redelivering(url: &str) -> NatsOptions {
 }
 
 /// Creates a stream with a single subject, which is also its name.
-pub(crate) async fn stream(url: &str, topic: &str, config: Config) -> Stream {
+pub(crate) async fn create_stream(url: &str, topic: &str, config: Config) -> Stream {
     let connecting = ConnectOptions::new().connection_timeout(TIMEOUT).connect(url);
     let client = connecting.await.unwrap();
     let config = Config {
