@@ -354,7 +354,7 @@ pub(crate) struct Gauges {
 
 /// The values of the gauges.
 #[derive(Clone, Copy)]
-pub(crate) struct Levels {
+pub(crate) struct GaugeValues {
     pub(crate) in_doubt: usize,
     /// Time in doubt of the oldest branch in doubt.
     pub(crate) oldest: Option<Duration>,
@@ -368,7 +368,7 @@ impl Gauges {
         clippy::cast_precision_loss,
         reason = "a gauge is a float, and counts stay far below 2^53"
     )]
-    pub(crate) fn show(&self, levels: Levels) {
+    pub(crate) fn show(&self, levels: GaugeValues) {
         self.in_doubt.set(levels.in_doubt as f64);
         self.oldest_in_doubt
             .set(levels.oldest.unwrap_or_default().as_secs_f64());

@@ -7,7 +7,7 @@ use unanimo_proto::transport::{Clock, Credentials};
 
 use crate::branch::{Branches, BranchesInDoubt};
 use crate::lifecycle::Lifecycle;
-use crate::metrics::{Gauges, Levels};
+use crate::metrics::{GaugeValues, Gauges};
 
 /// Refresh interval of the gauges. Collectors scrape every few seconds at most.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -26,7 +26,7 @@ pub(crate) async fn observe(
         let counts = |branches: Arc<Branches>| (branches.in_flight(), branches.stuck_count());
         let (in_flight, stuck) = branches.upgrade().map_or((0, 0), counts);
         let (in_doubt, oldest) = in_doubt.count_and_oldest();
-        let levels = Levels {
+        let levels = GaugeValues {
             in_doubt,
             oldest: oldest.map(|since| clock.now().since(since)),
             stuck,
@@ -37,7 +37,7 @@ pub(crate) async fn observe(
         gauges.show_certificate(credentials.as_ref());
         // All are cancel-safe.
         tokio::select! {
-            _ = lifecycle.stopped() => return gauges.show(Levels { registered: false, ..levels }),
+            _ = lifecycle.stopped() => return gauges.show(GaugeValues { registered: false, ..levels }),
             () = lifecycle.registered(), if !registered => {}
             () = tokio::time::sleep(REFRESH_INTERVAL) => {}
         }

@@ -45,7 +45,7 @@ impl Peers {
     }
 
     /// Forwards a coordinator's message to the process at this address. None if it does not answer.
-    pub(crate) async fn pass_on(
+    pub(crate) async fn forward(
         &self,
         address: &str,
         transaction: TransactionId,

@@ -216,7 +216,7 @@ impl Counters {
     }
 
     /// Records the time in doubt of a branch, by its decision.
-    pub(crate) fn was_in_doubt(&self, time: Duration, committed: bool) {
+    pub(crate) fn record_time_in_doubt(&self, time: Duration, committed: bool) {
         let after = if committed {
             &self.committed_after
         } else {

@@ -241,7 +241,7 @@ impl Branches {
             (Some(since), None) => {
                 self.in_doubt.resolved(transaction);
                 let committed = matches!(entry.branch.phase(), BranchPhase::Committing(_));
-                self.counters.was_in_doubt(now.since(since), committed);
+                self.counters.record_time_in_doubt(now.since(since), committed);
             }
             (Some(_), Some(_)) | (None, None) => {}
         }

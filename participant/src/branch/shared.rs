@@ -150,7 +150,7 @@ impl SharedBranches {
                 JournaledBranch::Held { by } => {
                     let is_own = by.is_none();
                     let passed_on = match by {
-                        Some(address) => shared.peers.pass_on(&address, transaction, input).await,
+                        Some(address) => shared.peers.forward(&address, transaction, input).await,
                         None => None,
                     };
                     // The local operation has to be aborted, too.

@@ -478,10 +478,10 @@ async fn a_participant_follows_a_restored_cluster_at_its_first_call() {
     let promised = transaction(1);
     peer.yes(promised).await;
     world.coordinator.belong_to(restored);
-    let status = peer.commit_of(restored, promised).await.unwrap_err();
+    let status = peer.commit_with_identity(restored, promised).await.unwrap_err();
     assert_eq!(reason(&status), Some(ErrorReason::WrongCluster));
     let followed = async {
-        while peer.commit_of(restored, promised).await.is_err() {
+        while peer.commit_with_identity(restored, promised).await.is_err() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
@@ -659,7 +659,7 @@ async fn a_shutdown_waits_for_a_resource_manager_that_blocks_its_thread() {
     let (entered, mut has_entered) = tokio::sync::mpsc::unbounded_channel();
     let (release, wait) = std::sync::mpsc::channel();
     let wait = std::sync::Mutex::new(wait);
-    world.recorder.do_first(move |_| {
+    world.recorder.before_each_call(move |_| {
         entered.send(()).unwrap();
         wait.lock().unwrap().recv().unwrap();
     });

@@ -325,7 +325,7 @@ fn a_reentrant_join_from_the_resource_manager_does_not_deadlock() {
             let (participant, peer) = world.start().await;
             let (tx, asking) = (transaction(1), participant.clone());
             let context = context(&world, tx, Duration::from_secs(60));
-            world.recorder.do_first(move |_| {
+            world.recorder.before_each_call(move |_| {
                 let joined = asking.join(&context, Bytes::from("yes")).now_or_never();
                 assert!(
                     joined.is_some_and(|joined| joined.is_err()),

@@ -212,7 +212,14 @@ async fn start(coordinator: &FakeCoordinator, journal: Journal) -> (Participant,
 async fn until_followed(restored: ClusterIdentity, peer: &Peer) {
     // The transaction is unknown, so the process refuses the Commit in any case. The reason shows whether it belongs to the restored
     // cluster.
-    let refused = async || reason(&peer.commit_of(restored, transaction(1)).await.unwrap_err());
+    let refused = async || {
+        reason(
+            &peer
+                .commit_with_identity(restored, transaction(1))
+                .await
+                .unwrap_err(),
+        )
+    };
     assert_eq!(refused().await, Some(ErrorReason::WrongCluster));
     let followed = async {
         while refused().await == Some(ErrorReason::WrongCluster) {

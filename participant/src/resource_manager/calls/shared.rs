@@ -98,7 +98,7 @@ impl ResourceCalls {
             operation: None,
             ..request.clone()
         });
-        let answer = shared.peers.pass_on(&address, transaction, &asked).await;
+        let answer = shared.peers.forward(&address, transaction, &asked).await;
         Some(match answer {
             Some(PeerAnswer::Voted(PrepareVote {
                 vote: Vote::No { reason },

@@ -90,10 +90,10 @@ impl Recorder {
     }
 
     /// Runs the hook at the beginning of each further call.
-    pub(crate) fn do_first(&self, first: impl Fn(TransactionId) + Send + Sync + 'static) {
+    pub(crate) fn before_each_call(&self, first: impl Fn(TransactionId) + Send + Sync + 'static) {
         assert!(
             self.first.set(Box::new(first)).is_ok(),
-            "do_first was called twice"
+            "before_each_call was called twice"
         );
     }
 

@@ -292,7 +292,7 @@ impl Peer {
     }
 
     /// Commits as a leader of the cluster with this identity.
-    pub(crate) async fn commit_of(
+    pub(crate) async fn commit_with_identity(
         &self,
         identity: ClusterIdentity,
         transaction: TransactionId,
