@@ -29,7 +29,7 @@ use crate::convert::{
 use crate::internal as disk;
 use audit::{audit_entry_from_disk, audit_entry_to_disk};
 pub use audit::{decode_audit_entry, encode_audit_entry};
-pub use bookmark::{Bookmark, EndsOfBranches, decode_bookmark, encode_bookmark};
+pub use bookmark::{Bookmark, Extent, decode_bookmark, encode_bookmark};
 pub use revocation::{decode_revocation, encode_revocation};
 use revocation::{revocation_from_disk, revocation_to_disk};
 use settings::{optional_identity_from_disk, optional_identity_to_disk};

@@ -103,7 +103,7 @@ pub(crate) fn decode_names(
             return Ok(members.clone());
         }
         let list = MemberList::decode(encoded.clone());
-        let list = list.map_err(|source| MalformedMessage::NoList { field, source })?;
+        let list = list.map_err(|source| MalformedMessage::BadMemberList { field, source })?;
         let members = names_from_wire(field, &list.names)?;
         // Other implementations may send any order; caching only our own encoding keeps records of equal lists identical. The
         // received bytes are not cached, because they are a slice that would keep the whole message in memory.

@@ -127,7 +127,7 @@ pub enum MalformedMessage {
     },
     /// A list of members cannot be decoded.
     #[error("field {field} is not a list of members: {source}")]
-    NoList {
+    BadMemberList {
         /// Name of the protobuf field.
         field: &'static str,
         /// Why its bytes cannot be decoded.
@@ -135,7 +135,7 @@ pub enum MalformedMessage {
     },
     /// The reply is about another transaction than the call.
     #[error("the reply is about transaction {about:?}, the call was about {transaction}")]
-    OfAnother {
+    WrongTransaction {
         /// The transaction of the reply.
         about: String,
         /// The transaction of the call.

@@ -36,12 +36,12 @@ pub struct Bookmark {
     /// Positions of the earlier Prepared records whose branches have not ended, oldest first. Replay reads them, too.
     pub promises: Vec<Position>,
     /// Extents of ended branches above the watermark, oldest first.
-    pub ends: Vec<EndsOfBranches>,
+    pub ends: Vec<Extent>,
     /// Records before this position may have been deleted.
     pub released: Position,
 }
 
-pub use unanimo_core::participant::Extent as EndsOfBranches;
+pub use unanimo_core::participant::Extent;
 
 /// Encodes a bookmark for the branch table.
 pub fn encode_bookmark(bookmark: &Bookmark) -> Vec<u8> {
@@ -79,7 +79,7 @@ pub fn decode_bookmark(bytes: &[u8]) -> Result<Bookmark, UnreadableRecord> {
         Ok::<_, MalformedMessage>((below, Position(closed.position)))
     });
     let ends = bookmark.ends.iter().map(|ends| {
-        Ok::<_, MalformedMessage>(EndsOfBranches {
+        Ok::<_, MalformedMessage>(Extent {
             first: Position(ends.first),
             count: ends.count,
             highest: transaction_from_disk(&ends.highest)?,

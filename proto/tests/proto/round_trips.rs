@@ -17,7 +17,7 @@ use unanimo_core::{
 };
 use unanimo_proto::exchange::{Exchange as _, Participants};
 use unanimo_proto::storage::{
-    Bookmark, EndsOfBranches, decode_binding, decode_bookmark, decode_commands, decode_decision_record,
+    Bookmark, Extent, decode_binding, decode_bookmark, decode_commands, decode_decision_record,
     decode_finished_branch, decode_participant_record, decode_registration, encode_binding, encode_bookmark,
     encode_commands, encode_decision_record, encode_finished_branch, encode_participant_record,
     encode_registration,
@@ -428,7 +428,7 @@ proptest! {
         ends in prop::collection::vec((any::<u64>(), any::<u64>(), transaction()), 0..5), numbers in any::<[u64; 3]>()
     ) {
         let [generation, read_from, released] = numbers;
-        let ends = ends.into_iter().map(|(first, count, highest)| EndsOfBranches { first: Position(first), count, highest });
+        let ends = ends.into_iter().map(|(first, count, highest)| Extent { first: Position(first), count, highest });
         let bookmark = Bookmark {
             cluster: "shop".parse().unwrap(),
             participant,
@@ -471,7 +471,7 @@ proptest! {
             };
             prop_assert_eq!(ParticipantAnswer::of_vote(wire.clone(), transaction).unwrap(), answer);
             let other = TransactionId::new(Timestamp::from_unix_ms(1), 7);
-            let about_another = matches!(ParticipantAnswer::of_vote(wire, other), Err(MalformedMessage::OfAnother { .. }));
+            let about_another = matches!(ParticipantAnswer::of_vote(wire, other), Err(MalformedMessage::WrongTransaction { .. }));
             prop_assert!(about_another);
         }
     }

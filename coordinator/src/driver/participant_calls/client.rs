@@ -415,7 +415,7 @@ fn storage_failed(error: impl std::fmt::Display) -> Status {
 /// The reason to ignore a reply, if the error reports a malformed reply.
 fn malformed(error: &Status) -> Option<IgnoredReply> {
     Some(match error.source()?.downcast_ref::<MalformedMessage>()? {
-        MalformedMessage::OfAnother { .. } => IgnoredReply::WrongSender,
+        MalformedMessage::WrongTransaction { .. } => IgnoredReply::WrongSender,
         _ => IgnoredReply::Malformed,
     })
 }
