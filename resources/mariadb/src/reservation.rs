@@ -154,7 +154,7 @@ impl<R: Reservation> Reservations<R> {
             };
             timeout_at(deadline, reserving).await
         };
-        let refused = match voted.map_err(|_| database.too_slow())? {
+        let refused = match voted.map_err(|_| database.operation_timed_out())? {
             // The SQL transaction stays open, because the record of the promise and the reservation are committed together.
             Ok(Vote::Yes) if shares_journal => {
                 call.finish(Some(Branch::Held(session, bytes)));

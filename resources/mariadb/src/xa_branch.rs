@@ -63,7 +63,7 @@ impl XaBranches {
             }
         };
         let voted = timeout_at(deadline, operation(session.sql(transaction)?)).await;
-        let refused = match voted.map_err(|_| self.database.too_slow())? {
+        let refused = match voted.map_err(|_| self.database.operation_timed_out())? {
             Ok(_) if session.is_shared() => Failure::Leaked,
             Ok(Vote::Yes) => {
                 call.finish(Some(Branch::Open(session)));

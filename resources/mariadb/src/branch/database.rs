@@ -14,7 +14,7 @@ use unanimo_participant::{Preparation, ResourceError, TransactionId};
 use super::branches::{Branches, Call};
 use super::kill::end_connections;
 use crate::connections::connection::Target;
-use crate::connections::deadline::{TIMEOUT, answer, no_answer, unavailable};
+use crate::connections::deadline::{TIMEOUT, answer, statement_timed_out, unavailable};
 use crate::connections::failure::Failure;
 use crate::connections::pool::{NoConnection, Pool};
 use crate::connections::session::{BEGIN, Session, Start};
@@ -162,7 +162,7 @@ impl Database {
             let is_new = lease.is_new;
             let call = self.branches.call(transaction, lease.id);
             let begun = timeout_at(deadline, Session::begin(lease, start)).await;
-            match begun.map_err(|_| self.too_slow())? {
+            match begun.map_err(|_| self.operation_timed_out())? {
                 Ok((session, rows)) => return Ok(Some((session, call, rows))),
                 // The server has closed the connection while it was idle, so the transaction has not begun.
                 Err(Failure::Unavailable(_)) if !is_new => call.finish(None),
@@ -228,7 +228,7 @@ impl Database {
             match timeout(TIMEOUT, Session::begin(lease, start)).await {
                 Ok(Err(Failure::Unavailable(_))) if !is_new => {}
                 Ok(begun) => return Ok(begun?),
-                Err(_) => return Err(no_answer()),
+                Err(_) => return Err(statement_timed_out()),
             }
         }
     }
@@ -382,7 +382,7 @@ impl Database {
         Ok(changed)
     }
 
-    pub(crate) fn too_slow(&self) -> ResourceError {
+    pub(crate) fn operation_timed_out(&self) -> ResourceError {
         unavailable(format!(
             "the operation took longer than {:?}",
             self.operation_timeout

@@ -15,7 +15,9 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) async fn with_timeout<T>(
     statement: impl Future<Output = Result<T, Failure>>,
 ) -> Result<Result<T, Failure>, ResourceError> {
-    timeout(TIMEOUT, statement).await.map_err(|_| no_answer())
+    timeout(TIMEOUT, statement)
+        .await
+        .map_err(|_| statement_timed_out())
 }
 
 /// Like [`with_timeout`], but also returns the statement's failure as an error.
@@ -25,7 +27,7 @@ pub(crate) async fn answer<T>(
     Ok(with_timeout(statement).await??)
 }
 
-pub(crate) fn no_answer() -> ResourceError {
+pub(crate) fn statement_timed_out() -> ResourceError {
     unavailable(format!("the server did not answer within {TIMEOUT:?}"))
 }
 

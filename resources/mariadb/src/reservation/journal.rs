@@ -15,7 +15,7 @@ use unanimo_participant::{Bytes, Preparation, ResourceError, TransactionId};
 
 use crate::branch::branches::{Branch, Call};
 use crate::branch::database::{BATCH, Database};
-use crate::connections::deadline::{TIMEOUT, answer, no_answer, unavailable, with_timeout};
+use crate::connections::deadline::{TIMEOUT, answer, statement_timed_out, unavailable, with_timeout};
 use crate::connections::failure::Failure;
 use crate::connections::session::{Session, Start};
 use crate::journal::{LivenessLock, tables};
@@ -55,7 +55,9 @@ impl SharedJournal for ReservationJournal {
                 self.database.names(),
                 address,
             );
-            let shared_state = timeout(TIMEOUT, shared_state).await.map_err(|_| no_answer())?;
+            let shared_state = timeout(TIMEOUT, shared_state)
+                .await
+                .map_err(|_| statement_timed_out())?;
             shared_state.map_err(unavailable)
         })
     }
@@ -72,7 +74,7 @@ impl SharedJournal for ReservationJournal {
     fn leave(&self) -> JournalFuture<'_, ()> {
         Box::pin(async move {
             let left = timeout(TIMEOUT, self.database.journal().leave(self.database.names())).await;
-            left.map_err(|_| no_answer())?.map_err(unavailable)
+            left.map_err(|_| statement_timed_out())?.map_err(unavailable)
         })
     }
 
