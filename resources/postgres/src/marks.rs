@@ -28,12 +28,12 @@ pub(crate) const SETTING: &str = "unanimo.transaction";
 /// The transaction's id, or null, which the table of marks refuses. It is null if the operation has ended its SQL transaction, and with
 /// it the setting. It is also null if the operation has changed `application_name`, because after a failure the session could then not be
 /// found and ended.
-pub(crate) const OWN: &str = "case when starts_with(current_setting('application_name'), 'unanimo/') \
+pub(crate) const OPEN_TRANSACTION_ID: &str = "case when starts_with(current_setting('application_name'), 'unanimo/') \
      then nullif(current_setting('unanimo.transaction', true), '')::uuid end";
 
 /// Replaces `synchronous_commit = off`, which the service or a changed configuration may have set, so that a promise or a commit waits for
 /// the disk and the synchronous standbys. Keeps any other value: with `local` they wait for the disk only.
-pub(crate) const TO_DISK: &str = "set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true)";
+pub(crate) const FORCE_SYNCHRONOUS_COMMIT: &str = "set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true)";
 
 /// Inserts the mark. Disables the statement timeout: if it interrupted a `PREPARE TRANSACTION` that waits for a synchronous standby, the
 /// server would report success.
@@ -44,8 +44,8 @@ pub(crate) static INSERT: Statement = Statement {
     types: "text, text, text",
     sql: LazyLock::new(|| {
         format!(
-            "insert into {TABLE} select $1, {OWN}, $2, nullif($3, '') \
-             where set_config('statement_timeout', '0', true) is not null and {TO_DISK} is not null"
+            "insert into {TABLE} select $1, {OPEN_TRANSACTION_ID}, $2, nullif($3, '') \
+             where set_config('statement_timeout', '0', true) is not null and {FORCE_SYNCHRONOUS_COMMIT} is not null"
         )
     }),
 };
@@ -91,7 +91,7 @@ pub(crate) fn find_missing(
 
 /// Deletes a batch of marks of earlier runs. Keeps the marks of transactions that were unfinished when this run started, because only these
 /// can be committed again.
-pub(crate) fn delete_some(names: &Names, unfinished: &[TransactionId], limit: u32) -> String {
+pub(crate) fn delete_old_marks(names: &Names, unfinished: &[TransactionId], limit: u32) -> String {
     let (participant, incarnation): (_, Incarnation) = (literal(&names.owner()), names.incarnation);
     let unfinished = array(unfinished);
     format!(

@@ -11,7 +11,7 @@ use unanimo_participant::{ResourceError, TransactionId};
 
 use crate::connections::connection::column;
 use crate::journal::tables::delete_ended;
-use crate::marks::{OWN, TO_DISK, array};
+use crate::marks::{FORCE_SYNCHRONOUS_COMMIT, OPEN_TRANSACTION_ID, array};
 use crate::names::{Names, literal};
 use crate::server::Server;
 
@@ -35,7 +35,7 @@ pub(crate) const IS_READABLE: &str =
 
 /// Commits durably.
 pub(crate) fn commit() -> String {
-    format!("select {TO_DISK}; commit")
+    format!("select {FORCE_SYNCHRONOUS_COMMIT}; commit")
 }
 
 /// Adds a reservation. Disables the statement timeout, because it must not interrupt a commit that waits for a synchronous standby.
@@ -44,7 +44,7 @@ pub(crate) fn insert(names: &Names, operation: &[u8]) -> String {
         (literal(&names.owner()), names.incarnation, hex::encode(operation));
     format!(
         "set local statement_timeout = 0; \
-         insert into {TABLE} values ({participant}, {OWN}, '{start}', now(), null, decode('{operation}', 'hex'))"
+         insert into {TABLE} values ({participant}, {OPEN_TRANSACTION_ID}, '{start}', now(), null, decode('{operation}', 'hex'))"
     )
 }
 
@@ -100,7 +100,7 @@ pub(crate) fn cancel(names: &Names, transaction: TransactionId, shares_journal: 
 
 fn leave_mark(names: &Names, transaction: TransactionId) -> String {
     format!(
-        "update {TABLE} set operation = null, transaction = {OWN} where {}",
+        "update {TABLE} set operation = null, transaction = {OPEN_TRANSACTION_ID} where {}",
         is(names, transaction)
     )
 }
@@ -109,7 +109,7 @@ fn leave_mark(names: &Names, transaction: TransactionId) -> String {
 /// while it waited for the synchronous standbys. This commit waits for them again, which also covers the first commit.
 pub(crate) fn keep(names: &Names, transaction: TransactionId) -> String {
     format!(
-        "update {TABLE} set reserved_by = reserved_by where {} and operation is not null and {TO_DISK} is not null \
+        "update {TABLE} set reserved_by = reserved_by where {} and operation is not null and {FORCE_SYNCHRONOUS_COMMIT} is not null \
          returning 1",
         is(names, transaction)
     )

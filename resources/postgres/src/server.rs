@@ -132,7 +132,7 @@ impl Server {
 
     /// Kills the connections of this participant's earlier runs. Waits until the server has ended their sessions, because they may still
     /// execute a `PREPARE TRANSACTION`.
-    pub(crate) async fn end_earlier_starts(&self) -> Result<(), ResourceError> {
+    pub(crate) async fn end_earlier_runs(&self) -> Result<(), ResourceError> {
         let (all, own) = (
             literal(&self.names.applications()),
             literal(&self.names.application()),
@@ -180,7 +180,7 @@ impl Server {
     /// Deletes a batch of marks of earlier runs. True if there may be more.
     pub(crate) async fn delete_marks(&self, unfinished: &[TransactionId]) -> Result<bool, ResourceError> {
         const BATCH: u32 = 10_000;
-        let delete = marks::delete_some(&self.names, unfinished, BATCH);
+        let delete = marks::delete_old_marks(&self.names, unfinished, BATCH);
         let deleted = self.rows(&format!("{delete} returning 1")).await?;
         Ok(deleted.len() as u32 == BATCH)
     }

@@ -112,7 +112,7 @@ impl<D: Driver> Session<D> {
                 self.rollback().await.map_err(Failure::of::<D>)?;
                 Ok(None)
             }
-            Err(error) => Err(explained::<D>(error)),
+            Err(error) => Err(explain_error::<D>(error)),
         }
     }
 
@@ -147,7 +147,7 @@ impl<D: Driver> Session<D> {
         if !D::has_written(connection) {
             let check =
                 format!("select current_setting('{SETTING}', true), pg_current_xact_id_if_assigned()");
-            let columns = D::run(connection, &check).await.map_err(explained::<D>)?;
+            let columns = D::run(connection, &check).await.map_err(explain_error::<D>)?;
             let column = |index: usize| columns.get(index).map_or("", String::as_str);
             if column(0) != transaction.to_string() {
                 return Err(Failure::Refused(ENDED.to_owned()));
@@ -181,16 +181,16 @@ impl<D: Driver> Session<D> {
             // Resets the role before the statement is prepared, because the server then looks up the table, which the operation's role
             // may not see.
             let taken = D::run(&mut self.lease.connection, &own_role).await;
-            taken.map_err(explained::<D>)?;
+            taken.map_err(explain_error::<D>)?;
         }
         let mark = marks::INSERT.with::<D>(&mut self.lease, &parameters).await;
-        let mark = mark.map_err(explained::<D>)?;
+        let mark = mark.map_err(explain_error::<D>)?;
         // Sent together, because a separate reply to the mark would wake this process unnecessarily while the server waits for the disk.
         let all = format!("{own_role}; {mark}; prepare transaction {}", literal(&prepared));
         match D::run(&mut self.lease.connection, &all).await {
             Ok(_) => Ok(PrepareResult::Yes),
             Err(error) if was_prepared_before::<D>(&error) => Ok(PrepareResult::Duplicate),
-            Err(error) => Err(explained::<D>(error)),
+            Err(error) => Err(explain_error::<D>(error)),
         }
     }
 
@@ -252,7 +252,7 @@ fn was_prepared_before<D: Driver>(error: &BoxError) -> bool {
 }
 
 /// Adds explanations to the errors of this library's checks.
-pub(crate) fn explained<D: Driver>(error: BoxError) -> Failure {
+pub(crate) fn explain_error<D: Driver>(error: BoxError) -> Failure {
     if has_failed::<D>(&error) {
         return Failure::Refused(SWALLOWED.to_owned());
     }

@@ -302,7 +302,7 @@ impl<D: Driver> Database<D> {
     /// Ends the connections of earlier runs: see [`EarlierRuns::take_over`].
     pub(crate) async fn take_over(&self) -> Result<(), ResourceError> {
         self.earlier_runs
-            .take_over(|| self.server.end_earlier_starts())
+            .take_over(|| self.server.end_earlier_runs())
             .await
     }
 

@@ -6,7 +6,7 @@ use unanimo_core::participant::must_apply;
 use unanimo_participant::{ResourceError, TransactionId};
 
 use super::{Request, Reservation, Reservations, hold_table};
-use crate::branch::session::{Session, explained};
+use crate::branch::session::{Session, explain_error};
 use crate::connections::driver::{BoxError, Cause, Driver};
 use crate::connections::failure::Failure;
 use crate::reservation_table as table;
@@ -155,6 +155,6 @@ pub(super) async fn run<D: Driver>(
         }) if code == SqlState::UNIQUE_VIOLATION.code() => {
             Failure::Refused("the transaction has reserved before".to_owned())
         }
-        _ => explained::<D>(error),
+        _ => explain_error::<D>(error),
     })
 }

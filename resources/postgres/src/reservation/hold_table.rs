@@ -6,7 +6,7 @@ use std::time::Duration;
 use unanimo_core::{Hold, HoldId};
 use unanimo_participant::TransactionId;
 
-use crate::marks::OWN;
+use crate::marks::OPEN_TRANSACTION_ID;
 use crate::names::{Names, literal};
 use crate::reservation_table::commit;
 
@@ -50,7 +50,7 @@ fn after(time: Duration) -> String {
 /// because it must not interrupt a commit that waits for a synchronous standby.
 pub(super) fn finish() -> String {
     format!(
-        "set local statement_timeout = 0; insert into {TABLE} (participant) select null where {OWN} is null; {}",
+        "set local statement_timeout = 0; insert into {TABLE} (participant) select null where {OPEN_TRANSACTION_ID} is null; {}",
         commit()
     )
 }
