@@ -5,7 +5,7 @@ use unanimo_core::{Timestamp, TransactionId};
 
 /// A pseudorandom number generator: splitmix64.
 #[derive(Clone, Debug)]
-pub(crate) struct Chance {
+pub(crate) struct Rng {
     state: u64,
 }
 
@@ -16,7 +16,7 @@ const fn mixed(mut bits: u64) -> u64 {
     bits ^ (bits >> 31)
 }
 
-impl Chance {
+impl Rng {
     /// The generator for the n-th draw of a purpose.
     pub(crate) const fn of(seed: u64, purpose: &str, count: u64) -> Self {
         let mut state = mixed(seed ^ 0x9e37_79b9_7f4a_7c15);
@@ -67,12 +67,12 @@ mod tests {
 
     #[test]
     fn a_draw_depends_only_on_seed_purpose_and_count() {
-        let first = Chance::of(7, "loss", 3).bits();
-        assert_eq!(first, Chance::of(7, "loss", 3).bits());
+        let first = Rng::of(7, "loss", 3).bits();
+        assert_eq!(first, Rng::of(7, "loss", 3).bits());
         for other in [
-            Chance::of(8, "loss", 3),
-            Chance::of(7, "delay", 3),
-            Chance::of(7, "loss", 4),
+            Rng::of(8, "loss", 3),
+            Rng::of(7, "delay", 3),
+            Rng::of(7, "loss", 4),
         ] {
             assert_ne!(first, other.clone().bits());
         }
@@ -82,7 +82,7 @@ mod tests {
     fn numbers_are_spread_evenly() {
         let mut counts = [0_u32; 10];
         for count in 0..10_000 {
-            counts[Chance::of(1, "spread", count).below(10) as usize] += 1;
+            counts[Rng::of(1, "spread", count).below(10) as usize] += 1;
         }
         assert!(
             counts.iter().all(|count| (900..1100).contains(count)),

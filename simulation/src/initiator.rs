@@ -7,7 +7,7 @@ use unanimo_core::{
     RequestHash, Timestamp, TransactionId,
 };
 
-use crate::chance::Chance;
+use crate::chance::Rng;
 use crate::counters::Sometimes;
 use crate::event::{Conclusion, Event};
 use crate::message::{CoordinatorReply, CoordinatorRequest, Message, RefusalReason, Reply};
@@ -352,7 +352,7 @@ impl World {
         self.initiators[place].conclusion = Some(conclusion);
         // The application retries each call at most once, which bounds the number of calls.
         let is_first = self.initiators[place].earlier != EarlierCall::SameId;
-        let mut chance = Chance::of(self.schedule.seed, "lost result", u64::from(work.transaction));
+        let mut chance = Rng::of(self.schedule.seed, "lost result", u64::from(work.transaction));
         if self.is_faulty && is_first && chance.permille(self.knobs.lost_results) {
             self.restart_application(place);
         }

@@ -54,7 +54,7 @@ impl fmt::Write for Hash {
 }
 
 #[derive(Debug)]
-pub(crate) struct Watch {
+pub(crate) struct Observer {
     pub(crate) now: Time,
     pub(crate) names: Names,
     pub(crate) counters: Counters<Sometimes>,
@@ -65,7 +65,7 @@ pub(crate) struct Watch {
     invariants: Invariants,
 }
 
-impl Watch {
+impl Observer {
     pub(crate) fn new(transcript: Transcript) -> Self {
         Self {
             now: 0,

@@ -78,8 +78,8 @@ impl Invariant for RetentionWindow {
                 }
                 (Some(Command::Advance(horizon)), CommandResult::Advanced) => {
                     self.watermark = self.watermark.max(Some(horizon.watermark));
-                    keeps_the_window(history.window, horizon)?;
-                    self.lets_the_window_pass(history.window, horizon, now)
+                    check_window_in_cluster_time(history.window, horizon)?;
+                    self.check_window_in_simulated_time(history.window, horizon, now)
                 }
                 _ => Ok(()),
             },
@@ -112,7 +112,7 @@ impl Invariant for RetentionWindow {
 
 impl RetentionWindow {
     /// Checks that the watermark passes a cluster time only a whole window after a leader read that time, allowing for clock drift.
-    fn lets_the_window_pass(&mut self, window: Duration, horizon: &Horizon, now: Time) -> Verdict {
+    fn check_window_in_simulated_time(&mut self, window: Duration, horizon: &Horizon, now: Time) -> Verdict {
         let window_ms = window.as_millis() as u64;
         let closed = |(time, _): &(Timestamp, Time)| *time < horizon.watermark.timestamp();
         let newest_closed = self.times.partition_point(closed).checked_sub(1);
@@ -134,7 +134,7 @@ impl RetentionWindow {
 
 /// Checks that the watermark is behind cluster time by the window and a margin, because cluster time may run fast by a fraction
 /// of the elapsed time (R8).
-fn keeps_the_window(window: Duration, horizon: &Horizon) -> Verdict {
+fn check_window_in_cluster_time(window: Duration, horizon: &Horizon) -> Verdict {
     let window_ms = window.as_millis() as u64;
     let kept_ms = horizon.time.since(horizon.watermark.timestamp()).as_millis() as u64;
     if kept_ms >= window_ms + window_ms / CATCH_UP_DIVISOR {

@@ -120,7 +120,7 @@ impl Invariant for DefiniteAnswers {
                 conclusion,
                 ..
             } => {
-                self.is_true(
+                self.check_reported_result(
                     history,
                     *initiator,
                     *since,
@@ -254,7 +254,7 @@ impl DefiniteAnswers {
         Ok(())
     }
 
-    fn is_true(
+    fn check_reported_result(
         &self,
         history: &History,
         initiator: Node,

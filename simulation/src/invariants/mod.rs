@@ -84,7 +84,7 @@ invariants! {
     presumed_abort: presumed_abort::PresumedAbort,
     takeover: takeover::Takeover,
     closing: closing::RetentionWindow,
-    time: time::SlowTime,
+    time: time::ClusterTimeRate,
     alarm: alarm::Alarm,
     exactly_once: exactly_once::ExactlyOnce,
     fail_stop: fail_stop::FailStop,

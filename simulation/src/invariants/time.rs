@@ -15,14 +15,14 @@ pub(super) const DRIFT: u64 = 100;
 pub(super) const CATCH_UP_DIVISOR: u64 = 64;
 
 #[derive(Debug, Default)]
-pub(super) struct SlowTime {
+pub(super) struct ClusterTimeRate {
     /// The first recorded time, and when a leader read it.
     first: Option<(Timestamp, Time)>,
     /// Times that leaders read before any was recorded.
     read: Vec<(Timestamp, Time)>,
 }
 
-impl Invariant for SlowTime {
+impl Invariant for ClusterTimeRate {
     const NAME: &'static str = "R8 no correctness from clocks";
 
     fn observe(&mut self, _: &History, event: &Event<'_>, now: Time) -> Verdict {

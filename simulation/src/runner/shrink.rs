@@ -2,7 +2,7 @@
 //! a shorter run, and default knobs.
 //!
 //! Removing a part changes nothing else, because each draw of a run depends only on its purpose
-//! ([`Chance`](crate::chance::Chance)). The fates of messages are recorded first, so that they can be removed like other parts.
+//! ([`Rng`](crate::chance::Rng)). The fates of messages are recorded first, so that they can be removed like other parts.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -2,7 +2,7 @@
 //! reaches deeper states than one with all kinds.
 
 use super::{Fates, Fault, FaultKind, Knobs, Move, RequestKind, Schedule, Work};
-use crate::chance::Chance;
+use crate::chance::Rng;
 use crate::idempotency_key::{Key, KeyUser};
 use crate::node::Node;
 
@@ -22,8 +22,8 @@ pub(crate) fn draw(seed: u64) -> Schedule {
 
 /// Draws the knobs: one of a few values, or a number from a range.
 fn draw_knobs(seed: u64) -> Knobs {
-    let mut chance = Chance::of(seed, "knobs", 0);
-    let some = |chance: &mut Chance, often: u64, high: u64| {
+    let mut chance = Rng::of(seed, "knobs", 0);
+    let some = |chance: &mut Rng, often: u64, high: u64| {
         if chance.permille(often) {
             chance.between(1, high)
         } else {
@@ -77,7 +77,7 @@ fn draw_knobs(seed: u64) -> Knobs {
 }
 
 fn draw_works(seed: u64, knobs: &Knobs) -> Vec<Work> {
-    let mut shape = Chance::of(seed, "works", 0);
+    let mut shape = Rng::of(seed, "works", 0);
     let transactions = shape.between(25, 130);
     let keys = shape.permille(500);
     let interactive = *shape.pick(&[0, 150, 500]);
@@ -85,7 +85,7 @@ fn draw_works(seed: u64, knobs: &Knobs) -> Vec<Work> {
     let rush = shape.permille(300);
     let mut works = Vec::new();
     for number in 1..=transactions {
-        let mut chance = Chance::of(seed, "work", number);
+        let mut chance = Rng::of(seed, "work", number);
         let last = knobs.faults_until_ms.saturating_sub(1_000);
         let at_ms = match rush {
             true => chance.below(12) * last / 12 + chance.below(200),
@@ -111,14 +111,14 @@ fn draw_transaction(
     keys: bool,
     interactive: u64,
     knobs: &Knobs,
-    chance: &mut Chance,
+    chance: &mut Rng,
     works: &mut Vec<Work>,
 ) {
-    let node = |chance: &mut Chance| chance.below(knobs.coordinators) as u8;
+    let node = |chance: &mut Rng| chance.below(knobs.coordinators) as u8;
     let timeout_ms = *chance.pick(&[500, 3_000, 10_000]);
     let moves = draw_moves(knobs.participants, chance);
     let members: Vec<u8> = moves.iter().map(|(who, _)| *who).collect();
-    let mut add = |chance: &mut Chance, at_ms: u64, transaction: u32, want: RequestKind| {
+    let mut add = |chance: &mut Rng, at_ms: u64, transaction: u32, want: RequestKind| {
         works.push(Work {
             at_ms,
             transaction,
@@ -134,7 +134,7 @@ fn draw_transaction(
     }
     let key = (keys && chance.permille(300)).then_some(u64::from(number));
     // During the migration to TLS only some processes of a client have certificates.
-    let mut calling = Chance::of(seed, "caller", u64::from(number));
+    let mut calling = Rng::of(seed, "caller", u64::from(number));
     let certified = *calling.pick(&[0, 500, 1_000]);
     let mut submit = |moves: Vec<(u8, Move)>| {
         let caller = match calling.permille(certified) {
@@ -161,7 +161,7 @@ fn draw_transaction(
     }
     // Another client uses the same key, for the same or another request.
     if let Some(key) = key {
-        let mut chance = Chance::of(seed, "other client", key);
+        let mut chance = Rng::of(seed, "other client", key);
         let apart = *chance.pick(&[0, 2, 500, 2_000, 5_000]);
         let at_ms = match chance.permille(500) {
             true => at_ms + apart,
@@ -215,7 +215,7 @@ fn draw_transaction(
 }
 
 /// A transfer between two participants, sometimes with others that are read-only or refuse; or only reads.
-fn draw_moves(participants: u64, chance: &mut Chance) -> Vec<(u8, Move)> {
+fn draw_moves(participants: u64, chance: &mut Rng) -> Vec<(u8, Move)> {
     let mut order: Vec<u8> = (0..participants as u8).collect();
     for place in (1..order.len()).rev() {
         order.swap(place, chance.below(place as u64 + 1) as usize);
@@ -239,7 +239,7 @@ fn draw_moves(participants: u64, chance: &mut Chance) -> Vec<(u8, Move)> {
 }
 
 fn draw_faults(seed: u64, knobs: &Knobs, works: &[Work]) -> Vec<Fault> {
-    let mut chance = Chance::of(seed, "faults", 0);
+    let mut chance = Rng::of(seed, "faults", 0);
     let kinds: Vec<u64> = (0..15).filter(|_| chance.permille(400)).collect();
     let mut faults = Vec::new();
     if kinds.is_empty() {
@@ -247,7 +247,7 @@ fn draw_faults(seed: u64, knobs: &Knobs, works: &[Work]) -> Vec<Fault> {
     }
     let count = chance.between(3, 24);
     for number in 0..count {
-        let mut chance = Chance::of(seed, "fault", number);
+        let mut chance = Rng::of(seed, "fault", number);
         let at_ms = chance.between(200, knobs.faults_until_ms - 1_000);
         let kind = *chance.pick(&kinds);
         if kind == 14 {
@@ -289,7 +289,7 @@ fn draw_cut(
     (at_ms, for_ms): (u64, u64),
     knobs: &Knobs,
     works: &[Work],
-    chance: &mut Chance,
+    chance: &mut Rng,
 ) -> (Node, Node) {
     if chance.permille(300) {
         let stretch = at_ms.saturating_sub(200)..at_ms + for_ms;
@@ -311,7 +311,7 @@ fn draw_cut(
 
 /// Crashes a participant with loss of its unsynced records, replays all messages to it, and slows down a second participant. The crashed
 /// participant then receives duplicate Prepares for lost branches while the slow participant's votes are missing.
-fn draw_memory_loss(at_ms: u64, knobs: &Knobs, chance: &mut Chance, faults: &mut Vec<Fault>) {
+fn draw_memory_loss(at_ms: u64, knobs: &Knobs, chance: &mut Rng, faults: &mut Vec<Fault>) {
     let forgetful = chance.below(knobs.participants);
     let slow = (forgetful + 1 + chance.below(knobs.participants - 1)) % knobs.participants;
     let (node, for_ms) = (Node::Participant(forgetful as u8), 1_500);
@@ -348,7 +348,7 @@ fn other_than(coordinator: Node, other: Node, knobs: &Knobs) -> Node {
     }
 }
 
-fn draw_fault_kind(kind: u64, knobs: &Knobs, chance: &mut Chance) -> FaultKind {
+fn draw_fault_kind(kind: u64, knobs: &Knobs, chance: &mut Rng) -> FaultKind {
     let coordinator = Node::Coordinator(chance.below(knobs.coordinators) as u8);
     let participant = Node::Participant(chance.below(knobs.participants) as u8);
     let either = if chance.permille(500) {

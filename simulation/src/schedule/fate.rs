@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::{Knobs, MS, Time};
-use crate::chance::Chance;
+use crate::chance::Rng;
 use crate::node::Node;
 
 /// Identifies a message of a run.
@@ -47,7 +47,7 @@ pub(crate) enum Fates {
 }
 
 impl MessageKey {
-    const fn chance(&self, seed: u64, purpose: &'static str) -> Chance {
+    const fn chance(&self, seed: u64, purpose: &'static str) -> Rng {
         const fn number(node: Node) -> u64 {
             match node {
                 Node::Coordinator(place) => place as u64,
@@ -57,7 +57,7 @@ impl MessageKey {
         }
         let ends = number(self.from) << 20 | number(self.to);
         let count = ends << 24 ^ (self.kind as u64) << 19 ^ (self.transaction as u64) << 42 ^ self.nth as u64;
-        Chance::of(seed, purpose, count)
+        Rng::of(seed, purpose, count)
     }
 
     /// The latency of the message.

@@ -74,7 +74,7 @@ impl World {
             if self.initiators.len() == self.healing.old {
                 self.healing.due = self.now + NEW_TRANSACTION_LIMIT;
             }
-            self.set_clocks_far_behind();
+            self.correct_lagging_clocks();
             for want in new {
                 self.begin_new(want);
             }
@@ -110,7 +110,7 @@ impl World {
 
     /// Corrects clocks that are days behind, as an operator would: a participant with such a clock refuses all new transactions, because
     /// their ids seem too far ahead (R7). Smaller errors remain (R8).
-    fn set_clocks_far_behind(&mut self) {
+    fn correct_lagging_clocks(&mut self) {
         let new = TransactionId::first_at(self.time_of_new_id(self.leader()));
         for (place, participant) in self.participants.iter().enumerate() {
             let host = self.hosts.get_mut(&Node::Participant(place as u8));

@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use unanimo_core::{ClusterId, Members, Operation, ParticipantId, Request, Timestamp, TransactionId};
 
-use crate::chance::Chance;
+use crate::chance::Rng;
 use crate::node::{Node, participant_id};
 use crate::schedule::{Fate, Knobs, MS, MessageKey, Move, Schedule, Time};
 use crate::state::{Coordinator, Disks, Initiator, Participant};
-use crate::watch::{Transcript, Watch};
+use crate::watch::{Observer, Transcript};
 
 pub(crate) use clock::{Clock, EPOCH_MS};
 pub(crate) use crash::Host;
@@ -37,7 +37,7 @@ pub(crate) struct World {
     pub(crate) coordinators: Vec<Coordinator>,
     pub(crate) participants: Vec<Participant>,
     pub(crate) initiators: Vec<Initiator>,
-    pub(crate) watch: Watch,
+    pub(crate) watch: Observer,
     /// Whether faults are active.
     pub(crate) is_faulty: bool,
     /// Whether leaders still record cluster time. They stop at the end of a run, so that the log quiesces and the replicas' tables can be
@@ -67,7 +67,7 @@ impl World {
             Err(error) => unreachable!("built-in name is invalid: {error}"),
         };
         let drift = |purpose, place: u64| {
-            let mut chance = Chance::of(schedule.seed, purpose, place);
+            let mut chance = Rng::of(schedule.seed, purpose, place);
             let ppm = chance.below(2 * knobs.drift_ppm + 1) as i64 - knobs.drift_ppm as i64;
             Host::new(Clock::drifting(ppm))
         };
@@ -95,7 +95,7 @@ impl World {
             coordinators,
             participants,
             initiators,
-            watch: Watch::new(transcript),
+            watch: Observer::new(transcript),
             is_faulty: true,
             is_time_recorded: true,
             is_over: false,
@@ -125,7 +125,7 @@ impl World {
             if interactive || self.watch.names.id(work.transaction).is_some() {
                 continue;
             }
-            let mut chance = Chance::of(schedule.seed, "id", u64::from(work.transaction));
+            let mut chance = Rng::of(schedule.seed, "id", u64::from(work.transaction));
             let mut at_ms = EPOCH_MS + work.at_ms;
             if chance.permille(self.knobs.skew) {
                 let by = *chance.pick(&[300, 2_000, 30_000]);
@@ -142,7 +142,7 @@ impl World {
 
     /// Generates the id of a transaction with this time.
     pub(crate) fn name_transaction(&mut self, transaction: u32, at: Timestamp) -> TransactionId {
-        let id = Chance::of(self.schedule.seed, "id", u64::from(transaction)).transaction_id(at);
+        let id = Rng::of(self.schedule.seed, "id", u64::from(transaction)).transaction_id(at);
         self.watch.names.learn(transaction, id);
         id
     }
@@ -250,7 +250,7 @@ impl World {
         if least >= most {
             return least;
         }
-        Chance::of(self.schedule.seed, purpose, count).between(least, most)
+        Rng::of(self.schedule.seed, purpose, count).between(least, most)
     }
 
     /// A random duration between two bounds, multiplied by the node's slowdown.
