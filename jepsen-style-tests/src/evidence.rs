@@ -83,8 +83,8 @@ pub struct ParticipantEvidence {
     #[serde(default)]
     pub promises: BTreeMap<Tx, PromiseEvidence>,
     /// When it first received the decision of a prepared branch (its clock, Unix milliseconds).
-    #[serde(default)]
-    pub heard: BTreeMap<Tx, u64>,
+    #[serde(default, rename = "heard")]
+    pub decision_received_ms: BTreeMap<Tx, u64>,
     /// Transactions with a prepare after their outcome in its journal, which the tombstone should have prevented.
     #[serde(default)]
     pub promised_after_end: BTreeSet<Tx>,
@@ -97,11 +97,11 @@ pub struct ParticipantEvidence {
     /// The terminal records of each branch in its journal, in order.
     pub terminal: BTreeMap<Tx, Vec<Answer>>,
     /// Transactions for which it voted Yes, recorded separately before each reply was sent.
-    #[serde(default)]
-    pub said_yes: Option<BTreeSet<Tx>>,
+    #[serde(default, rename = "said_yes")]
+    pub voted_yes: Option<BTreeSet<Tx>>,
     /// Commits that it acknowledged, recorded in the same way.
-    #[serde(default)]
-    pub said_committed: Option<BTreeSet<Tx>>,
+    #[serde(default, rename = "said_committed")]
+    pub acknowledged_commits: Option<BTreeSet<Tx>>,
     /// Messages that it refused as protocol violations.
     pub refused_messages: u64,
     /// Branches in doubt.

@@ -42,7 +42,8 @@ pub enum DeliveryKind {
     /// Late or repeated, after a restart of the receiver.
     AfterRestart,
     /// Sent to another process than the intended one.
-    ToTheWrongOne,
+    #[serde(rename = "to_the_wrong_one")]
+    Misdirected,
     /// With the name of another cluster.
     FromAnotherCluster,
     /// With another request under the same transaction id.
@@ -50,7 +51,8 @@ pub enum DeliveryKind {
     /// With the opposite decision.
     Contradicting,
     /// From an earlier generation.
-    FromAnOldLife,
+    #[serde(rename = "from_an_old_life")]
+    StaleGeneration,
     /// Malformed or oversized.
     Malformed,
 }

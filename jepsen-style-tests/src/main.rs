@@ -269,7 +269,7 @@ async fn participant(arguments: StoreArguments) -> Result<ExitCode, AnyError> {
         address: arguments.address,
         coordinators: arguments.coordinators,
         data: arguments.data,
-        said: arguments.said,
+        reply_log: arguments.said,
         certificates: arguments.certificates,
         database: arguments.database,
         without_folder: arguments.without_folder,

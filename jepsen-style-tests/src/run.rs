@@ -73,7 +73,7 @@ pub struct Plan {
 pub enum RunError {
     /// The network or its threads are unavailable.
     #[error("cannot create the network: {source}")]
-    Place {
+    Network {
         /// The error that the operating system reported.
         source: std::io::Error,
     },
@@ -108,7 +108,7 @@ pub enum RunError {
 /// Executes and checks a run, unless it is interrupted (SIGINT, SIGTERM). In both cases only the run's folder remains.
 pub async fn run(plan: Plan) -> Result<RunResult, RunError> {
     sweep_disks();
-    let unusable = |source| RunError::Place { source };
+    let unusable = |source| RunError::Network { source };
     let (place, addresses) = Place::best(plan.layout, plan.seed).map_err(unusable)?;
     let runtime = ClientRuntime(Some(place.clients_runtime().map_err(unusable)?));
     let mut running = runtime.spawn(run_in_namespace(plan, place, addresses));
@@ -375,7 +375,7 @@ async fn disturb(
             tokio::time::sleep_until(now + pause).await;
         }
         for fault in &mut plan.faults {
-            fault.attend(cluster).await;
+            fault.collect_data(cluster).await;
         }
         disturbance.restart_exited(cluster, "before the next fault").await;
         let place = turn % plan.faults.len();
@@ -451,7 +451,7 @@ impl FaultInjector {
 
     /// Records unexpected exits, and restarts the processes.
     async fn restart_exited(&mut self, cluster: &mut Cluster, when: &str) {
-        let again = match cluster.start_ended() {
+        let again = match cluster.restart_exited() {
             Ok(ended) if ended.is_empty() => return,
             Ok(ended) => {
                 for (error, might) in ended {

@@ -52,9 +52,9 @@ impl Checker for Fencing {
 /// Classifies the reply to a misdirected message.
 fn judge(answers: &LateAnswers) -> Option<ReplyClass> {
     let (reason, taken) = match answers.delivery {
-        DeliveryKind::ToTheWrongOne => (Some(ErrorReason::WrongTarget), "wrong_target_served"),
+        DeliveryKind::Misdirected => (Some(ErrorReason::WrongTarget), "wrong_target_served"),
         DeliveryKind::FromAnotherCluster => (Some(ErrorReason::WrongCluster), "other_cluster_served"),
-        DeliveryKind::FromAnOldLife => (None, "old_life_believed"),
+        DeliveryKind::StaleGeneration => (None, "old_life_believed"),
         DeliveryKind::Malformed => (None, "malformed_served"),
         DeliveryKind::Late
         | DeliveryKind::Again
@@ -148,10 +148,10 @@ mod tests {
             made.evidence.late.push(late);
         };
         let refused = |reason: &str| Reaction::Refused(reason.to_owned());
-        add(DeliveryKind::ToTheWrongOne, refused("WRONG_TARGET"));
+        add(DeliveryKind::Misdirected, refused("WRONG_TARGET"));
         add(DeliveryKind::FromAnotherCluster, refused("WRONG_CLUSTER"));
         add(DeliveryKind::FromAnotherCluster, refused("RECOVERING"));
-        add(DeliveryKind::FromAnOldLife, refused("OUTDATED"));
+        add(DeliveryKind::StaleGeneration, refused("OUTDATED"));
         add(
             DeliveryKind::Malformed,
             Reaction::Nothing("Internal error".to_owned()),
@@ -165,7 +165,7 @@ mod tests {
     #[test]
     fn a_misdirected_message_served_or_refused_for_another_reason_is_found() {
         let wrong = [
-            (DeliveryKind::ToTheWrongOne, Reaction::Yes, "wrong_target_served"),
+            (DeliveryKind::Misdirected, Reaction::Yes, "wrong_target_served"),
             (
                 DeliveryKind::FromAnotherCluster,
                 Reaction::Done,
@@ -176,7 +176,7 @@ mod tests {
                 Reaction::Refused("VIOLATION".to_owned()),
                 "stranger_not_recognised",
             ),
-            (DeliveryKind::FromAnOldLife, Reaction::Done, "old_life_believed"),
+            (DeliveryKind::StaleGeneration, Reaction::Done, "old_life_believed"),
             (
                 DeliveryKind::Malformed,
                 Reaction::Acknowledged,

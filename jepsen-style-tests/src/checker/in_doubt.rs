@@ -112,7 +112,7 @@ fn judge(
 ) -> Vec<u64> {
     let mut times = Vec::new();
     for (tx, promised) in &found.promised {
-        let Some(heard) = found.heard.get(tx) else {
+        let Some(heard) = found.decision_received_ms.get(tx) else {
             // The time is recorded without a sync, so a crash may lose it.
             findings.count("branches without the time of the decision", 1);
             continue;
@@ -198,7 +198,11 @@ mod tests {
     #[test]
     fn a_long_time_in_doubt_is_found_unless_excused() {
         let mut made = SyntheticRun::with_transfers();
-        *made.participant("p2").heard.get_mut(&tx(1)).unwrap() += 20_000;
+        *made
+            .participant("p2")
+            .decision_received_ms
+            .get_mut(&tx(1))
+            .unwrap() += 20_000;
         made.assert(&InDoubtTime, &["in_doubt_too_long"]);
         made.fault("partition-halves", 2_000, 12_000, Some("dropped"));
         made.assert(&InDoubtTime, &[]);
@@ -209,7 +213,11 @@ mod tests {
     /// A transaction of p1 and p2 that was in doubt at p2 for 20 s. The given fault covers 15 s of that time.
     fn doubtful(fault: &str, what: &str) -> SyntheticRun {
         let mut made = SyntheticRun::with_transfers();
-        *made.participant("p2").heard.get_mut(&tx(1)).unwrap() += 20_000;
+        *made
+            .participant("p2")
+            .decision_received_ms
+            .get_mut(&tx(1))
+            .unwrap() += 20_000;
         made.fault(fault, 2_000, 17_000, Some("it happened"));
         made.faults[0].what = what.to_owned();
         made
@@ -228,7 +236,11 @@ mod tests {
         ] {
             let mut made = doubtful(fault, what);
             made.assert(&InDoubtTime, &["in_doubt_too_long"]);
-            *made.participant("p2").heard.get_mut(&tx(1)).unwrap() -= 8_000;
+            *made
+                .participant("p2")
+                .decision_received_ms
+                .get_mut(&tx(1))
+                .unwrap() -= 8_000;
             if fault != "kill-participant" {
                 made.assert(&InDoubtTime, &[]);
             }
@@ -260,7 +272,11 @@ mod tests {
         let findings = made.assert(&InDoubtTime, &[]);
         assert_eq!(findings.counted["branches with moved clocks"], 7);
         assert_eq!(findings.counted["branches"], 7);
-        *made.participant("p1").heard.get_mut(&tx(2)).unwrap() += 40_000;
+        *made
+            .participant("p1")
+            .decision_received_ms
+            .get_mut(&tx(2))
+            .unwrap() += 40_000;
         made.assert(&InDoubtTime, &["in_doubt_too_long"]);
         // p2 is still checked if the fault changes another process's clock, or only a monotonic clock.
         let mut made = doubtful("clock-jump", "p3: its clock jumps by +20.000 s");
@@ -287,7 +303,7 @@ mod tests {
         assert_eq!(made.check(&InDoubtTime).verdict, Verdict::Unknown);
         let mut made = SyntheticRun::with_transfers();
         for name in ["p1", "p2"] {
-            made.participant(name).heard.clear();
+            made.participant(name).decision_received_ms.clear();
         }
         assert_eq!(made.check(&InDoubtTime).verdict, Verdict::Unknown);
     }

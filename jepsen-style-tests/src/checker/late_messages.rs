@@ -112,9 +112,9 @@ fn judge(answers: &LateAnswers) -> Option<ReplyClass> {
         | DeliveryKind::AfterRestart
         | DeliveryKind::WithAnotherRequest
         | DeliveryKind::Contradicting => {}
-        DeliveryKind::ToTheWrongOne
+        DeliveryKind::Misdirected
         | DeliveryKind::FromAnotherCluster
-        | DeliveryKind::FromAnOldLife
+        | DeliveryKind::StaleGeneration
         | DeliveryKind::Malformed => {
             return None;
         }

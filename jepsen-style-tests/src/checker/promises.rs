@@ -17,7 +17,7 @@ impl Checker for Promises {
     fn check(&self, case: &Case<'_>) -> Findings {
         let mut findings = Findings::new(self);
         for (name, found) in needs::journals(case, &mut findings) {
-            let (Some(yes), Some(committed)) = (&found.said_yes, &found.said_committed) else {
+            let (Some(yes), Some(committed)) = (&found.voted_yes, &found.acknowledged_commits) else {
                 findings.miss(format!("the replies of {name}"));
                 continue;
             };
@@ -56,7 +56,7 @@ mod tests {
     fn a_yes_without_a_prepare_is_found() {
         let mut made = SyntheticRun::with_transfers();
         let found = made.participant("p2");
-        found.said_yes.get_or_insert_default().insert(tx(99));
+        found.voted_yes.get_or_insert_default().insert(tx(99));
         made.assert(&Promises, &["promise_lost"]);
     }
 
@@ -70,7 +70,7 @@ mod tests {
     #[test]
     fn without_recorded_replies_the_verdict_is_unknown() {
         let mut made = SyntheticRun::with_transfers();
-        made.participant("p1").said_yes = None;
+        made.participant("p1").voted_yes = None;
         assert_eq!(Promises.check(&made.case()).verdict, Verdict::Unknown);
     }
 }

@@ -207,10 +207,10 @@ impl SyntheticRun {
             found.terminal.insert(tx, vec![answer.clone()]);
             if *answer == Answer::Committed {
                 found.promised.insert(tx, at.saturating_sub(2));
-                found.heard.insert(tx, at);
+                found.decision_received_ms.insert(tx, at);
                 found.promises.insert(tx, promise);
-                found.said_yes.get_or_insert_default().insert(tx);
-                found.said_committed.get_or_insert_default().insert(tx);
+                found.voted_yes.get_or_insert_default().insert(tx);
+                found.acknowledged_commits.get_or_insert_default().insert(tx);
             }
         }
     }

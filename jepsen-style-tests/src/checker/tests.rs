@@ -136,15 +136,15 @@ fn any_participant() -> impl Strategy<Value = ParticipantEvidence> {
         holding: flags.4,
         promised: journal.0,
         promises: journal.1,
-        heard: journal.2,
+        decision_received_ms: journal.2,
         terminal: journal.3,
         starts: journal.4,
         cells: ends.0,
         effects: ends.1,
         promised_after_end: ends.2.clone(),
         committed_unpromised: ends.2.clone(),
-        said_yes: flags.0.then(|| ends.2.clone()),
-        said_committed: flags.1.then_some(ends.2),
+        voted_yes: flags.0.then(|| ends.2.clone()),
+        acknowledged_commits: flags.1.then_some(ends.2),
     })
 }
 

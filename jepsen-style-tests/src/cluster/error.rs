@@ -51,7 +51,7 @@ pub enum ClusterError {
     },
     /// The wait for a condition timed out.
     #[error("{what} did not happen within {within:?}")]
-    Late {
+    TimedOut {
         /// What was awaited.
         what: String,
         /// The timeout that expired.

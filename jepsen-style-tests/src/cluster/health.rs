@@ -27,7 +27,7 @@ impl Cluster {
                 Some(condition) => condition,
             };
             if Instant::now() >= deadline {
-                return Err(ClusterError::Late {
+                return Err(ClusterError::TimedOut {
                     what: format!("the recovery of the cluster ({condition})"),
                     within,
                 });

@@ -124,7 +124,7 @@ impl Cluster {
                 }
             }
             if Instant::now() >= deadline {
-                return Err(ClusterError::Late {
+                return Err(ClusterError::TimedOut {
                     what: format!("the leadership of {}", Member::Coordinator(to)),
                     within: TRANSFER,
                 });
@@ -159,7 +159,7 @@ impl Cluster {
             .is_some_and(|status| status.waiting_to_form)
         {
             if Instant::now() >= deadline {
-                return Err(ClusterError::Late {
+                return Err(ClusterError::TimedOut {
                     what: format!("the start of the new node {}", Member::Coordinator(node)),
                     within,
                 });

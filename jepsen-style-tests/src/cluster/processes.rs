@@ -168,7 +168,7 @@ impl Cluster {
         let certificate = certificates.map(|made| made.of(&member.to_string()));
         let database = self.databases.get(&member).map(Database::url);
         // Both processes of a participant append their replies to one file, which keeps their order.
-        let said = self.said(member);
+        let said = self.reply_log(member);
         let with = (certificate, database);
         let mut arguments = participant_arguments(member, addresses, data, &said, &self.addresses, with);
         if self.is_without_folder(member) {
@@ -272,7 +272,7 @@ impl Cluster {
     }
 
     /// The file in which a participant records its replies, on a disk without faults.
-    pub(crate) fn said(&self, member: Member) -> PathBuf {
+    pub(crate) fn reply_log(&self, member: Member) -> PathBuf {
         self.log(member).with_extension("said")
     }
 
@@ -302,26 +302,26 @@ impl Cluster {
     }
 
     /// Excuses one exit of this process until the next fault starts.
-    pub fn let_end(&mut self, member: Member) {
+    pub fn excuse_exit(&mut self, member: Member) {
         self.excused_exits.entry(member).or_insert(false);
     }
 
     /// Excuses one exit of this process at any time: it exits when it reads the damage.
-    pub fn let_end_some_time(&mut self, member: Member) {
+    pub fn excuse_exit_at_any_time(&mut self, member: Member) {
         self.excused_exits.insert(member, true);
     }
 
     /// Whether an exit of this process is excused. Uses up the excuse.
-    pub fn take_may_end(&mut self, member: Member) -> bool {
+    pub fn take_excused_exit(&mut self, member: Member) -> bool {
         self.excused_exits.remove(&member).is_some()
     }
 
     /// Restarts the processes that exited since the last fault. Returns each exit, and whether a fault excuses it; an unexcused exit is a
     /// finding. Resets excuses that were limited to the last fault.
-    pub fn start_ended(&mut self) -> Result<Vec<(ClusterError, bool)>, ClusterError> {
+    pub fn restart_exited(&mut self) -> Result<Vec<(ClusterError, bool)>, ClusterError> {
         let mut found = Vec::new();
         for (member, status) in self.ended() {
-            let excused = self.take_may_end(member);
+            let excused = self.take_excused_exit(member);
             found.push((ClusterError::Ended { member, status }, excused));
             self.start_again(member)?;
         }
@@ -352,7 +352,7 @@ impl Cluster {
     }
 
     /// The exit status of a process that exited unexpectedly.
-    pub fn end_of(&mut self, member: Member) -> Result<Option<ExitStatus>, ClusterError> {
+    pub fn exit_status(&mut self, member: Member) -> Result<Option<ExitStatus>, ClusterError> {
         Ok(self.processes.exit_status(member)?)
     }
 

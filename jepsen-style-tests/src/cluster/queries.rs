@@ -48,7 +48,7 @@ impl Cluster {
 
     /// The range of a process's clock offset from ours in milliseconds, if it answers. It read its clock between our request
     /// and its reply.
-    pub async fn ahead(&self, member: Member) -> Option<RangeInclusive<i64>> {
+    pub async fn clock_offset_ms(&self, member: Member) -> Option<RangeInclusive<i64>> {
         let asked = now_unix_ms()?;
         let said = match member {
             Member::Coordinator(node) => self.status(node).await?.wall_clock_unix_ms,
@@ -92,7 +92,7 @@ impl Cluster {
                 return Ok(leader);
             }
             if Instant::now() >= deadline {
-                return Err(ClusterError::Late {
+                return Err(ClusterError::TimedOut {
                     what: "an election".to_owned(),
                     within,
                 });

@@ -72,7 +72,7 @@ impl Cluster {
     }
 
     /// Kills all second processes. Returns their logs, each with its participant.
-    pub fn kill_seconds(&mut self) -> Result<Vec<(Member, PathBuf)>, ClusterError> {
+    pub fn kill_second_processes(&mut self) -> Result<Vec<(Member, PathBuf)>, ClusterError> {
         let mut logs = Vec::new();
         for member in self.with_second_process() {
             self.second_processes.kill(SecondProcess(member))?;

@@ -9,7 +9,7 @@ use super::raft_log::{self, NodeLog};
 use super::{Evidence, journal, logs};
 use crate::cluster::{Cluster, Member};
 use crate::history::Tx;
-use crate::store::{CELLS, HEARD, reply_log};
+use crate::store::{CELLS, DECISION_TIME, reply_log};
 
 /// Entries per read of a table.
 const PAGE: usize = 1000;
@@ -25,7 +25,7 @@ pub fn add_files(evidence: &mut Evidence, cluster: &mut Cluster) {
             return;
         }
     }
-    match cluster.kill_seconds() {
+    match cluster.kill_second_processes() {
         Ok(seconds) => {
             for (member, log) in seconds {
                 if let Err(error) = logs::read(evidence, member, &log) {
@@ -66,15 +66,15 @@ pub fn add_files(evidence: &mut Evidence, cluster: &mut Cluster) {
             continue;
         }
         let has_database = cluster.database(member).is_some();
-        match reply_log::read(&cluster.said(member)) {
+        match reply_log::read(&cluster.reply_log(member)) {
             Ok(replies) => {
                 if is_without_folder {
                     found.starts = replies.starts;
                     journal::take_noted(replies.records, found);
                 }
-                found.heard = replies.heard;
-                found.said_yes = Some(replies.yes);
-                found.said_committed = Some(replies.committed);
+                found.decision_received_ms = replies.decision_times;
+                found.voted_yes = Some(replies.yes);
+                found.acknowledged_commits = Some(replies.committed);
             }
             Err(error) => evidence
                 .missing
@@ -84,7 +84,7 @@ pub fn add_files(evidence: &mut Evidence, cluster: &mut Cluster) {
             continue;
         }
         match read_decision_times(&data.join(CELLS)) {
-            Ok(heard) => found.heard = heard,
+            Ok(heard) => found.decision_received_ms = heard,
             Err(error) => evidence
                 .missing
                 .push(format!("{member}: cannot read its cells: {error}")),
@@ -104,11 +104,11 @@ fn read_decision_times(cells: &Path) -> Result<BTreeMap<Tx, u64>, String> {
         return Err("the table is damaged".to_owned());
     }
     let mut heard = BTreeMap::new();
-    let mut from = vec![HEARD];
+    let mut from = vec![DECISION_TIME];
     loop {
         let page = opened
             .table
-            .scan(&from, Some(&[HEARD + 1]), PAGE)
+            .scan(&from, Some(&[DECISION_TIME + 1]), PAGE)
             .map_err(|error| error.to_string())?;
         let Some((last, _)) = page.last() else {
             return Ok(heard);

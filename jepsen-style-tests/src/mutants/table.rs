@@ -30,7 +30,8 @@ pub struct MutantRow {
     /// Whether this detector uses real processes.
     pub real: bool,
     /// What was run to find the mutant.
-    pub hunt: String,
+    #[serde(rename = "hunt")]
+    pub detector: String,
     /// The checkers with their violations, or the tests, that found the mutant.
     pub caught_by: Option<String>,
     /// Number of attempts.
@@ -49,7 +50,7 @@ impl MutantRow {
             needed: false,
             runs_needed: false,
             real: detector.is_real(),
-            hunt: detector.to_string(),
+            detector: detector.to_string(),
             caught_by: None,
             attempts: 0,
             seconds: 0,
@@ -100,7 +101,8 @@ impl fmt::Display for KillTable {
             let nothing = row.note.as_deref().unwrap_or("nothing");
             let by = row.caught_by.as_deref();
             let by = by.map_or_else(|| format!("({nothing})"), ToOwned::to_owned);
-            let (breaks, detector, attempts, seconds) = (row.breaks, &row.hunt, row.attempts, row.seconds);
+            let (breaks, detector, attempts, seconds) =
+                (row.breaks, &row.detector, row.attempts, row.seconds);
             let mut by = by.replace('|', "/");
             if row.runs_needed && !row.real {
                 by.push_str(" (additional: does not count)");
@@ -115,7 +117,7 @@ impl fmt::Display for KillTable {
             writeln!(
                 f,
                 "\ncontrol run found something or is inconclusive: {}",
-                row.hunt
+                row.detector
             )?;
         }
         match escaped.as_slice() {

@@ -73,7 +73,7 @@ pub trait Fault: Send {
     }
 
     /// Called before every fault, for faults that collect data from the start of the run on.
-    fn attend<'a>(&'a mut self, cluster: &'a Cluster) -> BoxFuture<'a, ()> {
+    fn collect_data<'a>(&'a mut self, cluster: &'a Cluster) -> BoxFuture<'a, ()> {
         let _ = cluster;
         Box::pin(async {})
     }

@@ -164,7 +164,7 @@ fn in_doubt(seen: &RunView<'_>, size: Size) -> Option<Markup> {
         .iter()
         .map(|(name, found)| {
             let heard = found.promised.iter().filter_map(|(tx, promised)| {
-                let ms = found.heard.get(tx)?.saturating_sub(*promised);
+                let ms = found.decision_received_ms.get(tx)?.saturating_sub(*promised);
                 Some((promised.checked_sub(began)?.saturating_mul(MS), ms))
             });
             (name, heard.collect())

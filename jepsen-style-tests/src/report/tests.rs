@@ -60,7 +60,7 @@ impl ReportInput {
                 .map(|(cell, number)| (cell.to_owned(), CellEvidence { number, list: vec![] }))
                 .into(),
             promised: [(tx(1), BEGAN_UNIX_MS + 1_000), (tx(2), BEGAN_UNIX_MS + 2_000)].into(),
-            heard: [(tx(1), BEGAN_UNIX_MS + 1_010), (tx(2), BEGAN_UNIX_MS + 3_000)].into(),
+            decision_received_ms: [(tx(1), BEGAN_UNIX_MS + 1_010), (tx(2), BEGAN_UNIX_MS + 3_000)].into(),
             ..ParticipantEvidence::default()
         };
         let evidence = Evidence {

@@ -32,7 +32,7 @@ const PAGE: usize = 500;
 const CELL: u8 = b'c';
 const EFFECT: u8 = b'e';
 /// Key prefix of the time at which a prepared branch received its decision: eight bytes of Unix milliseconds.
-pub(crate) const HEARD: u8 = b'h';
+pub(crate) const DECISION_TIME: u8 = b'h';
 
 /// The resource manager of one participant. A clone is another handle.
 #[derive(Clone)]
@@ -262,7 +262,7 @@ fn effect_key(transaction: TransactionId) -> Vec<u8> {
 }
 
 fn decision_time_key(transaction: TransactionId) -> Vec<u8> {
-    [&[HEARD], &transaction.as_u128().to_be_bytes()[..]].concat()
+    [&[DECISION_TIME], &transaction.as_u128().to_be_bytes()[..]].concat()
 }
 
 fn unix_ms() -> u64 {

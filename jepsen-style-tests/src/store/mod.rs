@@ -18,7 +18,7 @@ mod steps;
 mod tap;
 
 pub use cells::{Cells, CellsError};
-pub(crate) use cells::{HEARD, LOCKED};
+pub(crate) use cells::{DECISION_TIME, LOCKED};
 pub(crate) use process::CELLS;
 pub use process::{StoreConfig, StoreError, run};
 pub(crate) use steps::TOO_LITTLE;

@@ -44,7 +44,7 @@ pub struct StoreConfig {
     /// The folder for the state that survives a restart.
     pub data: PathBuf,
     /// The file in which the store records its replies, on a different disk from its data.
-    pub said: PathBuf,
+    pub reply_log: PathBuf,
     /// The folder with the store's certificate. None for plain text.
     pub certificates: Option<PathBuf>,
     /// The connection string of the database that holds the cells. None keeps the cells in the data folder.
@@ -123,8 +123,8 @@ pub async fn run(config: StoreConfig) -> Result<(), StoreError> {
             address: config.listen.clone(),
             source,
         })?;
-    let said = ReplyLog::open(&config.said).map_err(|source| StoreError::Data {
-        path: config.said.clone(),
+    let said = ReplyLog::open(&config.reply_log).map_err(|source| StoreError::Data {
+        path: config.reply_log.clone(),
         source,
     })?;
     std::fs::create_dir_all(&config.data).map_err(|source| StoreError::Data {

@@ -25,7 +25,7 @@ pub(crate) struct BindingReplies {
     /// Transactions with an acknowledged Commit.
     pub(crate) committed: BTreeSet<Tx>,
     /// When the decision of a prepared branch arrived first (Unix milliseconds). Only stores with a database record it here.
-    pub(crate) heard: BTreeMap<Tx, u64>,
+    pub(crate) decision_times: BTreeMap<Tx, u64>,
     /// The journal records of a store without a data folder, in order. Both processes note them, so they repeat.
     pub(crate) records: Vec<Record>,
     /// The numbers of that journal's generations.
@@ -102,7 +102,7 @@ pub(crate) fn read(path: &Path) -> io::Result<BindingReplies> {
             "heard" => {
                 let at = fields.next().and_then(|at| at.parse().ok());
                 replies
-                    .heard
+                    .decision_times
                     .entry(transaction)
                     .or_insert(at.ok_or_else(malformed)?);
             }
@@ -183,7 +183,7 @@ mod tests {
         let replies = read(&path).unwrap();
         assert_eq!(replies.yes, BTreeSet::from([Tx(id(1)), Tx(id(2))]));
         assert_eq!(replies.committed, BTreeSet::from([Tx(id(2))]));
-        assert!(replies.heard[&Tx(id(2))] > 1_700_000_000_000);
+        assert!(replies.decision_times[&Tx(id(2))] > 1_700_000_000_000);
         log.note_end(id(1), true);
         log.note_end(id(2), false);
         for start in [1, 2, 2] {

@@ -68,7 +68,7 @@ async fn recover(cluster: &mut Cluster) {
             Ok(()) | Err(ClusterError::Ended { .. }) => {}
             Err(error) => panic!("{error}"),
         }
-        let ended = cluster.start_ended().unwrap();
+        let ended = cluster.restart_exited().unwrap();
         if ended.is_empty() {
             return;
         }

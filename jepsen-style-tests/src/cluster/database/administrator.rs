@@ -25,7 +25,7 @@ pub type Row = Vec<Option<String>>;
 
 impl Database {
     /// Removes an earlier user of the participant.
-    pub fn lock_out(&self, user: &str) -> Result<(), DatabaseError> {
+    pub fn drop_user(&self, user: &str) -> Result<(), DatabaseError> {
         let statement = match self.product() {
             Product::Postgres => format!("drop role {user}"),
             Product::Mariadb => format!("drop user {user}"),

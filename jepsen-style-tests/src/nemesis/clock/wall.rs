@@ -264,7 +264,7 @@ impl WrongClock {
     async fn evidence(&self, cluster: &Cluster) -> Option<String> {
         let (mut wrong, mut right) = (None, None);
         for _ in 0..READINGS {
-            match cluster.ahead(self.member).await {
+            match cluster.clock_offset_ms(self.member).await {
                 Some(ahead) if is_wrong(&ahead, self.wrong_by_ms) => wrong = Some(ahead),
                 Some(ahead) if is_right(&ahead, self.wrong_by_ms) => right = Some(ahead),
                 Some(_) | None => {}

@@ -81,7 +81,7 @@ impl Fault for ManualRollback {
             cluster.note_healed();
             let deadline = Instant::now() + REPORT;
             loop {
-                let path = cluster.said(member);
+                let path = cluster.reply_log(member);
                 let replies =
                     reply_log::read(&path).map_err(|error| other(format!("{}: {error}", path.display())))?;
                 if replies.committed.contains(&transaction) {

@@ -53,7 +53,7 @@ impl Fault for UserRotation {
             cluster.note_healed();
             cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
             let connections = cluster.at_database(member, |database| {
-                database.lock_out(&earlier)?;
+                database.drop_user(&earlier)?;
                 database.count_connections()
             })?;
             let user = cluster.database(member).map(|database| database.user());

@@ -129,7 +129,7 @@ impl DamagedProcess {
             }
             // Damage that has not been read yet may be found later.
             StartOutcome::Served => {
-                cluster.let_end_some_time(member);
+                cluster.excuse_exit_at_any_time(member);
                 Ok(Response::Served.described_as(match output.contains(REBUILDING) {
                     true => format!("{member} served: it has rebuilt the table"),
                     false => format!("{member} served, and its data agrees with the others"),

@@ -76,7 +76,7 @@ impl Fault for DiskFull {
             let (member, process) = (filled.member, filled.process);
             let full_still = is_full(&filled.filler);
             remove(&filled.filler).map_err(failed(filled.filler.display()))?;
-            let ended = cluster.end_of(member)?;
+            let ended = cluster.exit_status(member)?;
             restore_health(cluster, Some(member)).await?;
             let how = match (ended, full_still) {
                 (Some(status), _) => {

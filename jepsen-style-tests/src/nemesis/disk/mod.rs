@@ -68,14 +68,14 @@ async fn one_of(
 async fn restore_health(cluster: &mut Cluster, allowed: Option<Member>) -> Result<(), NemesisError> {
     let deadline = Instant::now() + HEALTHY_TIMEOUT;
     if let Some(allowed) = allowed {
-        cluster.let_end(allowed);
+        cluster.excuse_exit(allowed);
     }
     cluster.note_healed();
     loop {
         for member in cluster.layout().members() {
-            let ended = cluster.end_of(member)?;
+            let ended = cluster.exit_status(member)?;
             match ended {
-                Some(status) if !cluster.take_may_end(member) => {
+                Some(status) if !cluster.take_excused_exit(member) => {
                     return Err(ClusterError::Ended { member, status }.into());
                 }
                 None if cluster.process(member).is_some() => continue,

@@ -63,7 +63,7 @@ impl Start {
             let left = deadline.saturating_duration_since(Instant::now());
             let healthy = cluster.wait_until_healthy(left).await;
             // Checked first, because a process that exited may have served before.
-            if let Some(status) = cluster.end_of(self.member)? {
+            if let Some(status) = cluster.exit_status(self.member)? {
                 let output = self.output().map_err(failed(self.log.display()))?;
                 let why = output.lines().rev().find_map(|line| line.strip_prefix(REASON));
                 return Ok(StartOutcome::Refused {
@@ -73,9 +73,9 @@ impl Start {
             }
             match healthy {
                 Ok(()) => return Ok(StartOutcome::Served),
-                Err(ClusterError::Late { .. }) => return Ok(StartOutcome::TimedOut),
+                Err(ClusterError::TimedOut { .. }) => return Ok(StartOutcome::TimedOut),
                 // An earlier fault may have caused this exit.
-                Err(ClusterError::Ended { member, .. }) if cluster.take_may_end(member) => {
+                Err(ClusterError::Ended { member, .. }) if cluster.take_excused_exit(member) => {
                     cluster.start_again(member)?;
                 }
                 Err(error) => return Err(error.into()),

@@ -136,7 +136,7 @@ impl Fault for SyncNemesis {
             // A failed sync has to end the process. A slow one need not.
             let ended = match self.sync_fault {
                 SyncFault::Error => cluster.wait_for_end(member, END).await.ok(),
-                SyncFault::Stall => cluster.end_of(member)?,
+                SyncFault::Stall => cluster.exit_status(member)?,
             };
             let calls = begun.injection.detach().await.map_err(failed(member))?;
             let log = fs::read(cluster.log(member)).map_err(failed("cannot read the process log"))?;

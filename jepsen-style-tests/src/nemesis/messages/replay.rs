@@ -217,7 +217,7 @@ impl Fault for Replay {
 
     /// Fetches recorded calls from the start of the run: the earliest calls expire first, and a participant loses its recorded calls when
     /// it is killed.
-    fn attend<'a>(&'a mut self, cluster: &'a Cluster) -> BoxFuture<'a, ()> {
+    fn collect_data<'a>(&'a mut self, cluster: &'a Cluster) -> BoxFuture<'a, ()> {
         async move {
             if !self.after_forgetting {
                 return;

@@ -266,7 +266,7 @@ pub(super) async fn earlier_registrations(cluster: &Cluster) -> Vec<CoordinatorE
             shared_addresses: Vec::new(),
         };
         envelopes.push(CoordinatorEnvelope {
-            about: MessageSituation::nothing(DeliveryKind::FromAnOldLife),
+            about: MessageSituation::nothing(DeliveryKind::StaleGeneration),
             transaction: None,
             message: CoordinatorMessageKind::Register(register),
         });

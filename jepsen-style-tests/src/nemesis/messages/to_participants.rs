@@ -100,7 +100,7 @@ pub(super) fn misdirect(cluster: &Cluster, recorded: &RecordedCall) -> Vec<Parti
     others
         .map(|to| ParticipantEnvelope {
             to,
-            about: MessageSituation::nothing(DeliveryKind::ToTheWrongOne),
+            about: MessageSituation::nothing(DeliveryKind::Misdirected),
             recorded: recorded.clone(),
         })
         .collect()

@@ -129,7 +129,7 @@ impl LimitedProcess {
             }
         };
         let answers = timeout(CONNECTION, status).await.unwrap_or(false);
-        if cluster.end_of(member)?.is_some() {
+        if cluster.exit_status(member)?.is_some() {
             return Ok(None);
         }
         limit_files(self.process, &self.usual)?;

@@ -96,7 +96,7 @@ impl Fault for Memory {
             };
             // On a busy machine the process may not have allocated yet.
             let deadline = Instant::now() + HEALTHY_TIMEOUT;
-            while limit.hits() == 0 && cluster.end_of(member)?.is_none() && Instant::now() < deadline {
+            while limit.hits() == 0 && cluster.exit_status(member)?.is_none() && Instant::now() < deadline {
                 sleep(POLL_EVERY).await;
             }
             let hits = limit.hits();
