@@ -107,11 +107,13 @@ async fn run(arguments: Arguments) -> Result<(), AnyError> {
         return print_lines(&compared, compared.to_json_lines(), arguments.json);
     }
     let results = bench::run(&place, &plan, say).await?;
+    // Printed first, so that a page that cannot be written does not lose the figures.
+    print_lines(&results, results.to_json_lines(), arguments.json)?;
     if let Some(file) = &arguments.html {
         let written = fs::write(file, results.to_html());
         written.map_err(|error| format!("cannot write {} (--html): {error}", file.display()))?;
     }
-    print_lines(&results, results.to_json_lines(), arguments.json)
+    Ok(())
 }
 
 fn print(measured: &(impl Serialize + Display), json: bool) -> Result<(), AnyError> {
