@@ -125,6 +125,13 @@ async fn forced_writes(client: &Client) -> Result<i64, BoxError> {
         }
         sleep(Duration::from_millis(5)).await;
     }
-    let query = "select wal_sync from pg_stat_wal";
+    let version = "select current_setting('server_version_num')::int";
+    let version: i32 = client.query_one(version, &[]).await?.try_get(0)?;
+    let query = if version >= 180_000 {
+        // The context `init` counts the creation of WAL segments, which `wal_sync` leaves out.
+        "select sum(fsyncs)::bigint from pg_stat_io where object = 'wal' and context = 'normal'"
+    } else {
+        "select wal_sync from pg_stat_wal"
+    };
     Ok(client.query_one(query, &[]).await?.try_get(0)?)
 }
