@@ -74,7 +74,15 @@ pub struct ComparisonResult {
 /// A build could not be measured.
 #[derive(Debug, Error)]
 pub enum CompareError {
-    /// The program cannot be executed, or its data folder cannot be created.
+    /// The build's data folder cannot be created.
+    #[error("cannot create a folder in {} (--data): {source}", folder.display())]
+    Folder {
+        /// The folder for the data of all processes.
+        folder: PathBuf,
+        /// The error that the operating system reported.
+        source: io::Error,
+    },
+    /// The program cannot be executed.
     #[error("cannot run {}: {source}", program.display())]
     Run {
         /// Path of the build's executable.
@@ -151,7 +159,10 @@ impl Comparison {
             source,
         };
         // A build that is killed cannot remove its data.
-        let folder = tempfile::tempdir_in(&self.folder).map_err(run)?;
+        let folder = tempfile::tempdir_in(&self.folder).map_err(|source| CompareError::Folder {
+            folder: self.folder.clone(),
+            source,
+        })?;
         let SinglePoint {
             way,
             in_flight,
