@@ -310,6 +310,18 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn an_unusable_data_folder_is_named() {
+        let folder = tempfile::tempdir().unwrap();
+        let missing = folder.path().join("missing");
+        let refused = comparison(&missing, "/bin/false".into(), "/bin/false".into())
+            .run(|_| ())
+            .await;
+        let error = refused.unwrap_err().to_string();
+        let expected = format!("cannot create a folder in {}", missing.display());
+        assert!(error.starts_with(&expected), "{error}");
+    }
+
+    #[tokio::test]
     async fn a_build_without_figures_is_reported_with_its_output() {
         let folder = tempfile::tempdir().unwrap();
         let this = build(folder.path(), "this", &figures(1.0, 1.0, 1.0));
