@@ -225,7 +225,12 @@ impl Bank {
         loop {
             // Subscribed before the check, so that no release is missed.
             let hold_released = self.hold_released.notified();
-            if let Some(total) = self.lock_and_read(audit)? {
+            if let Some(sum) = self.lock_and_read(audit)? {
+                let Ok(total) = u64::try_from(sum) else {
+                    self.release(audit);
+                    let reason = format!("total balance overflows 64 bits: {sum} cents");
+                    return Ok(Preparation::No { reason });
+                };
                 let redo = Redo::Audited { total }.encode();
                 return Ok(Preparation::Yes { redo });
             }
@@ -239,19 +244,15 @@ impl Bank {
     }
 
     /// Takes the lock and reads the sum of all accounts. None, without the lock, while a transfer is prepared.
-    fn lock_and_read(&self, audit: TransactionId) -> Result<Option<u64>, BankError> {
+    fn lock_and_read(&self, audit: TransactionId) -> Result<Option<u128>, BankError> {
         let mut promises = self.promises();
         self.check_new(audit)?;
         if !promises.holds.is_empty() {
             return Ok(None);
         }
         let (_, sum) = self.books.balances()?;
-        let Ok(total) = u64::try_from(sum) else {
-            let what = format!("total balance overflows 64 bits: {sum} cents");
-            return Err(BankError::Damaged { what });
-        };
         promises.audits.hold(audit);
-        Ok(Some(total))
+        Ok(Some(sum))
     }
 
     /// Releases a transaction's holds and locks.
