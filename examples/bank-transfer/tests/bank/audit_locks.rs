@@ -3,7 +3,7 @@
 use std::pin::Pin;
 use std::time::Duration;
 
-use bank_transfer::{Bank, BankRequest, Redo};
+use bank_transfer::{Bank, BankRequest, Cents, Redo};
 use futures::FutureExt as _;
 use tokio::time::Instant;
 use unanimo_core::Timestamp;
@@ -65,6 +65,14 @@ fn an_audit_of_an_idle_bank_does_not_wait() {
     committing.now_or_never().unwrap().unwrap();
     assert_eq!(world.bank.audits(None, 10).unwrap(), [(tx(1), 123)]);
     assert!(world.ledger().is_empty(), "an audit moves no money");
+}
+
+#[test]
+fn an_audit_whose_sum_overflows_is_refused_and_holds_no_lock() {
+    let mut world = World::new([Cents::MAX.get(); 3]);
+    let reason = refusal(now(&mut start_audit(&world.bank, 1)).unwrap());
+    assert!(reason.starts_with("total balance overflows 64 bits"), "{reason}");
+    assert_eq!(world.prepare(2, debit(0, 1)), None);
 }
 
 #[tokio::test(start_paused = true)]
