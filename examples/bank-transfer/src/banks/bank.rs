@@ -1,5 +1,6 @@
 //! The reference resource manager: accounts with holds for transfers, and a lock for audits.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -90,7 +91,7 @@ impl Bank {
         }
         {
             let _promises = self.promises();
-            let mut new = Vec::new();
+            let mut new = BTreeMap::new();
             for &(account, balance) in accounts {
                 if account.bank() != self.name {
                     return refused(format!(
@@ -104,10 +105,14 @@ impl Bank {
                         return refused(format!("account {account} is open already, with {open} in it"));
                     }
                     Some(_) => {}
-                    None => new.push((account, balance)),
+                    None => {
+                        if new.insert(account, balance).is_some_and(|other| other != balance) {
+                            return refused(format!("account {account} is listed with different balances"));
+                        }
+                    }
                 }
             }
-            self.books.open_accounts(&new)?;
+            self.books.open_accounts(&Vec::from_iter(new))?;
         }
         Ok(self.checkpointer.wait_durable().await?)
     }
