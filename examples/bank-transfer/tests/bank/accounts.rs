@@ -213,6 +213,10 @@ fn loading_accounts_is_atomic_and_idempotent() {
             "is kept by bank-south",
         ),
         (
+            vec![(id("north-000009"), cents(1)), (id("north-000009"), cents(5))],
+            "is listed with different balances",
+        ),
+        (
             vec![(id(ACCOUNTS[0]), cents(100)); 10_001],
             "too many for one call",
         ),
