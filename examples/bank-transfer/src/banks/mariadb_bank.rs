@@ -30,6 +30,7 @@ const AUDIT_TIMEOUT: Duration = Duration::from_secs(1);
 const AUDIT_RETRY_EVERY: Duration = Duration::from_millis(5);
 
 const AUDIT_LOCK_BUSY: &str = "busy: an audit holds the lock";
+const TRANSFERS_BUSY: &str = "busy: transfers are in flight";
 
 /// A bank whose accounts are in MariaDB.
 pub(crate) struct MariaDbBank {
@@ -83,7 +84,8 @@ impl MariaDbBank {
         connection.disconnect().await
     }
 
-    /// Reserves, with retries until the deadline: the server may be restarting, or an audit at another process may hold the gate.
+    /// Reserves, with retries until the deadline: the server may be restarting, an audit at another process may hold the gate, or
+    /// prepared transfers may block an audit.
     async fn reserve(
         &self,
         transaction: TransactionId,
@@ -101,7 +103,9 @@ impl MariaDbBank {
                         sleep(RETRY_EVERY).await;
                     }
                 }
-                Ok(Preparation::No { reason }) if reason == AUDIT_LOCK_BUSY && Instant::now() < deadline => {}
+                Ok(Preparation::No { reason })
+                    if matches!(reason.as_str(), AUDIT_LOCK_BUSY | TRANSFERS_BUSY)
+                        && Instant::now() < deadline => {}
                 prepared => return prepared,
             }
             sleep(pause).await;
@@ -272,8 +276,11 @@ async fn audit(sql: &mut Sql) -> Result<Vote, BoxError> {
     let gate = "select audit from gate for update";
     let audit: Option<Option<String>> = sql.query_first(gate).await?;
     let open: Option<u64> = sql.query_first("select count(*) from transfers").await?;
-    if audit.flatten().is_some() || open != Some(0) {
+    if audit.flatten().is_some() {
         return Ok(Vote::no(AUDIT_LOCK_BUSY));
+    }
+    if open != Some(0) {
+        return Ok(Vote::no(TRANSFERS_BUSY));
     }
     let close =
         "update gate set audit = ?, total_cents = (select coalesce(sum(balance_cents), 0) from accounts)";
