@@ -380,7 +380,7 @@ mod tests {
         for (request, says) in [
             (debit(one, 40_001), "400.00 available, 400.01 is needed"),
             (debit(unknown, 1), "unknown account: south-005000"),
-            (audit, AUDIT_LOCK_BUSY),
+            (audit, "busy: transfers are in flight"),
         ] {
             let refused = reserve(2, request).await;
             assert!(
