@@ -52,7 +52,7 @@ impl Layout {
 
     fn of_header(line: &[u8]) -> Option<Self> {
         SEPARATORS.into_iter().find_map(|separator| {
-            let names = fields(line, separator);
+            let names = fields(line, separator)?;
             let mut places = [0; HEADER.len()];
             for (place, column) in places.iter_mut().zip(HEADER) {
                 let mut named = (0..names.len()).filter(|at| is_name(&names[*at], column));
@@ -83,7 +83,7 @@ impl Layout {
         if has_open_quote(line) || others.any(is_transfer) {
             return Err(RowProblem::OpenQuote);
         }
-        let record = fields(line, self.separator);
+        let record = fields(line, self.separator).ok_or(RowProblem::OpenQuote)?;
         // Spreadsheets omit empty values at the end of a row. An additional value may be half of a decimal number.
         if record.len() > self.columns || self.places.iter().any(|place| *place >= record.len()) {
             return Err(RowProblem::Columns {
@@ -125,13 +125,12 @@ fn words(line: &[u8]) -> impl Iterator<Item = &[u8]> {
         .map(<[u8]>::trim_ascii)
 }
 
-fn fields(line: &[u8], separator: u8) -> ByteRecord {
+/// Splits a row. `None` if it has several records: quotes within unquoted values have joined their lines.
+fn fields(line: &[u8], separator: u8) -> Option<ByteRecord> {
     if !line.contains(&b'"') {
         // Fast path for nearly all lines: a CSV reader for each line would be many times slower.
-        return line
-            .split(|byte| *byte == separator)
-            .map(<[u8]>::trim_ascii)
-            .collect();
+        let values = line.split(|byte| *byte == separator);
+        return Some(values.map(<[u8]>::trim_ascii).collect());
     }
     let mut reader = ReaderBuilder::new()
         .has_headers(false)
@@ -142,11 +141,14 @@ fn fields(line: &[u8], separator: u8) -> ByteRecord {
         .from_reader(std::io::Cursor::new(without_spaces_before_quotes(
             line, separator,
         )));
-    let mut record = ByteRecord::new();
-    match reader.read_byte_record(&mut record) {
-        Ok(_) => record,
+    let mut read = |record: &mut ByteRecord| match reader.read_byte_record(record) {
+        Ok(found) => found,
         Err(error) => unreachable!("a flexible reader accepts any bytes: {error}"),
-    }
+    };
+    let mut record = ByteRecord::new();
+    read(&mut record);
+    let has_more = read(&mut ByteRecord::new());
+    (!has_more).then_some(record)
 }
 
 /// Removes spaces before quotes: a quote opens a value only at the value's start.
