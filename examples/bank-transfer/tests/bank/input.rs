@@ -313,6 +313,17 @@ fn an_unclosed_quote_is_reported_at_the_row_that_opens_it() {
 }
 
 #[test]
+fn a_bad_row_that_stray_quotes_join_to_another_is_not_dropped() {
+    let error = refused(
+        "from,to,amount,key,note\nnorth-000001,south-000002,1,k1,6\" pipe\nnorth-3,south-000002,1,k2,8\" pipe\n",
+    );
+    assert!(
+        error.ends_with("row 2: has a quote that is never closed"),
+        "{error}"
+    );
+}
+
+#[test]
 fn an_overlong_line_is_refused() {
     let error = refused(format!("{GOOD}{}", "x".repeat(70_000)));
     assert!(
