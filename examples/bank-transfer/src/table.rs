@@ -54,8 +54,12 @@ impl fmt::Display for Report {
         }
         line(f, "in doubt", &times(&self.in_doubt_all_ms.times))?;
         if self.audits + self.audits_refused + self.audits_unknown > 0 {
+            let unknown = match self.audits_unknown {
+                0 => String::new(),
+                count => format!(", {count} unknown"),
+            };
             let audits = format!(
-                "{} while transfers ran, {} wrong, {} more refused",
+                "{} while transfers ran, {} wrong, {} more refused{unknown}",
                 self.audits, self.audits_wrong, self.audits_refused
             );
             line(f, "audits", &audits)?;
