@@ -138,6 +138,14 @@ fn the_table_shows_the_same_figures() {
 }
 
 #[test]
+fn the_table_shows_audits_with_an_unknown_outcome() {
+    let mut audit = clean();
+    audit.audits.unknown = 2;
+    let text = report(outcomes(), audit).to_string();
+    assert!(text.contains("7 more refused, 2 unknown\n"), "{text}");
+}
+
+#[test]
 fn a_run_passes_only_with_definite_outcomes_and_without_violations() {
     assert!(report(outcomes(), clean()).holds());
     let mut unknown = outcomes();
