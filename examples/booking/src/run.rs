@@ -27,7 +27,7 @@ const CARDS: usize = 50;
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of the votes on a journey.
 const VOTING_TIMEOUT: Duration = Duration::from_secs(50);
-/// Timeout of one status call.
+/// Timeout of one call for a status or a page of a ledger.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A run failed before its audit.
@@ -140,9 +140,10 @@ impl RunClient {
             let ledger = ledgers.entry(service_kind).or_default();
             let mut after = String::new();
             loop {
-                let request = ListRequest {
+                let mut request = tonic::Request::new(ListRequest {
                     after: std::mem::take(&mut after),
-                };
+                });
+                request.set_timeout(CALL_TIMEOUT);
                 let page = self.ledgers[&service_kind]
                     .clone()
                     .list(request)
