@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use thiserror::Error;
+use tokio::time::timeout;
 use tokio_postgres::Config;
 use tokio_postgres::error::SqlState;
 use unanimo_core::{error_chain, trim_secret};
@@ -18,6 +19,10 @@ use crate::names::identifier;
 /// Default timeouts, which the connection string can change. The operating system's defaults are minutes to hours.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The time for each host, in multiples of `connect_timeout`. `tokio-postgres` applies that timeout to each address of a host, and not to
+/// the login, which a frozen server never answers.
+const TIMEOUTS_PER_HOST: u32 = 4;
 
 /// Idle time before the first TCP keepalive probe of a connection, and the interval of the probes. They detect a server whose machine or
 /// network has failed. Without them a commit would try one dead connection of the pool after another, each until
@@ -207,7 +212,13 @@ impl Target {
 
     async fn open<D: Driver>(&self, driver: &D, config: &Config) -> Result<D::Connection, ConnectionError> {
         let config = self.with_password(config).await?;
-        let connected = driver.connect(&config, self.is_pooled).await;
+        let hosts = u32::try_from(count_hosts(&config).max(1)).unwrap_or(u32::MAX);
+        let per_address = config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT);
+        let within = per_address
+            .saturating_mul(TIMEOUTS_PER_HOST)
+            .saturating_mul(hosts);
+        let connected = timeout(within, driver.connect(&config, self.is_pooled)).await;
+        let connected = connected.map_err(|_| ConnectionError::TimedOut { within })?;
         connected.map_err(|error| match lacks_tls(&error) {
             true => ConnectionError::WithoutTls,
             false => error.into(),
@@ -233,8 +244,12 @@ impl Target {
     }
 }
 
+fn count_hosts(config: &Config) -> usize {
+    config.get_hosts().len().max(config.get_hostaddrs().len())
+}
+
 fn has_several_hosts(config: &Config) -> bool {
-    config.get_hosts().len().max(config.get_hostaddrs().len()) > 1
+    count_hosts(config) > 1
 }
 
 /// Whether the server has the startup option of this connection.
