@@ -280,6 +280,21 @@ fn is_unsupported(error: &ConnectionError) -> bool {
 mod tests {
     use super::*;
 
+    #[tokio::test]
+    async fn an_unanswered_login_times_out() {
+        // The kernel completes the TCP handshake, although the listener never accepts.
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!(
+            "postgres://a@{}/shop?sslmode=disable",
+            listener.local_addr().unwrap()
+        );
+        let mut config: Config = url.parse().unwrap();
+        config.connect_timeout(Duration::from_millis(50));
+        let (target, driver) = (Target::new(config, None, None), TokioPostgres::new(None).unwrap());
+        let connected = tokio::time::timeout(Duration::from_secs(30), target.connect(&driver)).await;
+        assert!(connected.unwrap().is_err());
+    }
+
     #[test]
     fn tcp_keepalives_have_overridable_defaults() {
         let own = "host=db keepalives_idle=60 keepalives_interval=20";
