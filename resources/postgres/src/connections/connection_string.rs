@@ -56,8 +56,8 @@ pub(crate) struct ConnectionString {
 impl ConnectionString {
     pub(crate) fn parse(text: &str) -> Result<Self, UrlError> {
         let (rest, settings) = match text.split_once("://") {
-            Some(_) => split_url(text),
-            None => split_pairs(text),
+            Some(("postgres" | "postgresql", _)) => split_url(text),
+            _ => split_pairs(text),
         };
         let mut config: Config = rest.parse()?;
         // `tokio-postgres` takes the TLS server name only from `host`.
