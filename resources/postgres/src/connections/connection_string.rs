@@ -297,6 +297,16 @@ mod tests {
     }
 
     #[test]
+    fn a_value_that_resembles_a_url_does_not_hide_sslmode() {
+        for text in [
+            "host=localhost password=a://b sslmode=require",
+            "postgresql://a@localhost/shop?sslmode=require",
+        ] {
+            assert_eq!(parsed(text), (SslMode::Require, Some(Trust::Anyone)), "{text}");
+        }
+    }
+
+    #[test]
     fn a_multi_host_string_yields_one_url_per_host() {
         let text = "host=db1,db2 port=5433,5434 user='a b' password='it\\'s & more' dbname=shop options='-c a=b' \
                     sslrootcert='/a b.pem'";
