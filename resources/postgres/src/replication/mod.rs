@@ -57,7 +57,11 @@ impl Replication {
         self.send(|message| frontend::query(command, message)).await?;
         let (mut value, mut refused) = (String::new(), None);
         loop {
-            let (tag, content) = self.receive().await?;
+            let (tag, content) = match self.receive().await {
+                Ok(message) => message,
+                // The server closes the connection directly after a fatal error, which gives the cause.
+                Err(error) => return Err(refused.unwrap_or(error)),
+            };
             match tag {
                 // The value follows the number of columns and its own length.
                 b'D' => value = String::from_utf8_lossy(content.get(6..).unwrap_or_default()).into_owned(),
