@@ -203,6 +203,17 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_command_reports_the_fatal_error_that_closes_its_connection() {
+        let text = b"SFATAL\0Mterminating connection\0\0";
+        let length = u32::try_from(text.len() + 4).unwrap().to_be_bytes();
+        let fatal = [&b"E"[..], &length, text].concat();
+        // The session writes its query over the start of the buffer.
+        let mut session = session(&[b"Q\0\0\0\x06x\0", &fatal]);
+        let error = session.run("x").await.unwrap_err().to_string();
+        assert_eq!(error, "terminating connection");
+    }
+
+    #[tokio::test]
     async fn a_server_error_includes_message_and_hint() {
         let text = b"SERROR\0C53400\0Mall replication slots are in use\0HFree one.\0\0";
         let length = u32::try_from(text.len() + 4).unwrap().to_be_bytes();
