@@ -110,7 +110,8 @@ impl Target {
         for _ in 0..LOCK_NAME_ATTEMPTS {
             let name = format!("{}{}", names.locks(), rand::random_range(0..LOCKS));
             let lock = format!("select get_lock('{name}', 0)");
-            if connection.query_first::<Option<i64>, _>(lock).await?.flatten() == Some(1) {
+            let locked = timeout(TIMEOUT, connection.query_first::<Option<i64>, _>(lock)).await;
+            if locked.map_err(|_| ConnectionError::TimedOut)??.flatten() == Some(1) {
                 return Ok(connection);
             }
         }
