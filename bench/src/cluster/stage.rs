@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use thiserror::Error;
 use tokio::time::Instant;
-use tonic::Status;
 use tonic::transport::Channel;
+use tonic::{Request, Status};
 use unanimo_client::{Client, ClientError, ClientOptions, Credentials, CredentialsError};
 use unanimo_core::{IdError, ParticipantId};
 use unanimo_proto::transport::{BadAddress, Connector, PlainText, TcpConnector, TlsConnector};
@@ -30,6 +30,8 @@ const MIN_FDATASYNC_US: f64 = 5.0;
 const WARM_UP: Duration = Duration::from_millis(250);
 /// A slice without any payment is repeated with twice the duration, until the duration reaches this limit.
 const MAX_SLICE: Duration = Duration::from_secs(60);
+/// Timeout of opening a bank's accounts, and of reading its totals.
+const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A running cluster with funded accounts.
 pub(crate) struct Stage<'a> {
@@ -139,10 +141,11 @@ impl<'a> Stage<'a> {
             accounts: AccountRange { count: ACCOUNTS, hot },
         };
         for (bank, channel) in &payer.banks {
-            let request = OpenAccountsRequest {
+            let mut request = Request::new(OpenAccountsRequest {
                 accounts: ACCOUNTS,
                 balance: OPENING_BALANCE,
-            };
+            });
+            request.set_timeout(CALL_TIMEOUT);
             let opened = VaultClient::new(channel.clone()).open_accounts(request).await;
             opened.map_err(|status| bank_failed(bank, status))?;
         }
@@ -194,9 +197,9 @@ impl<'a> Stage<'a> {
         self.observer.wait_until_idle().await?;
         let (mut found, mut changes) = (0, Vec::new());
         for (bank, channel) in &self.payer.banks {
-            let totals = VaultClient::new(channel.clone())
-                .get_totals(GetTotalsRequest {})
-                .await;
+            let mut request = Request::new(GetTotalsRequest {});
+            request.set_timeout(CALL_TIMEOUT);
+            let totals = VaultClient::new(channel.clone()).get_totals(request).await;
             let totals = totals.map_err(|status| bank_failed(bank, status))?.into_inner();
             found += totals.balance;
             changes.push(totals.changes);
