@@ -793,8 +793,8 @@ impl State {
         if !same {
             self.record_violation(Rule::Once, "a duplicate Prepare got a different vote");
         }
-        let of_another = self.member(member).votes.len() > 1 && vote == MemberVote::No;
-        if of_another && model.names.requests().any(|other| other != request) {
+        let is_rival = |other: u8| other != request && model.names.transaction_of(other) == transaction;
+        if vote == MemberVote::No && self.member(member).votes.keys().copied().any(is_rival) {
             model.tally.increment(StepKind::PrepareMismatch);
         }
     }
