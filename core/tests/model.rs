@@ -255,6 +255,7 @@ fn the_rules_hold_in_every_state() {
         }
     }
     print_uncaptured(&format!("model: {states} states"));
+    assert!(states > 0, "UNANIMO_MODEL={only} matches no scope");
     if only.is_empty() {
         // The narrow scopes do not reach all kinds of steps.
         let missing: Vec<StepKind> = StepKind::ALL
