@@ -283,8 +283,9 @@ fn tests_that_never_run(one: &Crate) -> Vec<String> {
         let include = format!("/src/{file}\"]");
         one.sources.iter().any(|(_, text)| text.contains(&include))
     };
+    let has_tests = |text: &str| text.contains("test]") || text.contains("#[tokio::test(");
     let sources = one.sources.iter();
-    let with_tests = sources.filter(|(path, text)| is_untested(path) && text.contains("test]"));
+    let with_tests = sources.filter(|(path, text)| is_untested(path) && has_tests(text));
     with_tests
         .filter(|(path, _)| !is_included(path))
         .map(|(path, _)| format!("{path} has tests, and its manifest says `test = false`"))
