@@ -88,9 +88,10 @@ impl Coverage {
                     to,
                     ..
                 } => {
-                    let elsewhere = phases
-                        .keys()
-                        .any(|(node_run, id)| id == transaction && node_run.node != at.node);
+                    let elsewhere = phases.iter().any(|((node_run, id), (phase, _))| {
+                        let has_ended = matches!(phase, TransactionPhase::Ended { .. });
+                        id == transaction && node_run.node != at.node && !has_ended
+                    });
                     if from.is_none() && elsewhere {
                         self.increment("two leaders ran one transaction");
                     }
