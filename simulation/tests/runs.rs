@@ -50,7 +50,8 @@ fn a_seed_gives_the_same_transcript_in_every_process() {
     // The last line has the real duration.
     let lines = |text: &str| text.lines().take(100).map(str::to_owned).collect::<Vec<_>>();
     assert_eq!(lines(&first), lines(&second));
-    let distinct: std::collections::BTreeSet<_> = lines(&first).into_iter().collect();
+    let hash = |line: String| line.split_once(' ').unwrap().1.to_owned();
+    let distinct: std::collections::BTreeSet<_> = lines(&first).into_iter().map(hash).collect();
     assert_eq!(distinct.len(), 100);
     let one = || program(&["--seed", "7"]);
     let (first, second) = (one(), one());
