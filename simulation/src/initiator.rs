@@ -57,7 +57,8 @@ impl World {
                 self.initiators[place].stage = Stage::Requesting;
             }
             RequestKind::Interactive { moves, .. } => {
-                if there(moves).is_empty() {
+                // Shrinking may remove a participant, and the later stages use all moves.
+                if moves.is_empty() || moves.iter().any(|(who, _)| *who >= number) {
                     return;
                 }
                 self.initiators[place].stage = Stage::Beginning;
