@@ -210,6 +210,15 @@ fn single_run_options_are_refused_for_many_seeds() {
     assert!(!program(&["--seed=1", "--script=/nowhere"]).status.success());
 }
 
+/// Shrinking produces such scripts when it resets the number of participants.
+#[test]
+fn interactive_work_with_a_missing_participant_is_skipped() {
+    let script = "seed 1\nknob participants 2\nwork 2000 t1 c1 3000 interactive p1=-1 p3=+1\n";
+    let (broken, transcript) = replay(script).unwrap();
+    assert_eq!(broken, None, "{transcript}");
+    assert!(!transcript.contains("i1 t1 concludes"), "{transcript}");
+}
+
 #[test]
 fn an_invalid_or_missing_script_is_refused() {
     assert!(replay("sing a song").unwrap_err().to_string().contains("sing"));
