@@ -57,8 +57,9 @@ impl Schedule {
         }
         let nodes = (schedule.knobs.coordinators, schedule.knobs.participants);
         match nodes {
-            (1..=9, 1..=9) => Ok(schedule),
-            _ => Err("a run has 1 to 9 coordinators and 1 to 9 participants".to_owned()),
+            // A candidate counts votes only when a reply arrives, so a single node would never lead.
+            (2..=9, 1..=9) => Ok(schedule),
+            _ => Err("a run has 2 to 9 coordinators and 1 to 9 participants".to_owned()),
         }
     }
 
