@@ -220,6 +220,12 @@ fn interactive_work_with_a_missing_participant_is_skipped() {
 }
 
 #[test]
+fn a_script_with_a_single_coordinator_is_refused() {
+    let error = replay("seed 1\nknob coordinators 1\n").unwrap_err().to_string();
+    assert!(error.contains("2 to 9 coordinators"), "{error}");
+}
+
+#[test]
 fn an_invalid_or_missing_script_is_refused() {
     assert!(replay("sing a song").unwrap_err().to_string().contains("sing"));
     let output = program(&["--script", "/nowhere"]);
