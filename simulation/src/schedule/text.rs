@@ -219,7 +219,7 @@ fn read_fault_kind(words: &[&str]) -> Option<FaultKind> {
             node: node(1)?,
             after: number("after")?,
             down_ms: number("down")?,
-            keep: number("keep")?,
+            keep: number("keep").filter(|per_mille| *per_mille <= 1000)?,
         },
         "crash-all" => FaultKind::CrashAll {
             down_ms: number("down")?,
