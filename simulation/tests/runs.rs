@@ -226,6 +226,13 @@ fn a_script_with_a_single_coordinator_is_refused() {
 }
 
 #[test]
+fn a_crash_that_keeps_more_than_was_written_is_refused() {
+    let script = "seed 1\nfault 2000 crash p1 after=0 down=500 keep=1001\n";
+    let error = replay(script).unwrap_err().to_string();
+    assert!(error.contains("keep=1001"), "{error}");
+}
+
+#[test]
 fn an_invalid_or_missing_script_is_refused() {
     assert!(replay("sing a song").unwrap_err().to_string().contains("sing"));
     let output = program(&["--script", "/nowhere"]);
