@@ -37,6 +37,13 @@ pub(crate) fn test_mutants(only: &[String], max_runs: u64, is_json: bool) -> Res
     use serde_json::json;
     use unanimo_core::mutants::Mutant;
 
+    if let Some(name) = only
+        .iter()
+        .find(|name| !PROTOCOL_MUTANTS.contains(&name.as_str()))
+    {
+        let known = PROTOCOL_MUTANTS.join(", ");
+        return Err(format!("the simulator has no mutant {name}; choose from {known}").into());
+    }
     let chosen = PROTOCOL_MUTANTS
         .into_iter()
         .filter(|name| only.is_empty() || only.iter().any(|one| one == name));
