@@ -239,6 +239,17 @@ fn an_invalid_or_missing_script_is_refused() {
     assert!(!output.status.success());
 }
 
+#[cfg(feature = "mutants")]
+#[test]
+fn an_unknown_or_omitted_mutant_is_refused() {
+    for name in ["M99", "M2"] {
+        let output = program(&["mutants", "--seeds", "1", "--only", &format!("M4,{name}")]);
+        assert!(!output.status.success());
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert!(said.contains(&format!("no mutant {name};")), "{said}");
+    }
+}
+
 /// A script named after a planted bug was shrunk from a run with that bug, and detects it. The other scripts are regression tests.
 #[cfg(feature = "mutants")]
 #[test]
