@@ -146,7 +146,7 @@ impl MutantsArguments {
     ///
     /// # Errors
     ///
-    /// For a build without planted bugs, or a process that cannot be started or ends without a report.
+    /// For a build without planted bugs, an unknown mutant, or a process that cannot be started or ends without a report.
     pub fn run(&self) -> Result<ExitCode, Box<dyn std::error::Error>> {
         let all_found = mutants::test_mutants(&self.only, self.seeds, self.json)?;
         Ok(exit_code(all_found))
