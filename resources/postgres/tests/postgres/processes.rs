@@ -262,10 +262,13 @@ async fn a_process_dies_during_an_operation() {
     let waits =
         "select exists (select from pg_locks where locktype = 'advisory' and objid = 72 and not granted)";
     pair.world.wait_until(waits).await;
+    let waiter = "select pid from pg_locks where locktype = 'advisory' and objid = 72 and not granted";
+    let before: i32 = client.query_one(waiter, &[]).await.unwrap().get(0);
     pair.kill_worker().await;
     // The server notices that its client is dead, and another process starts the operation.
     let waits_elsewhere = format!(
-        "{waits} and (select count(*) = 1 from pg_stat_activity where query like '%(72)%' and wait_event = 'advisory')"
+        "{waits} and (select count(*) = 1 and min(pid) <> {before} from pg_stat_activity \
+         where query like '%(72)%' and wait_event = 'advisory')"
     );
     pair.world.wait_until(&waits_elsewhere).await;
     pair.world
