@@ -134,13 +134,7 @@ pub enum Ending {
 pub fn inspect(disk: &dyn Disk) -> io::Result<Inspection> {
     let mut files = disk.list()?;
     files.sort_unstable();
-    let Some(names) = files.iter().find_map(|file| FileNames::guess(file)) else {
-        return Ok(Inspection {
-            segments: Vec::new(),
-            ending: Ending::Empty,
-            problems: Vec::new(),
-        });
-    };
+    let names = FileNames::guess(&files);
     let mut scan = Scan::default();
     let mut segments: Vec<InspectedSegment> = Vec::new();
     let mut problems = Vec::new();
@@ -163,7 +157,13 @@ pub fn inspect(disk: &dyn Disk) -> io::Result<Inspection> {
         handle.read_at(&mut bytes, 0)?;
         segments.push(inspect_segment(&mut scan, file, number, &bytes));
     }
-    let first = segments.first().map_or(1, |oldest| oldest.number);
+    let Some(first) = segments.first().map(|oldest| oldest.number) else {
+        return Ok(Inspection {
+            segments,
+            ending: Ending::Empty,
+            problems,
+        });
+    };
     if scan.lacks_segments_before(first) {
         problems.push(format!(
             "{} is missing: it was not released",

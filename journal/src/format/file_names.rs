@@ -1,5 +1,8 @@
 //! The names of a journal's files.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
 const EXTENSION: &str = ".segment";
 const TEMPORARY_EXTENSION: &str = ".segment.new";
 
@@ -26,13 +29,19 @@ impl FileNames {
         }
     }
 
-    /// Derives the names from a segment of an unknown journal. `None` if the file is not a segment.
-    pub(crate) fn guess(file: &str) -> Option<FileNames> {
-        let stem = file.strip_suffix(EXTENSION)?;
-        let (prefix, number) = stem.rsplit_once('-')?;
-        parse_number(number).map(|_| FileNames {
-            prefix: prefix.to_string(),
-        })
+    /// Derives the names from the files of an unknown journal. The most frequent prefix wins, and in a tie the shortest, because a copy
+    /// usually has a longer name than its original. The prefix is empty if no file has the name of a segment.
+    pub(crate) fn guess(files: &[String]) -> FileNames {
+        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+        for prefix in files.iter().filter_map(|file| prefix_of(file)) {
+            *counts.entry(prefix).or_default() += 1;
+        }
+        let best = counts
+            .into_iter()
+            .min_by_key(|(prefix, count)| (Reverse(*count), prefix.len()));
+        FileNames {
+            prefix: best.map_or("", |(prefix, _)| prefix).to_string(),
+        }
     }
 
     pub(crate) fn segment(&self, number: u64) -> String {
@@ -57,6 +66,14 @@ impl FileNames {
         }
         FileKind::Other
     }
+}
+
+fn prefix_of(file: &str) -> Option<&str> {
+    let stem = file
+        .strip_suffix(EXTENSION)
+        .or_else(|| file.strip_suffix(TEMPORARY_EXTENSION))?;
+    let (prefix, number) = stem.rsplit_once('-')?;
+    parse_number(number).map(|_| prefix)
 }
 
 fn parse_number(digits: &str) -> Option<u64> {
