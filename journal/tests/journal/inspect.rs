@@ -117,3 +117,29 @@ fn every_problem_that_prevents_opening_is_listed() {
         ]
     );
 }
+
+#[test]
+fn a_stray_copy_is_not_taken_for_the_journal() {
+    let (disk, _driver) = used();
+    let copy = format!("copy of {FIRST_SEGMENT}");
+    disk.put(&copy, b"");
+    let inspection = inspect(&disk).unwrap();
+    assert_eq!(
+        inspection.problems,
+        [format!("{copy} is not a segment of the same journal")]
+    );
+    assert_eq!(inspection.segments[0].file, FIRST_SEGMENT);
+}
+
+#[test]
+fn a_foreign_file_is_listed_without_a_journal() {
+    let disk = SimulatedDisk::new();
+    disk.put("copy.segment", b"");
+    disk.put(&format!("{FIRST_SEGMENT}.new"), b"");
+    let inspection = inspect(&disk).unwrap();
+    assert_eq!(
+        inspection.problems,
+        ["copy.segment is not a segment of the same journal"]
+    );
+    assert_eq!(inspection.ending, Ending::Empty);
+}
