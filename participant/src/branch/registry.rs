@@ -432,7 +432,16 @@ impl Branches {
 
     /// Resolves when every branch has finished, except those that wait for an operator.
     pub(crate) async fn all_finished(&self) {
-        self.in_flight.drained_to(|| self.stuck.set_aside_count()).await;
+        loop {
+            // Created before the check, so that no notification is missed.
+            let set_aside = self.stuck.next_set_aside();
+            // Both are cancel-safe.
+            tokio::select! {
+                biased;
+                () = self.in_flight.drained_to(|| self.stuck.set_aside_count()) => return,
+                () = set_aside => {}
+            }
+        }
     }
 
     /// Branches that the resource manager cannot finish.

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 use tokio::time::Instant;
 use unanimo_core::{ParticipantId, TransactionId};
 
@@ -114,6 +115,8 @@ pub(crate) struct StuckBranches {
     count: AtomicUsize,
     /// Notified when a branch that was set aside is released.
     released: Notify,
+    /// Notified when a branch is set aside.
+    newly_set_aside: Notify,
 }
 
 struct StuckState {
@@ -162,6 +165,7 @@ impl StuckBranches {
             branches: Mutex::default(),
             count: AtomicUsize::new(0),
             released: Notify::new(),
+            newly_set_aside: Notify::new(),
         }
     }
 
@@ -213,6 +217,13 @@ impl StuckBranches {
         };
         branches.insert(transaction, stuck);
         self.recount(&branches);
+        drop(branches);
+        self.newly_set_aside.notify_waiters();
+    }
+
+    /// Resolves when a branch is set aside after this call, even if that happens before the first poll.
+    pub(crate) fn next_set_aside(&self) -> Notified<'_> {
+        self.newly_set_aside.notified()
     }
 
     /// The error with which the branch stopped an earlier generation, if any.
