@@ -26,7 +26,7 @@ use unanimo_proto::{
     ParticipantReply,
 };
 
-use crate::support::{Peer, World, commit_hash, reason, transaction};
+use crate::support::{Call, Failure, Peer, World, commit_hash, reason, transaction};
 
 /// Timeout of a call, and of the shutdown. A server that ends within half of it has not waited for the timeout.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -147,6 +147,23 @@ async fn a_custom_server_drains_and_stops() {
             participant.shutdown_after(async { _ = stopped.await }),
         );
     assert_graceful_stop(channel, stop, tokio::spawn(serving)).await;
+}
+
+#[tokio::test]
+async fn a_drain_ends_when_its_last_branch_is_set_aside() {
+    let world = World::new();
+    let mut options = world.options();
+    options.shutdown_patience = 10 * TIMEOUT;
+    let (participant, peer) = world.start_with(options).await;
+    peer.yes(transaction(1)).await;
+    world
+        .recorder
+        .fail_always(Call::Commit, transaction(1), Failure::PromiseLost);
+    let mut draining = std::pin::pin!(participant.drain());
+    assert!(draining.as_mut().now_or_never().is_none());
+    peer.commit(transaction(1)).await.unwrap_err();
+    tokio::time::pause();
+    timeout(TIMEOUT, draining).await.expect("the drain did not end");
 }
 
 /// A service whose method is slow.
