@@ -191,11 +191,14 @@ impl ResourceCalls {
         let reason = match self.supervisor.attempt(transaction, "promise", call).await {
             Ok(Promise::Yes(witness)) => return Some(Resolution::Promised { promise, witness }),
             Ok(Promise::ReadOnly) => return Some(Resolution::ReadOnly),
-            Ok(Promise::No { reason }) => return Some(Resolution::NoWithHolds { reason, redo: held }),
+            Ok(Promise::No { reason }) => {
+                let reason = truncated(reason);
+                return Some(Resolution::NoWithHolds { reason, redo: held });
+            }
             Ok(Promise::Elsewhere) => {
                 format!("{BUSY} another process of the participant works on the transaction")
             }
-            Err(failure) => self.supervisor.reason_if_survivable(failure)?,
+            Err(failure) => truncated(self.supervisor.reason_if_survivable(failure)?),
         };
         // After a failed call the promise may exist nevertheless, and another process may have voted Yes since.
         let asking = self.resolution_elsewhere(shared, transaction);
