@@ -36,6 +36,8 @@ struct Journal {
     is_read_only: Arc<AtomicBool>,
     /// Whether a process has left.
     was_left: Arc<AtomicBool>,
+    /// The reason with which `promise` refuses, if any.
+    refusal: Option<String>,
 }
 
 impl Journal {
@@ -59,6 +61,7 @@ impl Journal {
             operating: Arc::default(),
             is_read_only: Arc::default(),
             was_left: Arc::default(),
+            refusal: None,
         }
     }
 
@@ -101,6 +104,9 @@ impl SharedJournal for Journal {
         record: Bytes,
     ) -> JournalFuture<'_, Promise> {
         self.answer(|state| {
+            if let Some(reason) = self.refusal.clone() {
+                return Promise::No { reason };
+            }
             let witness = state.witness;
             let promised = Lookup::Promised { witness, record };
             self.promises.lock().unwrap().insert(transaction, promised);
@@ -414,6 +420,22 @@ async fn a_process_that_voted_no_repeats_a_peers_later_yes() {
     for peer in [&second, &first] {
         assert_eq!(peer.prepare(promised, "x").await.unwrap().vote, Vote::Yes);
     }
+}
+
+#[tokio::test]
+async fn a_long_reason_of_a_refused_promise_is_truncated() {
+    let coordinator = FakeCoordinator::start();
+    let journal = Journal {
+        refusal: Some("x".repeat(100_000)),
+        ..Journal::new()
+    };
+    let (_participant, peer) = start(&coordinator, journal).await;
+    let reason = peer.no(transaction(2), "x").await;
+    assert!(
+        reason.starts_with("xxx") && reason.len() < 2048,
+        "{} bytes",
+        reason.len()
+    );
 }
 
 /// Serves a process to its peers, whose lookups name it as the holder of the transaction.
