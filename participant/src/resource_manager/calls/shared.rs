@@ -98,7 +98,10 @@ impl ResourceCalls {
             operation: None,
             ..request.clone()
         });
-        let answer = shared.peers.forward(&address, transaction, &asked).await;
+        // TCP keep-alive does not detect a frozen holder, because its kernel answers the probes.
+        let within = request.deadline.since(shared.clock.now()).max(POLL_INTERVAL);
+        let asking = shared.peers.forward(&address, transaction, &asked);
+        let answer = tokio::time::timeout(within, asking).await.ok().flatten();
         Some(match answer {
             Some(PeerAnswer::Voted(PrepareVote {
                 vote: Vote::No { reason },
