@@ -460,6 +460,23 @@ async fn a_process_that_has_refused_forwards_an_abort_to_the_holder() {
     assert_eq!(holder.statistics().in_flight, 0);
 }
 
+#[tokio::test]
+async fn a_frozen_holder_delays_a_branch_only_until_its_deadline() {
+    let coordinator = FakeCoordinator::start();
+    let journal = Journal::new();
+    let (participant, peer) = start(&coordinator, journal.clone()).await;
+    // The kernel accepts connections, and nothing reads from them.
+    let frozen = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let by = Some(frozen.local_addr().unwrap().to_string());
+    let held = transaction(2);
+    journal.promises.lock().unwrap().insert(held, Lookup::Held { by });
+    let mut message = Peer::message(held, Some("x"));
+    message.remaining = Duration::from_millis(200);
+    // The call may time out before the branch votes No.
+    let _ = peer.prepare_message(&message).await;
+    eventually("the branch has ended", || participant.statistics().in_flight == 0).await;
+}
+
 /// A new leader requests a vote that another process has already given.
 #[tokio::test]
 async fn a_process_repeats_the_read_only_vote_of_the_holder() {
