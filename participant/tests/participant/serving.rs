@@ -263,11 +263,11 @@ async fn health_and_reflection_report_the_services() {
         .await
         .unwrap_err();
     assert_eq!(reason(&status), Some(ErrorReason::StorageFailed));
+    let mut last = None;
     while let Some(Ok(reply)) = watched.next().await {
-        if reply.status() == ServingStatus::NotServing {
-            break;
-        }
+        last = Some(reply.status());
     }
+    assert_eq!(last, Some(ServingStatus::NotServing));
     let ended = served.ended.await.unwrap();
     assert!(matches!(
         ended,
