@@ -247,7 +247,10 @@ impl Registrar {
                     early.reset();
                 }
                 Ok(_) => self.ended.confirm(ended),
-                Err(_) => {}
+                // The registration stays valid, and the error does not prove a replacement.
+                Err(error) => {
+                    tracing::debug!(participant = %self.options.name, %error, "registration check failed; retrying");
+                }
             }
         }
     }
