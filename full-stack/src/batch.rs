@@ -165,11 +165,12 @@ pub(crate) fn run_seed(seed: u64, mutant: Option<&str>) -> io::Result<SeedResult
 impl RunningSeed {
     fn start(seed: u64, arguments: &Seeds) -> io::Result<Self> {
         let count = if arguments.twice { 2 } else { 1 };
-        let folder = arguments
+        let mut folder = arguments
             .folder
             .as_ref()
             .map(|folder| folder.join(seed.to_string()));
-        let processes = (0..count).map(|_| Process::start(seed, None, folder.as_deref()));
+        // Only the first process gets the folder: two would race to rename the same temporary file.
+        let processes = (0..count).map(|_| Process::start(seed, None, folder.take().as_deref()));
         Ok(Self {
             seed,
             since: Instant::now(),
