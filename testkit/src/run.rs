@@ -348,7 +348,7 @@ impl<S: Service> Run<S> {
             .running
             .as_ref()
             .ok_or_else(|| "the service is not running".to_owned())?;
-        Ok(running.run(self.world.service.effects(&running.manager)))
+        running.call("effects", self.world.service.effects(&running.manager))
     }
 
     /// Whether the resource manager has executed a commit since the last crash.
@@ -359,7 +359,7 @@ impl<S: Service> Run<S> {
     /// Calls the resource manager directly, for an unknown transaction.
     pub(crate) fn abort_unknown(&mut self, number: u8) -> Result<(), String> {
         let running = self.ensure_running()?;
-        let aborted = running.run(running.manager.abort(transaction(number), None));
+        let aborted = running.call("abort", running.manager.abort(transaction(number), None))?;
         aborted.map_err(|error| format!("an abort of an unknown transaction fails: {error}"))
     }
 

@@ -230,6 +230,13 @@ impl<M: ResourceManager> RunningService<M> {
         self.runtime.block_on(future)
     }
 
+    /// Runs a call of the service on this runtime; fails if it times out.
+    pub(crate) fn call<T>(&self, name: &str, call: impl Future<Output = T>) -> Result<T, String> {
+        // The timer has to be created inside the runtime.
+        let result = self.run(async { timeout(TIMEOUT, call).await });
+        result.map_err(|_| format!("the service's `{name}` timed out after {TIMEOUT:?}"))
+    }
+
     /// Whether the resource manager has executed a commit since the start.
     pub(crate) fn has_committed(&self) -> bool {
         self.committed.load(Ordering::SeqCst)
