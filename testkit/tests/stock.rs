@@ -1,4 +1,4 @@
-//! A stock of goods, correct and with eight faults: each fault violates one rule, and the matrix shows which.
+//! A stock of goods, correct and with faults: the matrix shows which rule a fault violates.
 
 #![allow(clippy::unwrap_used)]
 
@@ -34,6 +34,8 @@ enum StockFault {
     SavesWhenRead,
     /// Waits for goods on its only connection, which commits need, too.
     OneConnection,
+    /// `effects` never returns.
+    EffectsHang,
 }
 
 struct Stock {
@@ -223,6 +225,11 @@ impl Service for Stock {
     }
 
     async fn effects(&self, shop: &Shop) -> String {
+        if shop.fault == StockFault::EffectsHang {
+            // The paused clock skips ahead to the kit's timeout.
+            tokio::time::pause();
+            std::future::pending::<()>().await;
+        }
         let unsaved: u8 = shop.unsaved.lock().unwrap().values().sum();
         let sold = format!("sold {}", shop.sold().unwrap() + unsaved);
         if shop.fault == StockFault::SavesWhenRead {
@@ -352,6 +359,12 @@ fn commits_blocked_by_pool_exhaustion_are_detected() {
         "one-connection",
         &["commits do not wait for operations"],
     );
+}
+
+#[test]
+#[should_panic(expected = "`effects` timed out")]
+fn a_hanging_read_of_effects_times_out() {
+    drop(test(stock(StockFault::EffectsHang)));
 }
 
 #[test]
