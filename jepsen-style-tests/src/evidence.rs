@@ -48,6 +48,9 @@ pub struct Evidence {
     /// The processes whose log was read completely.
     #[serde(default)]
     pub logs_read: BTreeSet<String>,
+    /// The errors of unreadable logs. `logs_read` does not show a gap for a second process or a removed node.
+    #[serde(default)]
+    pub log_errors: Vec<String>,
     /// Start of the history (Unix milliseconds), to compare it with the participants' clocks.
     #[serde(default)]
     pub began_unix_ms: Option<u64>,
@@ -60,7 +63,8 @@ pub struct Evidence {
     /// Replies to late, repeated and misdirected messages.
     #[serde(default)]
     pub late: Vec<LateAnswers>,
-    /// Evidence that could not be collected. Checkers that need it have the verdict unknown.
+    /// Other errors of the collection, for diagnosis only: a late election or a table that a fault has damaged may cost no evidence.
+    /// Each checker reports the evidence that it lacks.
     pub missing: Vec<String>,
 }
 

@@ -34,6 +34,9 @@ impl Checker for PanicFreedom {
                 false => findings.miss(format!("the log of {member}")),
             }
         }
+        for error in &evidence.log_errors {
+            findings.miss(error.as_str());
+        }
         let mut expected = expected_panics(case);
         for panic in &evidence.panics {
             match expected.get_mut(panic.line.as_str()) {

@@ -31,7 +31,7 @@ pub fn add_files(evidence: &mut Evidence, cluster: &mut Cluster) {
                 if let Err(error) = logs::read(evidence, member, &log) {
                     let log = log.display();
                     evidence
-                        .missing
+                        .log_errors
                         .push(format!("{member}: cannot read {log}: {error}"));
                 }
             }
@@ -43,7 +43,7 @@ pub fn add_files(evidence: &mut Evidence, cluster: &mut Cluster) {
     for member in cluster.layout().members().chain(former.iter().copied()) {
         if let Err(error) = logs::read(evidence, member, &cluster.log(member)) {
             evidence
-                .missing
+                .log_errors
                 .push(format!("{member}: cannot read its log: {error}"));
         }
         let data = cluster.data(member);
