@@ -266,6 +266,22 @@ mod tests {
     }
 
     #[test]
+    fn an_unreadable_log_of_a_second_process_counts_and_a_late_election_does_not() {
+        let mut made = SyntheticRun::with_transfers();
+        made.evidence
+            .missing
+            .push("an election did not happen within 60s".to_owned());
+        made.assert(&PanicFreedom, &[]);
+        let error = "p1: cannot read p1-second.log";
+        let mut stored = serde_json::to_value(&made.evidence).unwrap();
+        stored["log_errors"] = serde_json::json!([error]);
+        made.evidence = serde_json::from_value(stored).unwrap();
+        let findings = made.check(&PanicFreedom);
+        assert_eq!(findings.verdict, Verdict::Unknown);
+        assert_eq!(findings.missing, [error]);
+    }
+
+    #[test]
     fn without_a_log_the_verdict_is_unknown() {
         let mut made = SyntheticRun::with_transfers();
         made.evidence.logs_read.remove("c2");
