@@ -181,6 +181,8 @@ pub struct LogLine {
 
 /// How long to wait after the last fault for a leader, and for each participant to finish its transactions.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Deadline of one call to a store. Keep-alives do not detect a handler that hangs.
+const CALL_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Waits until all transactions are finished, and queries all processes. Records missing evidence.
 pub async fn collect(cluster: &mut Cluster, opening: Vec<Step>, history: &History) -> Evidence {
@@ -221,9 +223,9 @@ async fn participant(cluster: &Cluster, member: Member) -> Result<ParticipantEvi
     let mut store = StoreClient::new(channel);
     let deadline = Instant::now() + RESOLVE_TIMEOUT;
     let status = loop {
-        let asked = store.get_status(wire::GetStatusRequest {}).await;
+        let asked = with_deadline(store.get_status(wire::GetStatusRequest {})).await;
         let resolved = |status: &wire::GetStatusReply| status.in_flight == 0 && status.holding == 0;
-        match asked.map(tonic::Response::into_inner) {
+        match asked {
             Ok(status) if resolved(&status) || Instant::now() >= deadline => break status,
             Err(error) if Instant::now() >= deadline => return Err(error.to_string()),
             Ok(_) | Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
@@ -240,15 +242,23 @@ async fn participant(cluster: &Cluster, member: Member) -> Result<ParticipantEvi
     })
 }
 
+async fn with_deadline<R>(
+    call: impl Future<Output = Result<tonic::Response<R>, tonic::Status>>,
+) -> Result<R, tonic::Status> {
+    match tokio::time::timeout(CALL_TIMEOUT, call).await {
+        Ok(reply) => reply.map(tonic::Response::into_inner),
+        Err(_) => Err(tonic::Status::deadline_exceeded(format!(
+            "no reply within {CALL_TIMEOUT:?}"
+        ))),
+    }
+}
+
 async fn cells(store: &mut StoreClient<Channel>) -> Result<BTreeMap<String, CellEvidence>, tonic::Status> {
     let mut cells = BTreeMap::new();
     let mut after = String::new();
     loop {
-        let page = store
-            .list_cells(wire::ListCellsRequest { after })
-            .await?
-            .into_inner()
-            .cells;
+        let request = wire::ListCellsRequest { after };
+        let page = with_deadline(store.list_cells(request)).await?.cells;
         let Some(last) = page.last() else { return Ok(cells) };
         after = last.name.clone();
         for wire::Cell { name, number, list } in page {
@@ -263,7 +273,7 @@ async fn effects(store: &mut StoreClient<Channel>) -> Result<Vec<EffectEvidence>
     let internal = |error: unanimo_core::IdError| tonic::Status::internal(error.to_string());
     loop {
         let request = wire::ListEffectsRequest { after };
-        let page = store.list_effects(request).await?.into_inner().effects;
+        let page = with_deadline(store.list_effects(request)).await?.effects;
         let Some(last) = page.last() else {
             return Ok(effects);
         };
