@@ -304,3 +304,29 @@ fn from_wire(step: wire::Step) -> Step {
         action,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tonic::transport::Endpoint;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn calls_to_a_silent_store_time_out() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let endpoint = Endpoint::from_shared(format!("http://{}", silent.local_addr().unwrap())).unwrap();
+        let mut store = StoreClient::new(endpoint.connect_lazy());
+        let calls = async {
+            [
+                cells(&mut store).await.unwrap_err(),
+                effects(&mut store).await.unwrap_err(),
+            ]
+        };
+        for error in tokio::time::timeout(Duration::from_secs(3600), calls)
+            .await
+            .unwrap()
+        {
+            assert_eq!(error.code(), tonic::Code::DeadlineExceeded);
+        }
+    }
+}
