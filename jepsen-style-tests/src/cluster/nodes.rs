@@ -84,6 +84,7 @@ impl Cluster {
         F: Future<Output = Result<(), OperatorError>>,
     {
         let deadline = Instant::now() + MEMBERSHIP;
+        let mut was_accepted = false;
         loop {
             let leader = self.wait_for_leader(ELECTION).await?;
             if let Some(status) = self.status(leader).await {
@@ -95,10 +96,16 @@ impl Cluster {
                 if done {
                     return Ok(());
                 }
+                if was_accepted && Instant::now() >= deadline {
+                    return Err(ClusterError::TimedOut {
+                        what: format!("the accepted membership change of {}", Member::Coordinator(node)),
+                        within: MEMBERSHIP,
+                    });
+                }
             }
             let operator = self.operator(leader)?;
             match call(operator).await {
-                Ok(()) => {}
+                Ok(()) => was_accepted = true,
                 Err(error) if Instant::now() >= deadline => return Err(error.into()),
                 Err(error) => tracing::warn!(%error, node, "operator call failed; retrying"),
             }
