@@ -35,12 +35,18 @@ pub struct Campaign {
 ///
 /// # Errors
 ///
-/// For an unknown name.
+/// For an unknown name, and for a mutant without detectors, which a campaign would pass without a run.
 pub fn chosen(names: &[String]) -> Result<Vec<Mutant>, String> {
     if names.is_empty() {
         return Ok(Mutant::ALL.to_vec());
     }
-    let known = |name: &String| Mutant::named(name).ok_or_else(|| format!("unknown mutant {name:?}"));
+    let known = |name: &String| match Mutant::named(name) {
+        None => Err(format!("unknown mutant {name:?}")),
+        Some(mutant) if plan::of(mutant).is_empty() => Err(format!(
+            "only the full-stack simulation detects mutant {name:?}; see full-stack/README.md"
+        )),
+        Some(mutant) => Ok(mutant),
+    };
     names.iter().map(known).collect()
 }
 
