@@ -158,6 +158,15 @@ mod tests {
     }
 
     #[test]
+    fn a_mutant_without_detectors_is_refused() {
+        let chosen = |name: &str| crate::mutants::chosen(&[name.to_owned()]);
+        assert_eq!(chosen("F1").unwrap(), [Mutant::F1]);
+        for name in ["F2", "F3"] {
+            assert!(chosen(name).unwrap_err().contains("full-stack"));
+        }
+    }
+
+    #[test]
     fn required_runs_exist_and_precede_the_tests() {
         for mutant in Mutant::ALL.into_iter().filter(|mutant| runs_are_needed(*mutant)) {
             let detectors = of(mutant);
