@@ -15,6 +15,7 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use unanimo_proto::transport::MAX_MESSAGE_BYTES;
+use unanimo_proto::{never_sent, not_sent};
 
 use super::answers::{Answers, MessageAnswer, MessageSituation};
 use super::{TIMEOUT, channel, nodes, participants};
@@ -160,13 +161,17 @@ fn sender(to: Member, method: &str) -> Caller {
 /// Sends these bytes over a new connection.
 async fn raw(address: &str, bytes: &[u8]) -> Reaction {
     let closed = async {
-        let mut stream = TcpStream::connect(address).await?;
-        stream.write_all(bytes).await?;
-        let mut received = Vec::new();
-        stream.read_to_end(&mut received).await
+        let Ok(mut stream) = TcpStream::connect(address).await else {
+            return Reaction::Nothing("not sent".to_owned());
+        };
+        // A reset during the write or the read is a refusal, too.
+        if stream.write_all(bytes).await.is_ok() {
+            let _ = stream.read_to_end(&mut Vec::new()).await;
+        }
+        Reaction::Refused("closed".to_owned())
     };
     match tokio::time::timeout(CLOSE_TIMEOUT, closed).await {
-        Ok(_) => Reaction::Refused("closed".to_owned()),
+        Ok(reaction) => reaction,
         Err(_) => Reaction::Nothing("kept open".to_owned()),
     }
 }
@@ -174,13 +179,12 @@ async fn raw(address: &str, bytes: &[u8]) -> Reaction {
 async fn call(channel: Channel, path: PathAndQuery, body: Bytes) -> Reaction {
     let call = async {
         let mut grpc = Grpc::new(channel);
-        grpc.ready()
-            .await
-            .map_err(|error| Status::unavailable(error.to_string()))?;
+        grpc.ready().await.map_err(|error| not_sent(error.to_string()))?;
         grpc.unary(tonic::Request::new(body), path, RawCodec).await
     };
     match tokio::time::timeout(TIMEOUT, call).await {
         Ok(Ok(_)) => Reaction::Done,
+        Ok(Err(status)) if never_sent(&status) => Reaction::Nothing("not sent".to_owned()),
         // The HTTP or gRPC library refuses the bytes before our code receives a message.
         Ok(Err(status)) => match Reaction::refusal(&status) {
             Reaction::Nothing(code) => Reaction::Refused(code),
