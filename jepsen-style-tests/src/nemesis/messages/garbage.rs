@@ -245,3 +245,27 @@ impl Decoder for RawCodec {
         Ok(Some(from.copy_to_bytes(from.remaining())))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpSocket;
+    use unanimo_proto::transport::{Connector as _, TcpConnector};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_failed_connect_is_no_refusal_of_garbage() {
+        // The socket reserves the port and does not listen.
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let address = socket.local_addr().unwrap().to_string();
+        let channel = TcpConnector::default().channel(&address).unwrap();
+        let path = PathAndQuery::from_static(PARTICIPANT[0].1);
+        for reaction in [
+            raw(&address, TRUNCATED).await,
+            call(channel, path, Bytes::from_static(TRUNCATED)).await,
+        ] {
+            assert!(matches!(reaction, Reaction::Nothing(_)), "{reaction:?}");
+        }
+    }
+}
