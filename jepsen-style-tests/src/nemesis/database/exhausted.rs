@@ -59,7 +59,8 @@ impl Fault for ConnectionExhaustion {
             let (held, refused) = cluster.at_database(member, |_| Ok(foreign.close()))?;
             cluster.note_healed();
             cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
-            Ok((refused > 0).then(|| {
+            // A failed login counts as a refusal, too.
+            Ok((held > 0 && refused > 0).then(|| {
                 format!("other programs had {held} connections, and {refused} more were refused").into()
             }))
         }
