@@ -206,7 +206,7 @@ pub(super) async fn send_command(
         let mut revision = record.revision;
         if command != Command::Run {
             // The failed command is retried before the new one. The new revision makes it outdated, so the saga ignores it.
-            revision += 1;
+            revision = record.next_command_revision();
             let values = [
                 Value::Integer(revision),
                 Value::Text(saga),

@@ -5,9 +5,14 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use unanimo_core::IdempotencyKey;
 
+use super::command::Command;
 use super::step::CallKeys;
 use crate::dead_letters::to_micros;
 use crate::inbox::hash;
+
+/// A command raises the revision to the next multiple of this number, and a service's message raises it by one. So a revision shows
+/// whether only messages have changed the saga since an operator's command was sent.
+const COMMAND_STRIDE: i64 = 1 << 24;
 
 /// The status of a saga.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +61,7 @@ pub(super) struct Record {
     pub(super) step: String,
     /// When the saga reached the step, in microseconds since 1970.
     pub(super) since: i64,
-    /// Incremented by each change. A command for an earlier revision is stale or a duplicate, and ignored.
+    /// Raised by each change, so that the saga can ignore stale and duplicate commands.
     pub(super) revision: i64,
     /// The steps that have or may have effects, in order.
     pub(super) effects: Vec<String>,
@@ -69,6 +74,23 @@ pub(super) struct Record {
 impl Record {
     pub(super) fn is_over(&self) -> bool {
         matches!(self.status, Status::Finished | Status::Compensated)
+    }
+
+    /// Whether a command for this revision is still valid.
+    pub(super) fn accepts(&self, command: Command, revision: i64) -> bool {
+        // A message sends a new `Run`, but does not repeat an operator's command.
+        let survives_messages = command != Command::Run && revision == self.command_revision();
+        !self.is_over() && (revision == self.revision || survives_messages)
+    }
+
+    /// The revision that makes all earlier commands outdated.
+    pub(super) fn next_command_revision(&self) -> i64 {
+        self.command_revision() + COMMAND_STRIDE
+    }
+
+    /// The revision without the messages since the last command.
+    fn command_revision(&self) -> i64 {
+        self.revision - self.revision % COMMAND_STRIDE
     }
 
     /// Records that the current step has to be compensated if the saga fails.

@@ -51,7 +51,8 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
             return Ok(());
         };
         let plan = &self.saga.plan;
-        match Command::read(message) {
+        let command = Command::read(message);
+        match command {
             Some((Command::Run, _)) => return self.run(message, sql, record).await,
             Some((Command::Skip, _)) => plan.finish(&mut record, now())?,
             Some((Command::Compensate, _)) if record.status == Status::Running => {
@@ -65,6 +66,10 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
                 record.state = encode(&state)?;
             }
         }
+        record.revision = match command {
+            Some(_) => record.next_command_revision(),
+            None => record.revision + 1,
+        };
         self.save(sql, record, false).await
     }
 
@@ -82,13 +87,13 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         }
         if self.inbox.once(&mut sql, message).await? {
             let found = tables::lock(&mut sql, saga, id).await?;
-            let revision = Command::read(message).map(|(_, revision)| revision);
+            let command = Command::read(message);
             match found {
-                Some(record) if revision.is_none_or(|of| of == record.revision && !record.is_over()) => {
+                Some(record) if command.is_none_or(|(command, of)| record.accepts(command, of)) => {
                     return Ok(Some((sql, record)));
                 }
                 // The saga has a higher revision by now, or its record was deleted.
-                _ if revision.is_some() => {}
+                _ if command.is_some() => {}
                 _ => {
                     return Err(format!(
                         "there is no saga {saga} with the id {id:?}, which is the key of the message {}",
@@ -141,6 +146,7 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
             }
             Err(error) => plan.fail(&mut record, excerpt(&error_chain(&*error)).into_owned(), now()),
         }
+        record.revision = record.next_command_revision();
         self.save(sql, record, is_waiting).await
     }
 
@@ -186,14 +192,8 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
     }
 
     /// Commits a change of a saga, with its next command.
-    async fn save(
-        &self,
-        mut sql: D::Connection,
-        mut record: Record,
-        is_waiting: bool,
-    ) -> Result<(), BoxError> {
+    async fn save(&self, mut sql: D::Connection, record: Record, is_waiting: bool) -> Result<(), BoxError> {
         let saga = &self.saga;
-        record.revision += 1;
         let due = match record.is_over() {
             true => after(record.since, saga.retention),
             false => saga.plan.due(&record, is_waiting, now()),
