@@ -332,3 +332,46 @@ async fn a_step_waits_for_a_message_until_its_deadline() {
         process.abort();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_queued_message_does_not_outdate_the_command_of_an_operator() {
+    for shop in Shop::both("saga_queued_messages").await {
+        let saga: Checkout = Saga::new("payments")
+            .step(Step::new("pay", wait_for_payment))
+            .step(Step::new("confirm", wait_for_payment))
+            .on_message(|order: &mut Order, message| {
+                order.is_paid = message.kind == "Paid";
+                Ok(())
+            });
+        let (saga, sagas) = (Arc::new(saga), shop.sagas("payments"));
+        let mut session = shop.world.connect().await;
+        for (key, kind) in [("cancelled", "Paid"), ("skipped", "Reminded")] {
+            assert!(shop.begin(&saga, key).await);
+            let event = Event {
+                key,
+                kind,
+                payload: b"",
+            };
+            session.begin().await.unwrap();
+            Outbox::new("payments").send(&mut session, event).await.unwrap();
+            session.commit().await.unwrap();
+        }
+        let state = async |id: &str| sagas.state(id).await.unwrap().unwrap();
+        sagas.compensate("cancelled").await.unwrap();
+        // A repeated request skips only one step.
+        let seen = state("skipped").await;
+        sagas.skip(&seen).await.unwrap();
+        sagas.skip(&seen).await.unwrap();
+
+        let process = shop.run(&saga, "payments", shop.database(), quick());
+        wait_until("the end", async || {
+            state("cancelled").await.status != Status::Running
+        })
+        .await;
+        assert_eq!(state("cancelled").await.status, Status::Compensated);
+        wait_until("the skip", async || state("skipped").await.step != "pay").await;
+        shop.topics.broker("payments").until_empty().await;
+        assert_eq!(state("skipped").await.step, "confirm");
+        process.abort();
+    }
+}
