@@ -299,3 +299,28 @@ async fn messages_that_fail_at_the_same_time_are_set_aside_without_further_attem
         running.abort();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_is_retried_if_parallel_is_zero() {
+    let world = World::new(Dialect::Postgres, "parallel_zero").await;
+    let (broker, calls) = (Broker::default(), Arc::new(AtomicU32::new(0)));
+    broker.send([message(1, 0)]);
+    let counted = Arc::clone(&calls);
+    let handler = async move |_: Message| -> Result<(), BoxError> {
+        counted.fetch_add(1, Ordering::Relaxed);
+        Err("there is no customer 0".into())
+    };
+    let options = ConsumerOptions {
+        parallel: 0,
+        attempts: 1,
+        ..quick()
+    };
+    let consumer = Consumer::new(Inbox::new("billing"), broker.subscribe(), world.database.clone());
+    let running = tokio::spawn(consumer.options(options).run(handler, pending()));
+    let letters = DeadLetters::new(world.database.clone());
+    let letter = wait_for_letter(&letters, 0).await;
+    let before = calls.load(Ordering::Relaxed);
+    letters.retry(letter.number).await.unwrap();
+    wait_until("the retry", async || calls.load(Ordering::Relaxed) > before).await;
+    running.abort();
+}
