@@ -83,9 +83,16 @@ async fn attempt<D: Database>(
     loop {
         select! {
             ended = &mut attempt => return ended,
-            () = sleep(LEASE / 3) => {
-                let _ = work.queue.renew(claim, LEASE).await;
+            () = sleep(LEASE / 3) => {}
+        }
+        let mut renewal = pin!(work.queue.renew(claim, LEASE));
+        select! {
+            ended = &mut attempt => {
+                // A cancelled renewal could change the row but not `claim`, which would lose the claim.
+                let _ = renewal.await;
+                return ended;
             }
+            _ = &mut renewal => {}
         }
     }
 }
