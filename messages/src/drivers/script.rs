@@ -16,6 +16,9 @@ pub(super) struct Script(String);
 
 /// The statement that prepares another one for the scripts of a session.
 pub(super) fn prepare(number: usize, statement: &str, values: &[Value<'_>]) -> String {
+    if values.is_empty() {
+        return format!("prepare unanimo_{number} as {statement}");
+    }
     let types = values.iter().map(|value| match value {
         Value::Text(_) | Value::OptionalText(_) => "text",
         Value::Bytes(_) => "bytea",
