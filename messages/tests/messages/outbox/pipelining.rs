@@ -98,3 +98,12 @@ async fn each_next_call_returns_the_error_of_a_message_and_nothing_is_committed(
     let error = send(&mut sql, "bad").await.unwrap_err();
     assert!(error.to_string().contains("no_bad"), "{error}");
 }
+
+#[tokio::test]
+async fn a_transaction_begins_and_commits_with_statements_without_values() {
+    let world = TestOutbox::postgres("without_values").await;
+    let mut sql = connect(&world).await;
+    let values: &[Value<'_>] = &[];
+    assert_eq!(sql.begin_with(&[("select 1", values)]).await.unwrap(), [1]);
+    sql.commit_with("select 2", values).await.unwrap();
+}
