@@ -305,10 +305,12 @@ impl MariaDbOutbox {
     async fn create(&mut self, table: &Table) -> Result<(), BoxError> {
         let name = table.name;
         let find = format!("select 1 from {name} limit 1");
-        match self.connection.query_drop(find).await {
-            Ok(()) => return Ok(()),
-            Err(mysql_async::Error::Server(error)) if error.code == NO_TABLE => {}
-            Err(error) => return Err(error.into()),
+        let Err(error) = self.run(&find).await else {
+            return Ok(());
+        };
+        match error.downcast_ref::<mysql_async::Error>() {
+            Some(mysql_async::Error::Server(refusal)) if refusal.code == NO_TABLE => {}
+            _ => return Err(error),
         }
         for statement in table.statements {
             if let Err(error) = self.run(statement).await {
