@@ -1,10 +1,12 @@
 //! Adapters for `unanimo-mariadb`: the SQL transaction of a branch or a reservation, and a consumer's own connections.
 
+use std::mem::take;
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mysql_async::Conn;
+use mysql_async::consts::StatusFlags;
 use mysql_async::prelude::Queryable as _;
 use unanimo_mariadb::{ConnectError, Connector, Sql as Branch};
 
@@ -56,14 +58,20 @@ impl Database for MariaDbConnector {
     async fn connect(&self) -> Result<MariaDbConnection, BoxError> {
         Ok(MariaDbConnection {
             connection: self.0.connect().await?,
+            has_begun: false,
             has_failed: false,
         })
     }
 }
 
 /// A connection of a [`MariaDbConnector`], in whose transactions a handler can also store its effects.
+///
+/// [`commit`](Connection::commit) returns an error if the transaction has ended before, as after a deadlock or the implicit commit of DDL.
+/// It does not detect other errors of statements that run directly on the [`Conn`]: MariaDB commits the remaining statements.
 pub struct MariaDbConnection {
     connection: Conn,
+    /// Whether `begin` was called since the last commit.
+    has_begun: bool,
     /// Whether [`Sql::execute`] or [`Connection::query`] has failed since the transaction began: MariaDB would still commit the other
     /// statements. Statements that run directly on the [`Conn`] are not tracked.
     has_failed: bool,
@@ -77,6 +85,16 @@ impl MariaDbConnection {
             true => Err("the connection is closed, or a statement on it was cancelled in flight".into()),
             false => Ok(&mut self.connection),
         }
+    }
+
+    /// Whether the session has an open transaction. Needs a round trip only after an error, whose reply lacks the status.
+    async fn is_in_transaction(&mut self) -> Result<bool, BoxError> {
+        let connection = self.checked_connection()?;
+        if let Some(reply) = connection.last_ok_packet() {
+            return Ok(reply.status_flags().contains(StatusFlags::SERVER_STATUS_IN_TRANS));
+        }
+        let is_open: Option<bool> = connection.query_first("select @@in_transaction").await?;
+        Ok(is_open == Some(true))
     }
 }
 
@@ -124,12 +142,17 @@ impl Connection for MariaDbConnection {
     }
 
     async fn begin(&mut self) -> Result<(), BoxError> {
+        self.has_begun = true;
         self.has_failed = false;
         Ok(self.checked_connection()?.query_drop("begin").await?)
     }
 
     async fn commit(&mut self) -> Result<(), BoxError> {
+        let has_begun = take(&mut self.has_begun);
         if !self.has_failed {
+            if has_begun && !self.is_in_transaction().await? {
+                return Err("the transaction has ended before its commit: a deadlock has rolled it back, or a statement has ended it".into());
+            }
             return Ok(self.checked_connection()?.query_drop("commit").await?);
         }
         self.checked_connection()?.query_drop("rollback").await?;

@@ -169,16 +169,22 @@ impl Inbox {
             Dialect::Postgres => "set local lock_timeout = '1s'",
             Dialect::MariaDb => "set lock_wait_timeout = 1",
         };
+        // On MariaDB `truncate` commits implicitly.
+        let needs_transaction = dialect == Dialect::Postgres;
         let (mut emptied, mut failed) = (0, None);
         for table in tables::expired(dialect, today, window) {
             if connection.query(&table.find_any, &[]).await?.is_empty() {
                 continue;
             }
-            connection.begin().await?;
+            if needs_transaction {
+                connection.begin().await?;
+            }
             connection.execute(wait, &[]).await?;
             match connection.execute(&table.truncate, &[]).await {
                 Ok(_) => {
-                    connection.commit().await?;
+                    if needs_transaction {
+                        connection.commit().await?;
+                    }
                     emptied += 1;
                 }
                 Err(error) => {
