@@ -100,6 +100,24 @@ async fn a_commit_that_rolls_back_returns_an_error() {
     }
 }
 
+/// As in a deadlock, the server rolls back and returns an error, which the handler ignores on the driver's connection.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_commit_after_a_rollback_by_the_server_returns_an_error() {
+    let world = World::new(Dialect::MariaDb, "ignored_deadlocks").await;
+    let (inbox, mut session) = (Inbox::new("billing"), world.connect().await);
+    for continues in [false, true] {
+        session.begin().await.unwrap();
+        assert!(inbox.once(&mut session, &message(1, 1)).await.unwrap());
+        session.run("rollback").await.unwrap();
+        assert!(session.run("insert into nothing values (1)").await.is_err());
+        if continues {
+            session.run("do 0").await.unwrap();
+        }
+        assert!(session.commit().await.is_err(), "{continues}");
+    }
+    assert!(deliver(&inbox, &mut session, &message(1, 1)).await);
+}
+
 /// How a first delivery ends, and whether the message is still new then.
 const ENDS: [(End, bool); 4] = [
     (End::Commit, false),
