@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use percent_encoding::percent_decode_str;
+use unanimo_core::Address;
 use unanimo_messages::BoxError;
 use unanimo_messages_kafka::{KafkaOptions, SaslMechanism};
 
@@ -15,14 +16,13 @@ pub(crate) fn options(url: &str, password_file: Option<PathBuf>) -> Result<Kafka
         Some((user, servers)) => (Some(user), servers),
         None => (None, rest),
     };
-    let servers = servers.trim_end_matches('/');
-    let is_address = |server: &str| {
-        let (host, port) = server.trim().rsplit_once(':').unwrap_or_default();
-        !host.is_empty() && port.parse::<u16>().is_ok()
-    };
-    if !servers.split(',').all(is_address) {
+    let servers = servers
+        .split(',')
+        .map(|server| server.parse().map(|address: Address| address.to_string()));
+    // The parser's own error may quote a password.
+    let Ok(servers) = servers.collect::<Result<Vec<_>, _>>() else {
         return Err("the URL of Kafka is malformed: write kafkas://USER@HOST:PORT,HOST:PORT".into());
-    }
+    };
     if user.is_some() != password_file.is_some() || user.is_some_and(|user| user.contains(':')) {
         return Err(
             "Kafka's user belongs in the URL, and the password in a file: write kafkas://USER@HOST:PORT, and name \
@@ -47,7 +47,7 @@ pub(crate) fn options(url: &str, password_file: Option<PathBuf>) -> Result<Kafka
         user: user.map(|user| percent_decode_str(user).decode_utf8_lossy().into_owned()),
         password_file,
         mechanism,
-        ..KafkaOptions::new(servers)
+        ..KafkaOptions::new(servers.join(","))
     })
 }
 
