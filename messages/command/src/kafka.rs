@@ -101,6 +101,8 @@ mod tests {
         for (url, password_file, remedy) in [
             ("kafka://", None, "HOST:PORT"),
             ("kafka://db", None, "HOST:PORT"),
+            ("kafka://db:0", None, "HOST:PORT"),
+            ("kafka://db:9092,hidden host:9092", None, "HOST:PORT"),
             ("kafka://db:9092,,", None, "HOST:PORT"),
             ("kafka://db:9092/hidden", None, "HOST:PORT"),
             ("kafka://ann@db:9092", None, "--broker-password-file"),
