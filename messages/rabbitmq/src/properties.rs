@@ -1,6 +1,7 @@
 //! Converts messages to AMQP 0.9.1. CloudEvents defines a binding only for AMQP 1.0; its application properties become headers here.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hasher as _};
 use std::time::SystemTime;
 
 use bytes::Bytes;
@@ -85,7 +86,8 @@ pub(crate) fn read(delivery: Delivery) -> Result<Message, Unreadable> {
     Message::from_headers(prefix, topic, payload.clone(), header).map_err(|reason| Unreadable {
         reason,
         id: match properties.message_id() {
-            Some(id) => id.to_string(),
+            // Producers choose their ids independently, so the id alone would make another producer's message count as a duplicate.
+            Some(id) => format!("{id} {:016x}", hash(&payload)),
             // The message has no id. A hash of the content would not do: another message with equal content would count as a duplicate,
             // and be lost. With a random id, the only risk is that a redelivery becomes a second dead letter.
             None => Uuid::now_v7().to_string(),
@@ -93,4 +95,11 @@ pub(crate) fn read(delivery: Delivery) -> Result<Message, Unreadable> {
         topic: topic.to_owned(),
         payload,
     })
+}
+
+/// The algorithm may change between Rust releases, which at worst makes a redelivery a second dead letter.
+fn hash(payload: &[u8]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(payload);
+    hasher.finish()
 }
