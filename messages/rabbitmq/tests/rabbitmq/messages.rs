@@ -103,6 +103,28 @@ async fn messages_of_other_producers_are_read_or_delivered_as_unreadable() {
 }
 
 #[tokio::test]
+async fn unreadable_messages_with_one_id_are_distinguished_by_payload() {
+    let server = SERVER.read().await;
+    let admin = Admin::connect(&server).await;
+    admin.declare("namesakes", &[]).await;
+    let mut subscriber = subscriber(&server, "namesakes");
+    let mut ids = Vec::new();
+    for payload in [b"one", b"two", b"one"] {
+        let properties = BasicProperties::default().with_message_id("1".into());
+        let options = BasicPublishOptions::default();
+        let sent = admin
+            .0
+            .basic_publish("".into(), "namesakes".into(), options, payload, properties);
+        sent.await.unwrap();
+        let delivery = receive(&mut subscriber).await;
+        ids.push(delivery.message.unwrap_err().id);
+        subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
+    }
+    assert_ne!(ids[0], ids[1]);
+    assert_eq!(ids[0], ids[2], "a duplicate keeps its id");
+}
+
+#[tokio::test]
 async fn unacknowledged_messages_are_redelivered_in_order() {
     let server = SERVER.read().await;
     let admin = Admin::connect(&server).await;
