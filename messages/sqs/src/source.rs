@@ -1,10 +1,12 @@
 //! The state that a subscription shares with its reader.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use aws_sdk_sqs::types::{ChangeMessageVisibilityBatchRequestEntry, DeleteMessageBatchRequestEntry};
 use futures::future::join_all;
 use tokio::sync::OnceCell;
+use tokio::time::timeout;
 use unanimo_messages::broker::{Failure, HeldDeliveries, Hold};
 
 use crate::SqsOptions;
@@ -12,6 +14,9 @@ use crate::queue::{self, Queue};
 
 /// Maximum entries in one request to SQS.
 pub(crate) const BATCH: usize = 10;
+
+/// Timeout of a queue lookup or a deletion. The service's client may have none.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The receipt of a delivery, for [`SqsSubscriber`](crate::SqsSubscriber).
 #[derive(Debug)]
@@ -42,7 +47,15 @@ impl Source {
             let name = queue::name(&self.topic)?;
             Queue::find(&self.options.client, name).await
         };
-        self.queue.get_or_try_init(find).await
+        let found = timeout(REQUEST_TIMEOUT, self.queue.get_or_try_init(find)).await;
+        found.map_err(|_| self.timed_out())?
+    }
+
+    fn timed_out(&self) -> Failure {
+        Failure::Unavailable(format!(
+            "SQS request for the topic {} timed out after {REQUEST_TIMEOUT:?}: check the network, and the endpoint of the client",
+            self.topic
+        ))
     }
 
     /// Deletes messages, which acknowledges them.
@@ -63,7 +76,10 @@ impl Source {
         let entries = entries.map_err(|error| Failure::Refused(error.to_string()))?;
         let delete = self.options.client.delete_message_batch();
         let delete = delete.queue_url(&queue.url).set_entries(Some(entries));
-        let deleted = delete.send().await.map_err(|error| queue.failure(&error))?;
+        let deleted = timeout(REQUEST_TIMEOUT, delete.send())
+            .await
+            .map_err(|_| self.timed_out())?;
+        let deleted = deleted.map_err(|error| queue.failure(&error))?;
         match deleted.failed().first() {
             None => Ok(()),
             Some(failed) => Err(Failure::Unavailable(format!(
