@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
+use aws_sdk_sqs::Client;
+use aws_sdk_sqs::config::StalledStreamProtectionConfig;
+use aws_sdk_sqs::config::timeout::TimeoutConfig;
 use aws_sdk_sqs::types::QueueAttributeName;
 use local_processes::PortBlock;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
-use unanimo_messages::{Message, Publisher as _, Subscriber as _};
+use unanimo_messages::{Message, Publisher as _, SubscribeError, Subscriber as _};
 use unanimo_messages_sqs::{SqsOptions, SqsPublisher, SqsSubscriber};
 
 use crate::outcomes::{assert_failure, publish_until, refusal, subscription_refusal};
@@ -126,6 +129,23 @@ async fn an_unresponsive_server_is_a_retryable_error() {
     assert_failure(
         refusal(&publisher, &message).await,
         (false, "has not confirmed a message within 200ms"),
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_subscription_times_out_if_its_client_does_not() {
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let config = client(&silent.local_addr().unwrap().to_string())
+        .config()
+        .to_builder();
+    let config = config
+        .timeout_config(TimeoutConfig::disabled())
+        .stalled_stream_protection(StalledStreamProtectionConfig::disabled());
+    let mut subscriber = SqsSubscriber::new(SqsOptions::new(Client::from_conf(config.build())), "orders");
+    let error = timeout(TIMEOUT, subscriber.receive()).await.unwrap().unwrap_err();
+    assert!(
+        matches!(&error, SubscribeError::Unavailable { reason } if reason.contains("timed out after 30s")),
+        "{error}"
     );
 }
 
