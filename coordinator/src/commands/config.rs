@@ -141,5 +141,9 @@ fn check_host(host: impl ToSocketAddrs) -> Result<(), String> {
 fn share_port(listen: &Address, metrics: SocketAddr) -> bool {
     let is_same_host =
         |ip: IpAddr| ip == metrics.ip() || ip.is_unspecified() || metrics.ip().is_unspecified();
-    listen.port() == metrics.port() && listen.host().parse().is_ok_and(is_same_host)
+    let mut resolved = (listen.host(), listen.port())
+        .to_socket_addrs()
+        .into_iter()
+        .flatten();
+    listen.port() == metrics.port() && resolved.any(|address| is_same_host(address.ip()))
 }
