@@ -68,6 +68,23 @@ fn config_check_finds_startup_errors_without_side_effects() {
 }
 
 #[test]
+fn config_check_finds_a_port_clash_behind_a_host_name() {
+    let folder = TempDir::new().unwrap();
+    let file = folder.path().join("node.toml").display().to_string();
+    let text = format!(
+        "cluster = \"demo\"\nnode = 1\nlisten = \"localhost:7101\"\nmetrics_address = \"127.0.0.1:7101\"\n\
+         data = \"{}\"\n[[peers]]\nnode = 1\naddress = \"localhost:7101\"\n",
+        folder.path().join("data").display()
+    );
+    fs::write(&file, text).unwrap();
+    let problems = String::from_utf8(unanimo(&["config", "check", &file]).stderr).unwrap();
+    assert!(
+        problems.contains("port 7101 is that of the key listen"),
+        "{problems}"
+    );
+}
+
+#[test]
 fn config_show_has_the_defaults_and_the_environment_without_a_file() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_unanimo"));
     let shown = command.args(["config", "show"]).env("UNANIMO_NODE", "7").output();
