@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
-use unanimo_core::TransactionId;
+use unanimo_core::{TransactionId, error_chain};
 use unanimo_proto::Outcome;
 use unanimo_proto::transport::Connector;
 use unanimo_proto::v1::{ResolveTransactionRequest, resolve_transaction_request};
@@ -158,7 +158,7 @@ async fn resolve(
         OperatorDecision::Commit => (resolve_transaction_request::Decision::Commit, true),
         OperatorDecision::Abort => (resolve_transaction_request::Decision::Abort, false),
     };
-    let (mut report, mut refused) = (String::new(), Vec::new());
+    let (mut report, mut refused, mut decided) = (String::new(), Vec::new(), Vec::new());
     for transaction in transactions {
         let request = ResolveTransactionRequest {
             cluster: String::new(),
@@ -166,10 +166,18 @@ async fn resolve(
             decision: requested.into(),
             reason: reason.to_owned(),
         };
-        // If a call fails, earlier transactions stay decided, and the operator can repeat the whole command.
-        let reply = leader.resolve_transaction(request).await?;
+        let reply = match leader.resolve_transaction(request).await {
+            Ok(reply) => reply,
+            Err(error) if decided.is_empty() => return Err(error.into()),
+            // The error may say that nothing was changed, which holds for this transaction only.
+            Err(error) => {
+                let (decided, error) = (decided.join(", "), error_chain(&error));
+                return Err(format!("{decided}; the command stopped at {transaction}: {error}").into());
+            }
+        };
         let Outcome(decision) = Outcome::try_from(reply.outcome)?;
         let outcome = format!("{transaction} is {}", decision.outcome());
+        decided.push(outcome.clone());
         match decision.is_commit() == commits {
             true => report.push_str(&format!("transaction {outcome}\n")),
             false => refused.push(outcome),
