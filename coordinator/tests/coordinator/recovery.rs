@@ -292,6 +292,12 @@ async fn a_recovered_cluster_does_not_abort_possibly_committed_transactions() {
         message.contains(&stands) && message.contains("other transactions"),
         "{message}"
     );
+    // No member is in doubt about the second transaction, so the command stops there.
+    let message = abort(&[&transaction, &new_transaction().to_string()]);
+    assert!(
+        message.contains(&format!("{unsure} is committed; the command stopped at")),
+        "{message}"
+    );
     assert!(matches!(inquire(&a, unsure).await, Answer::Committed(_)));
     a.until_received(&ReceivedMessage::commit(unsure)).await;
     // The other members have ended their branches.
