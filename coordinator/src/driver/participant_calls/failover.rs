@@ -4,10 +4,12 @@
 //! out of service, its calls go to the next address without a backoff. The failing address is probed, and gets no calls before it answers.
 
 use std::collections::BTreeSet;
+use std::error::Error;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::iter::successors;
 use std::sync::Arc;
 
-use tonic::{Code, Status};
+use tonic::{Code, Status, TimeoutExpired};
 use unanimo_core::TransactionId;
 use unanimo_core::table::Addresses;
 use unanimo_proto::{ErrorReason, reason_of};
@@ -58,8 +60,14 @@ pub(super) fn is_out_of_service(error: &Status) -> bool {
                 | ErrorReason::StorageFailed
                 | ErrorReason::WrongTarget
         ),
-        None => error.code() != Code::DeadlineExceeded && Failure::of(error) == Failure::Unavailable,
+        None => !is_timeout(error) && Failure::of(error) == Failure::Unavailable,
     }
+}
+
+/// tonic reports the timeout of a unary call as `CANCELLED`, so only the cause identifies it.
+fn is_timeout(error: &Status) -> bool {
+    let mut causes = successors(Error::source(error), |&cause| cause.source());
+    error.code() == Code::DeadlineExceeded || causes.any(|cause| cause.is::<TimeoutExpired>())
 }
 
 #[cfg(test)]
