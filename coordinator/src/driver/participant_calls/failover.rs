@@ -118,6 +118,7 @@ mod tests {
         }
         for error in [
             Status::deadline_exceeded("it waits for a lock"),
+            Status::from_error(Box::new(tonic::TimeoutExpired(()))),
             Status::unknown("x"),
             refused(ErrorReason::Overloaded),
             refused(ErrorReason::Violation),
