@@ -7,6 +7,7 @@ use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::Parser as _;
 use unanimo_coordinator::{
@@ -26,6 +27,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// The exit code of a node that runs from a copy of a member's data folder. `deploy/systemd` does not start it again: while the member is
 /// down, the copy could take its place.
 const COPY_EXIT_CODE: u8 = 78;
+
+/// How long an exiting process waits for blocking tasks, which an unreachable network disk may block forever.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The certificate with which a command calls a node.
 struct Identity {
@@ -81,7 +85,11 @@ fn main() -> ExitCode {
     let identity = Identity { certificates, roles };
     let result = runtime()
         .map_err(|error| format!("cannot start the worker threads: {error}").into())
-        .and_then(|runtime| runtime.block_on(execute(command, identity, log.lines())));
+        .and_then(|runtime| {
+            let result = runtime.block_on(execute(command, identity, log.lines()));
+            runtime.shutdown_timeout(EXIT_TIMEOUT);
+            result
+        });
     match result {
         Ok(code) => code,
         Err(error) => {
