@@ -119,6 +119,9 @@ async fn execute(
             }
             let config = Config::load(&file)?;
             log_to(log, config.log_format, LOG_FILTER);
+            // Repeated for its warning: the first call precedes the subscriber.
+            #[cfg(feature = "mutants")]
+            unanimo_coordinator::mutants::plant_selected()?;
             tracing::info!(version = VERSION, commit = COMMIT, config = %file.display(), "unanimo starts");
             let _spans = SpanExport::start();
             if let Err(error) = raise_descriptor_limit() {

@@ -2,7 +2,7 @@
 
 use unanimo_core::mutants::{CHOICE, MARKER, Mutant, plant};
 
-/// Plants the bug that the environment selects, if any. To be called at the start of the process.
+/// Plants the bug that the environment selects, if any, and logs a warning. To be called at the start of the process. Idempotent.
 ///
 /// # Errors
 ///
