@@ -2,6 +2,9 @@
 
 use std::process::Command;
 
+use crate::cluster::eventually;
+use crate::process::Node;
+
 /// The value of `unanimo_core::mutants::MARKER`, repeated because it only exists with the feature.
 const MARKER: &[u8] = b"unanimo was built with planted bugs";
 
@@ -26,5 +29,20 @@ fn only_a_program_with_planted_bugs_reads_the_selection() {
         stderr.contains("there is no such mutant"),
         cfg!(feature = "mutants"),
         "{stderr}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_logs_its_planted_bug() {
+    let node = Node::start_with("export UNANIMO_MUTANT=M1", "", "");
+    eventually("the start", async || {
+        node.log().contains("unanimo starts").then_some(())
+    })
+    .await;
+    let log = node.log();
+    assert_eq!(
+        log.contains("this process has M1"),
+        cfg!(feature = "mutants"),
+        "{log}"
     );
 }
