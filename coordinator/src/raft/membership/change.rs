@@ -11,6 +11,7 @@ use std::time::Duration;
 use openraft::errors::{ClientWriteError, InitializeError, RaftError};
 use openraft::type_config::TypeConfigExt as _;
 use openraft::{BasicNode, ChangeMembers, LogIdOptionExt as _};
+use tokio::time::{Instant, timeout_at};
 use unanimo_core::table::{Level, Settings};
 
 use super::error::MembershipError;
@@ -133,13 +134,18 @@ impl Replica {
         F: Future<Output = Result<T, E>> + Send + 'static,
     {
         let replica = self.clone();
-        let lock = self.shared.membership_lock.clone().lock_owned().await;
+        let deadline = Instant::now() + CHANGE_TIMEOUT;
+        // An earlier change that has lost its quorum keeps the lock.
+        let locking = self.shared.membership_lock.clone().lock_owned();
+        let Ok(lock) = timeout_at(deadline, locking).await else {
+            return Err(MembershipError::Busy.into());
+        };
         let task = tokio::spawn(async move {
             let done = run(replica).await;
             drop(lock);
             done
         });
-        match tokio::time::timeout(CHANGE_TIMEOUT, task).await {
+        match timeout_at(deadline, task).await {
             Ok(Ok(done)) => done,
             Ok(Err(error)) => Err(MembershipError::Failed(error.to_string()).into()),
             Err(_) => Err(MembershipError::Unfinished {

@@ -52,6 +52,11 @@ pub(crate) enum MembershipError {
     /// No quorum confirmed the read barrier before a change, or the pending proposals before a transfer. Nothing was changed.
     #[error("timed out waiting for a quorum; nothing was changed, try again")]
     Unconfirmed,
+    /// An earlier change ran for the whole timeout. Nothing was changed.
+    #[error(
+        "an earlier change of the cluster has not finished; nothing was changed, see `unanimo status` and try again"
+    )]
+    Busy,
     /// The successor did not become leader within the timeout. This node or another one leads.
     #[error("node {node} has not become leader within {timeout:?}; `unanimo status` shows the leader")]
     TransferTimedOut { node: NodeId, timeout: Duration },
