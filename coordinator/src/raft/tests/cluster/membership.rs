@@ -3,10 +3,14 @@
 use std::future::ready;
 
 use openraft::{BasicNode, ChangeMembers};
+use tokio::time::timeout;
 use unanimo_core::table::Level;
+use unanimo_journal::SimulatedDisk;
+use unanimo_table::MemoryTable;
 
-use super::node::{Cluster, Site};
+use super::node::{Cluster, DEADLINE, Site};
 use super::replication::small_snapshots;
+use super::single_node::start_single_node;
 use crate::raft::tests::fixture::decide;
 use crate::raft::{MembershipError, NodeId, Role};
 
@@ -182,4 +186,20 @@ async fn used_node_ids_persist_in_snapshots() {
     let last = node.replica.remove_node(NodeId(1)).await;
     assert!(matches!(last, Err(MembershipError::LastVoter { .. })), "{last:?}");
     cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn a_change_behind_a_stuck_one_times_out_without_effect() {
+    let replica = start_single_node(&SimulatedDisk::new(), &MemoryTable::new(), &SimulatedDisk::new()).await;
+    let stuck = replica.shared.membership_lock.lock().await;
+    tokio::time::pause();
+    let removed = timeout(DEADLINE, replica.remove_node(NodeId(2))).await;
+    tokio::time::resume();
+    let error = removed.unwrap().unwrap_err();
+    assert!(
+        !error.is_unfinished() && error.to_string().contains("an earlier change"),
+        "{error}"
+    );
+    drop(stuck);
+    replica.shutdown().await;
 }
