@@ -70,6 +70,10 @@ impl Replica {
             let until = end.min(from + PAGE);
             let entries = log.try_get_log_entries(from..until).await;
             let entries = entries.map_err(|error| MembershipError::Failed(error.to_string()))?;
+            // A concurrent purge may have removed the entries that made a voter of the learner in earlier pages.
+            if (entries.len() as u64) < until - from {
+                was_learner = false;
+            }
             for entry in entries {
                 let EntryPayload::Membership(membership) = entry.payload else {
                     continue;
