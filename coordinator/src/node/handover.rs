@@ -28,7 +28,11 @@ pub(super) async fn hand_over(replica: &Replica, driver: &Driver) {
                 let _ = timeout(TRANSFER_TIMEOUT, ready.wait_for(Option::is_none)).await;
                 return tracing::info!(to = %successor, "leadership handed over");
             }
-            Err(error @ (MembershipError::Unreachable { .. } | MembershipError::Lagging { .. })) => {
+            Err(
+                error @ (MembershipError::Unreachable { .. }
+                | MembershipError::Lagging { .. }
+                | MembershipError::VoteChanged { .. }),
+            ) => {
                 tracing::info!(to = %successor, %error, "leadership not handed over; trying the next voter");
             }
             Err(error) => return tracing::info!(%error, "leadership not handed over"),

@@ -49,6 +49,9 @@ pub(crate) enum MembershipError {
     /// The node cannot lead yet. This node keeps leading.
     #[error("node {node} lacks {entries} entries of the log; try again when it has caught up")]
     Lagging { node: NodeId, entries: u64 },
+    /// The successor's vote is not the one for this leader. Nothing was changed.
+    #[error("node {node} refused the leadership because it has seen another election; try again")]
+    VoteChanged { node: NodeId },
     /// No quorum confirmed the read barrier before a change, or the pending proposals before a transfer. Nothing was changed.
     #[error("timed out waiting for a quorum; nothing was changed, try again")]
     Unconfirmed,

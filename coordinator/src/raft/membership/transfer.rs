@@ -5,7 +5,7 @@
 //! another is elected.
 
 use openraft::network::RPCOption;
-use openraft::raft::TransferLeaderRequest;
+use openraft::raft::{TransferLeaderError, TransferLeaderRequest};
 use openraft::{LogIdOptionExt as _, RaftNetworkFactory as _, RaftNetworkV2 as _};
 use tokio::time::{Instant, timeout_at};
 
@@ -63,7 +63,12 @@ impl Replica {
             Ok(Ok(Err(refused))) => {
                 tracing::info!(%to, %refused, "successor refused the leadership");
                 let entries = lag(&self.leading()?, to).unwrap_or_default();
-                return Err(MembershipError::Lagging { node: to, entries });
+                return Err(match refused {
+                    TransferLeaderError::VoteChanged { .. } => MembershipError::VoteChanged { node: to },
+                    TransferLeaderError::LogNotFlushed { .. } => {
+                        MembershipError::Lagging { node: to, entries }
+                    }
+                });
             }
             // The request may have arrived.
             Ok(Err(error)) => tracing::info!(%to, %error, "no reply to the leadership transfer"),
