@@ -10,6 +10,7 @@ use crate::raft::RaftService;
 pub(super) enum TransferReply {
     Accepted,
     LogBehind,
+    VoteChanged,
 }
 
 pub(super) struct IdleSuccessor(pub(super) RaftService, pub(super) TransferReply);
@@ -47,10 +48,14 @@ impl Raft for IdleSuccessor {
         &self,
         _: Request<wire::TransferLeadershipRequest>,
     ) -> Result<Response<wire::TransferLeadershipReply>, Status> {
-        use wire::transfer_leadership_reply::{Accepted, LogBehind, Result};
+        use wire::transfer_leadership_reply::{Accepted, LogBehind, Result, VoteChanged};
         let result = match self.1 {
             TransferReply::Accepted => Result::Accepted(Accepted {}),
             TransferReply::LogBehind => Result::LogBehind(LogBehind::default()),
+            TransferReply::VoteChanged => Result::VoteChanged(VoteChanged {
+                expected: Some(wire::Vote::default()),
+                actual: Some(wire::Vote::default()),
+            }),
         };
         Ok(Response::new(wire::TransferLeadershipReply {
             result: Some(result),

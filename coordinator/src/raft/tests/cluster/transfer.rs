@@ -40,13 +40,18 @@ async fn pair_led_by_node_1(second_reply: Option<TransferReply>) -> Cluster {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_keeps_leading_if_the_successor_does_not_take_over() {
-    for reply in [TransferReply::Accepted, TransferReply::LogBehind] {
+    for reply in [
+        TransferReply::Accepted,
+        TransferReply::LogBehind,
+        TransferReply::VoteChanged,
+    ] {
         let mut cluster = pair_led_by_node_1(Some(reply)).await;
         let node = &cluster.nodes[&1];
         let term = node.replica.status().term;
         let is_expected = |error: &MembershipError| match reply {
             TransferReply::Accepted => matches!(error, MembershipError::TransferTimedOut { .. }),
             TransferReply::LogBehind => matches!(error, MembershipError::Lagging { .. }),
+            TransferReply::VoteChanged => error.to_string().contains("another election"),
         };
         let refused = timeout(DEADLINE, async {
             // Retried, because the replies of the successor may be late after a stall.
