@@ -185,7 +185,8 @@ fn four_commands_form_a_cluster_with_tls_that_operators_can_inspect_and_change()
     // Retried, because the node with the snapshot may lose the leadership before the status is read.
     until("the snapshot", || {
         cluster.run_on_leader("snapshot", &[]);
-        !cluster.status(cluster.leader()).contains("snapshot 0,")
+        let status = cluster.status(cluster.leader());
+        status.contains("cluster      demo") && !status.contains("snapshot 0,")
     });
     let any = cluster.address(leader);
     until("the refusal of a client without TLS", || {
@@ -320,9 +321,9 @@ fn a_node_can_be_replaced_by_a_new_one_under_a_new_id() {
             .contains(&format!("{own} (voter)"))
     });
     until("the lost node is gone", || {
-        !cluster
-            .status(cluster.leader())
-            .contains(&format!("{} (voter)", cluster.address(lost)))
+        let status = cluster.status(cluster.leader());
+        status.contains("cluster      demo")
+            && !status.contains(&format!("{} (voter)", cluster.address(lost)))
     });
     // An id is never reused.
     until("the refusal of a used id", || {
