@@ -104,7 +104,7 @@ impl InDoubtTransactions {
         known.filter(|doubt| doubt.is_current(Instant::now()))
     }
 
-    /// To be called when the transaction is decided.
+    /// Drops a transaction that an operator's lookup has found decided. Other entries expire, which keeps this lock off the commit path.
     pub(in crate::driver) fn remove(&self, transaction: TransactionId) {
         self.lock().doubts.remove(&transaction);
     }
