@@ -11,7 +11,8 @@ use crate::session::Connection;
 /// process do not expire in the order of its messages, so the script takes none until all of them have passed.
 ///
 /// The script reads messages one by one, because it learns the size of a message only by reading it. If a reply were too large for the
-/// connection, the reader would request the same messages repeatedly.
+/// connection, the reader would request the same messages repeatedly. It avoids `XAUTOCLAIM`, which in Redis 6.2 omits the id of a removed
+/// message.
 const TAKE: &str = r"
 local stream, group, me, deadline = KEYS[1], ARGV[1], ARGV[2], ARGV[3]
 local count, bytes = tonumber(ARGV[4]), tonumber(ARGV[5])
@@ -20,7 +21,7 @@ local function take(entries)
     for _, entry in ipairs(entries) do
         taken[#taken + 1] = entry
         count = count - 1
-        for _, part in ipairs(entry and entry[2] or {}) do
+        for _, part in ipairs(entry[2]) do
             bytes = bytes - #part
         end
     end
@@ -38,16 +39,18 @@ if pending[1] > 0 then
             end
         end
     end
-    if #redis.call('XPENDING', stream, group, 'IDLE', deadline, '-', '+', 1) > 0 then
-        local next = '0-0'
-        repeat
-            local claimed = redis.call('XAUTOCLAIM', stream, group, me, deadline, next, 'COUNT', 1)
-            next = claimed[1]
-            take(claimed[2])
-            for _, id in ipairs(claimed[3] or {}) do
-                removed[#removed + 1] = id
-            end
-        until next == '0-0' or count <= 0 or bytes <= 0
+    for _, overdue in ipairs(redis.call('XPENDING', stream, group, 'IDLE', deadline, '-', '+', math.min(count, pending[1]))) do
+        local id = overdue[1]
+        local claimed = redis.call('XCLAIM', stream, group, me, 0, id)
+        if claimed[1] then
+            take(claimed)
+        else
+            redis.call('XACK', stream, group, id)
+            removed[#removed + 1] = id
+        end
+        if bytes <= 0 then
+            break
+        end
     end
     if #taken + #removed > 0 then
         return {'entries', taken, removed}
