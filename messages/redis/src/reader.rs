@@ -63,6 +63,17 @@ impl Reader {
         let connection = Connection::open(&source.options).await?;
         find_group(&connection, &source).await?;
         consumer.delete_dead_consumers(&connection).await.map_err(fail)?;
+        // Once per connection, because `XINFO STREAM` copies two whole messages.
+        let lost = consumer.count_lost(&connection).await.map_err(fail)?;
+        if lost > 0 {
+            let name = &source.name;
+            tracing::error!(
+                topic,
+                name,
+                at_least = lost,
+                "messages lost: they were removed from the stream before they were read"
+            );
+        }
 
         let limit = source.options.prefetch.max(1);
         // First rereads the unacknowledged messages of an earlier connection. Reads them one by one, because an oversized reply may be what

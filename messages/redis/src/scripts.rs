@@ -1,6 +1,6 @@
 //! Lua scripts for steps that have to be atomic.
 
-use redis::{Cmd, RedisError};
+use redis::{Cmd, RedisError, Value};
 use unanimo_messages::broker::Room;
 
 use crate::entry::{Entry, array, entries, text};
@@ -100,6 +100,30 @@ for _, consumer in ipairs(redis.call('XINFO', 'CONSUMERS', KEYS[1], ARGV[1])) do
 end
 ";
 
+/// Returns a lower bound of the messages that were removed before the group read them, and counts them as read, so that each loss is
+/// reported once. Returns 0 if the group has no read counter: before Redis 7, and before its first read.
+const COUNT_LOST: &str = r"
+local function fields(list)
+    local of = {}
+    for at = 1, #list, 2 do
+        of[list[at]] = list[at + 1]
+    end
+    return of
+end
+for _, list in ipairs(redis.call('XINFO', 'GROUPS', KEYS[1])) do
+    local group = fields(list)
+    if group['name'] == ARGV[1] and group['entries-read'] then
+        local stream = fields(redis.call('XINFO', 'STREAM', KEYS[1]))
+        local removed = stream['entries-added'] - stream['length']
+        if removed > group['entries-read'] then
+            redis.call('XGROUP', 'SETID', KEYS[1], ARGV[1], group['last-delivered-id'], 'ENTRIESREAD', removed)
+            return removed - group['entries-read']
+        end
+    end
+end
+return 0
+";
+
 /// The reply of the script [`TAKE`].
 #[derive(Debug)]
 pub(crate) enum TakeReply {
@@ -155,6 +179,13 @@ impl Consumer<'_> {
 
     pub(crate) async fn extend(&self, connection: &Connection, ids: &[String]) -> Result<(), RedisError> {
         connection.run(self.script(EXTEND).arg(ids)).await.map(drop)
+    }
+
+    pub(crate) async fn count_lost(&self, connection: &Connection) -> Result<i64, RedisError> {
+        Ok(match connection.run(&self.script(COUNT_LOST)).await? {
+            Value::Int(lost) => lost,
+            _ => 0,
+        })
     }
 
     pub(crate) async fn delete_dead_consumers(&self, connection: &Connection) -> Result<(), RedisError> {
