@@ -166,3 +166,25 @@ async fn a_trimmed_pending_message_is_logged_as_lost() {
     assert_eq!(number(&receive(&mut second).await), 2);
     assert_eq!(log::lines(&["message lost", topic]), 1);
 }
+
+#[tokio::test]
+async fn trimmed_unread_messages_are_logged_as_lost_once() {
+    log::start();
+    let (url, topic) = (SERVER.url(), "overrun");
+    let publisher = RedisPublisher::new(options(&url));
+    for n in 0..4 {
+        publish(&publisher, &message(topic, "a", n)).await;
+    }
+    for command in [
+        "XGROUP CREATE overrun billing 0",
+        "XREADGROUP GROUP billing earlier COUNT 1 NOACK STREAMS overrun >",
+        "XTRIM overrun MAXLEN 1",
+    ] {
+        run(&url, command).await.unwrap();
+    }
+    for _ in 0..2 {
+        let mut subscriber = RedisSubscriber::new(redelivering(&url), topic, "billing");
+        assert_eq!(number(&receive(&mut subscriber).await), 3);
+        assert_eq!(log::lines(&["messages lost", topic, "at_least=2"]), 1);
+    }
+}
