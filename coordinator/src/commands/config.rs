@@ -141,9 +141,9 @@ fn check_host(host: impl ToSocketAddrs) -> Result<(), String> {
 fn share_port(listen: &Address, metrics: SocketAddr) -> bool {
     let is_same_host =
         |ip: IpAddr| ip == metrics.ip() || ip.is_unspecified() || metrics.ip().is_unspecified();
-    let mut resolved = (listen.host(), listen.port())
-        .to_socket_addrs()
-        .into_iter()
-        .flatten();
-    listen.port() == metrics.port() && resolved.any(|address| is_same_host(address.ip()))
+    if listen.port() != metrics.port() {
+        return false;
+    }
+    let resolved = (listen.host(), listen.port()).to_socket_addrs();
+    resolved.is_ok_and(|mut addresses| addresses.any(|address| is_same_host(address.ip())))
 }
