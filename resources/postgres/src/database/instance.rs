@@ -210,7 +210,7 @@ impl<D: Driver> Database<D> {
         };
         let call = self.branches.call(transaction, session.application.clone());
         let promised = timeout(TIMEOUT, session.promise(&self.server.names)).await;
-        match promised.map_err(|_| ResourceError::unavailable("PREPARE TRANSACTION timed out"))? {
+        match promised.map_err(|_| ResourceError::unavailable("timed out preparing the transaction"))? {
             Ok(PromiseResult::Yes) => {
                 call.finish(Some(Branch::Promised));
                 session.end();

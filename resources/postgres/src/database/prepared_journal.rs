@@ -113,7 +113,7 @@ impl<D: Driver> PreparedJournal<D> {
             return Ok(Promise::No { reason });
         };
         let call = self.0.branches().call(transaction, session.application.clone());
-        let too_slow = |_| ResourceError::unavailable("PREPARE TRANSACTION timed out");
+        let too_slow = |_| ResourceError::unavailable("timed out preparing the transaction");
         let has_changes = match timeout(TIMEOUT, session.has_changes()).await.map_err(too_slow)? {
             Ok(has_changes) => has_changes,
             Err(refused) => return refuse_promise(refused, session, call).await,
