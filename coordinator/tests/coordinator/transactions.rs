@@ -203,7 +203,7 @@ async fn a_branch_that_waits_for_an_operator_is_named_and_settled() {
         operator.settle(t, participant.to_owned(), reason).await
     };
     let refused = settle("c").await.unwrap_err().to_string();
-    assert!(refused.contains("no member"), "{refused}");
+    assert!(refused.contains("is not a member"), "{refused}");
     eventually("the end of the branch", async || settle("b").await.ok()).await;
     until_cause(&operator, t, "ended").await;
     assert_eq!(open_at(&operator, "b").await, Some(Vec::new()));
