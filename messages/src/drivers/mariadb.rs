@@ -87,11 +87,13 @@ impl MariaDbConnection {
         }
     }
 
-    /// Whether the session has an open transaction. Needs a round trip only after an error, whose reply lacks the status.
+    /// Whether the session has an open transaction. Asks the server unless the last reply says so, because the replies to
+    /// errors and to the preparation of a statement lack the status.
     async fn is_in_transaction(&mut self) -> Result<bool, BoxError> {
         let connection = self.checked_connection()?;
-        if let Some(reply) = connection.last_ok_packet() {
-            return Ok(reply.status_flags().contains(StatusFlags::SERVER_STATUS_IN_TRANS));
+        let status = connection.last_ok_packet().map(|reply| reply.status_flags());
+        if status.is_some_and(|status| status.contains(StatusFlags::SERVER_STATUS_IN_TRANS)) {
+            return Ok(true);
         }
         let is_open: Option<bool> = connection.query_first("select @@in_transaction").await?;
         Ok(is_open == Some(true))
