@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use mysql_async::prelude::Queryable as _;
 use tokio::time::Instant;
 use unanimo_messages::{Connection as _, Dialect, Inbox, Message, Sql as _};
 
@@ -116,6 +117,19 @@ async fn a_commit_after_a_rollback_by_the_server_returns_an_error() {
         assert!(session.commit().await.is_err(), "{continues}");
     }
     assert!(deliver(&inbox, &mut session, &message(1, 1)).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_commit_directly_after_the_preparation_of_a_statement_succeeds() {
+    let world = World::new(Dialect::MariaDb, "prepared_last").await;
+    let Session::MariaDb(mut connection) = world.connect().await else {
+        panic!("the world has a MariaDB server");
+    };
+    connection.begin().await.unwrap();
+    mysql_async::Conn::prep(&mut connection, "select ?")
+        .await
+        .unwrap();
+    connection.commit().await.unwrap();
 }
 
 /// How a first delivery ends, and whether the message is still new then.
