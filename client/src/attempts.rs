@@ -259,12 +259,11 @@ pub(crate) fn qualify(earlier: EarlierCall, message: String) -> String {
     match earlier {
         EarlierCall::None | EarlierCall::Join => message,
         EarlierCall::SameKey => format!(
-            "{message}; if an earlier call under this key ended without an answer, its transaction may still commit: \
-             fix the cause and submit the same branches under the same key again"
+            "{message}; if an earlier call under this key got no reply, its transaction may still commit: fix the cause and submit the \
+             same branches under the same key again"
         ),
         EarlierCall::SameId => format!(
-            "{message}; if an earlier call with this id ended without an answer, the transaction may still commit: \
-             ask for its outcome by id"
+            "{message}; if an earlier call with this id got no reply, the transaction may still commit: ask for its outcome by id"
         ),
     }
 }

@@ -57,7 +57,7 @@ pub(crate) fn new_id() -> TransactionId {
 pub(crate) fn wrong_clock(message: &str) -> String {
     let now = SystemClock.now().date();
     format!(
-        "the clock of this machine is wrong: it shows {now}, the time in the new id. Correct the clock; {message}"
+        "the clock of this machine is wrong: it shows {now}, which is the new id's timestamp. Correct the clock; {message}"
     )
 }
 

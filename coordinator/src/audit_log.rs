@@ -15,7 +15,7 @@ pub(crate) fn recorded(entry: &AuditEntry) {
 pub(crate) fn unrecorded(entry: &AuditEntry) {
     log(
         entry,
-        "command of an operator, missing from the audit trail: this log line is its only record",
+        "command of an operator is missing from the audit trail: this log line is its only record",
     );
 }
 

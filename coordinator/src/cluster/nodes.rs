@@ -61,8 +61,8 @@ pub(crate) enum AddError {
     )]
     NotNew { node: NodeId, address: String },
     #[error(
-        "node {node} is not added, and its id stays free: {address} answers, but this cluster's leader has not confirmed to it \
-         that it is new. Start it with `join = true` and the nodes of this cluster as peers; its log says what it waits for"
+        "node {node} is not added, and its id stays free: {address} answers, but this cluster's leader has not confirmed to it that it is \
+         new. Start it with `join = true` and the nodes of this cluster as peers; see its log for the cause"
     )]
     NotReady { node: NodeId, address: String },
     #[error("node {node} is a member, and does not run: {source}")]
@@ -88,9 +88,9 @@ pub(crate) enum AddError {
         address: String,
     },
     #[error(
-        "node {node} at {address} runs from an old copy of its data folder: its log ends at entry {last}, and it has confirmed \
-         entry {confirmed}. Stop the copy, and never start it again. If the node's own folder is lost, replace the node by an \
-         empty one under a new id"
+        "node {node} at {address} runs from an old copy of its data folder: its log ends at entry {last}, but it has acknowledged entry \
+         {confirmed}. Stop the copy, and never start it again. If the node's own folder is lost, replace the node by an empty one under a \
+         new id"
     )]
     Outdated {
         node: NodeId,

@@ -68,7 +68,7 @@ pub enum OperatorError {
     )]
     LeaderOutOfReach(u64),
     /// The transaction to abort has all its votes.
-    #[error("transaction {0} is not aborted: all members had promised, and it is committed")]
+    #[error("transaction {0} is not aborted: all members had prepared, and it is committed")]
     Committed(TransactionId),
     /// The node refused or did not answer.
     #[error("{address}: {message}")]

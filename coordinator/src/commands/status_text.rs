@@ -186,7 +186,7 @@ pub(super) fn describe_settings(text: &mut String, status: &v1::GetStatusReply) 
     let differs = match window == configured {
         true => String::new(),
         false => format!(
-            ", and the {} s of this node's file have no effect",
+            ", and the {} s in this node's file are ignored",
             configured / 1000
         ),
     };

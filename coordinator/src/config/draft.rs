@@ -248,7 +248,7 @@ fn checked_peers(file: &File, findings: &mut Findings) -> Option<BTreeMap<NodeId
         let listed = peers.len();
         findings.add(
             "peers",
-            format!("a cluster is formed of 1, 3, 5 or 7 nodes, {listed} are listed"),
+            format!("a cluster needs 1, 3, 5 or 7 initial nodes, but {listed} are listed"),
         );
     }
     Some(peers)

@@ -29,7 +29,7 @@ pub(crate) fn unusable_certificate(error: &CredentialsError) -> String {
 /// The error for the certificate of another node or cluster.
 pub(crate) fn other_certificate(found: &str, expected: &str) -> String {
     format!(
-        "the certificate of this node is for {found}, and the node is {expected}: correct the configuration key certificates"
+        "the certificate of this node is for {found}, but the node is {expected}: correct the configuration key certificates"
     )
 }
 

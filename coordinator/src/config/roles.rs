@@ -47,7 +47,7 @@ impl RoleEntry {
             (None, None) | (Some(_), Some(_)) => return Err("give it either a uri or a subject".to_owned()),
         };
         let (Some(role), Some(name)) = (self.role, self.name) else {
-            return Err("give it a role and a name".to_owned());
+            return Err("set a role and a name".to_owned());
         };
         let kinds = RoleKind::ALL.map(RoleKind::as_str).join(", ");
         let kind = RoleKind::parse(&role);

@@ -26,14 +26,14 @@ const FIRST_LEVELS_TIMEOUT: Duration = Duration::from_secs(5);
 const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What is missing below [`Level::SETTINGS`].
-const WITHOUT_SETTINGS: &str = "decisions and idempotency keys are forgotten by the time in the transaction's id and by the \
-                                window in the leader's file, and a cluster that lost all data is indistinguishable from this one";
+const WITHOUT_SETTINGS: &str = "decisions and idempotency keys expire based on the transaction id's timestamp and the leader's configured \
+                                window, and a cluster that lost all data is indistinguishable from this one";
 /// What is missing below [`Level::SHARED_JOURNAL`].
 const WITHOUT_SHARED_JOURNAL: &str = "services whose processes share their journal are not registered";
 
 /// What is missing below [`Level::AUDIT`].
-const WITHOUT_AUDIT_TRAIL: &str = "the commands of operators are only in the log of the node that receives them, and no \
-                                   certificate can be revoked";
+const WITHOUT_AUDIT_TRAIL: &str =
+    "operator commands are logged only by the node that receives them, and no certificate can be revoked";
 
 /// What is missing below [`Level::OWNERSHIP`].
 const WITHOUT_OWNERSHIP: &str = "clients that choose the same idempotency key share it";
@@ -55,7 +55,7 @@ pub(crate) enum SettingError {
     UnreachableMembers(String),
     /// Not all members support the level.
     #[error(
-        "{0}: run this version there first, which speaks level {highest}; nothing was changed",
+        "{0}: first upgrade these nodes to this version, which speaks level {highest}; nothing was changed",
         highest = Level::HIGHEST
     )]
     UnsupportedLevel(String),
@@ -81,8 +81,8 @@ pub(crate) enum SettingError {
     CannotReplace(Level),
     /// The list is full, or the caller has filled its share.
     #[error(
-        "{0} certificates are revoked, and the rest of the list is kept for other operators' certificates: use another one, or undo \
-         revocations that `unanimo audit` lists; nothing was changed"
+        "{0} certificates are revoked, and the rest of the list is reserved for other operators: use another operator certificate, or \
+         undo revocations that `unanimo audit` lists; nothing was changed"
     )]
     TooManyRevoked(usize),
     /// There is no revocation to undo.
@@ -90,7 +90,7 @@ pub(crate) enum SettingError {
     NotRevoked(SerialNumber),
     /// A cluster cannot replace itself.
     #[error(
-        "{0} is the identity of this cluster: use the lost cluster's identity, which its participants' errors name; nothing was changed"
+        "{0} is the identity of this cluster: use the lost cluster's identity, shown in its participants' errors; nothing was changed"
     )]
     OwnIdentity(ClusterIdentity),
     /// The value is out of range.
@@ -98,8 +98,8 @@ pub(crate) enum SettingError {
     Window(String),
     /// The participant has yet to acknowledge a decision.
     #[error(
-        "participant {participant} has yet to acknowledge decisions, such as that of transaction {transaction}: start it until \
-         `unanimo transactions --participant {participant}` lists none, or they stay open; nothing was changed. If its data is lost, \
+        "participant {participant} has yet to acknowledge decisions, such as that of transaction {transaction}: run it until `unanimo \
+         transactions --participant {participant}` lists none, or these transactions stay open; nothing was changed. If its data is lost, \
          see docs/operations/runbook.md, \"Lost or old participant data\""
     )]
     UnacknowledgedDecision {

@@ -56,7 +56,7 @@ pub(crate) enum DriverError {
     /// The transaction is closed, and there is no record of it (R7).
     #[error(
         "transaction {transaction} has expired: its id is from {}, and outcomes of transactions from before {} are forgotten. Nothing \
-         will happen under this id. If the id is new, the clock of its creator is slow: correct it. If it is a retry, retry sooner or \
+         will happen under this id. If the id is new, its creator's clock is behind: correct it. If it is a retry, retry sooner or \
          increase retention.window_seconds",
         transaction.timestamp().date(), watermark.timestamp().date()
     )]
@@ -67,7 +67,7 @@ pub(crate) enum DriverError {
     /// The time in the id is too far in the future, so its record would be kept for too long (R7). Nothing was started.
     #[error(
         "the id of transaction {transaction} is from {}, but the clocks of the cluster show {}, and the tolerance is {tolerance:?}: \
-         nothing was started. The clock of the id's creator is fast: correct it",
+         nothing was started. The clock of the id's creator is ahead: correct it",
         transaction.timestamp().date(), transaction.timestamp().before(*ahead).date()
     )]
     Premature {
@@ -89,8 +89,8 @@ pub(crate) enum DriverError {
     },
     /// The participant registers an address that is only valid on its own host, and the host is unknown.
     #[error(
-        "participant {participant} registers the address {address}, which is only valid on its own host, and the host that the \
-         registration comes from is unknown: start the participant with an address that coordinators can reach"
+        "participant {participant} registers the address {address}, which is only valid on its own host, and the registration's source \
+         host is unknown: start the participant with an address that coordinators can reach"
     )]
     UnknownHost {
         participant: ParticipantId,
@@ -108,14 +108,14 @@ pub(crate) enum DriverError {
     },
     /// The transaction is older than this cluster, and the lost cluster that this one replaces may have decided it.
     #[error(
-        "transaction {transaction} is from before this cluster formed or was restored, and the lost cluster may have committed it: look up \
-         the outcome at its other members and its initiator. Record it with `unanimo resolve`, or, after a retention window, end \
-         this branch by hand in the same way; see docs/operations/recovery.md"
+        "transaction {transaction} is from before this cluster formed or was restored, and the lost cluster may have committed it: look \
+         up the outcome at its other members and its initiator. Record it with `unanimo resolve`, or, after a retention window, apply the \
+         same outcome to this branch manually; see docs/operations/recovery.md"
     )]
     Lost { transaction: TransactionId },
     /// An operator wants to abort a transaction that does not wait for votes here.
     #[error(
-        "transaction {transaction} is neither decided nor active, so it is not aborted: all its members may have promised, and their \
+        "transaction {transaction} is neither decided nor active, so it is not aborted: all its members may have prepared, and their \
          votes decide as soon as one of them inquires. If no member inquires, nothing holds locks for it"
     )]
     NotVoting { transaction: TransactionId },

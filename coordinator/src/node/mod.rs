@@ -88,7 +88,7 @@ fn run_boxed(
         let incoming = Box::new(acceptor.incoming_with(parts.credentials.clone()));
         let limits = LiveLimits::new(config.limits);
         if let Some(Err(error)) = file.map(|file| limits.follow(file)) {
-            tracing::warn!(%error, "cannot watch the configuration file; changes of the limits require a restart");
+            tracing::warn!(%error, "cannot watch the configuration file; limit changes require a restart");
         }
         run_node((config, limits), parts, incoming, readiness, shutdown).await
     })

@@ -27,7 +27,7 @@ pub struct LocalPage {
 
 /// The page cannot be served.
 #[derive(Debug, Error)]
-#[error("cannot listen on port {port} of 127.0.0.1: {source}; choose another --port, or leave it out")]
+#[error("cannot listen on port {port} of 127.0.0.1: {source}; choose another --port, or omit it")]
 pub struct PageError {
     /// The requested port on 127.0.0.1.
     pub port: u16,
@@ -88,7 +88,7 @@ async fn answer(connection: Connection, page: Arc<Page>, prefix: Arc<str>) {
             let part = request.uri().path().strip_prefix(&*prefix);
             match part {
                 Some(part) => page.respond(part).await,
-                None => not_found("use the whole address that `unanimo page` printed"),
+                None => not_found("use the full address that `unanimo page` printed"),
             }
         }
     };

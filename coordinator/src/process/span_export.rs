@@ -49,7 +49,7 @@ impl SpanExport {
         let exporter = match opentelemetry_otlp::SpanExporter::builder().with_tonic().build() {
             Ok(exporter) => super::reporting_exporter::ReportingExporter::new(exporter),
             Err(error) => {
-                tracing::warn!(%error, "no spans are exported: name the collector as http://HOST:4317");
+                tracing::warn!(%error, "no spans are exported: set the collector address to http://HOST:4317");
                 return Self::default();
             }
         };

@@ -37,9 +37,9 @@ pub enum StartError {
     LogWrite(#[source] std::io::Error),
     /// The log is an earlier copy, older than the decision table or the snapshot.
     #[error(
-        "the raft log is older than the decision table: its last vote is of term {vote_term}, but entry {index} of term \
-         {entry_term} is applied. It is an earlier copy, without the votes and entries that this node has confirmed since. \
-         Restore this node's newest log, or remove this node from the cluster and add an empty one under a new id"
+        "the raft log is older than the decision table: its last vote is of term {vote_term}, but entry {index} of term {entry_term} is \
+         applied. It is an earlier copy, without the votes and entries that this node has since acknowledged. Restore this node's newest \
+         log, or remove this node from the cluster and add an empty one under a new id"
     )]
     OldLog {
         /// The last entry that the table or the snapshot holds.
@@ -118,7 +118,7 @@ pub(crate) enum ProposeError {
     /// This node leads, but a majority has not confirmed it recently. The caller may retry at this node.
     #[error("this node leads, but a majority has not confirmed it recently; retry")]
     Busy,
-    #[error("{bytes} bytes of commands are too large for one entry, the limit is {limit}")]
+    #[error("{bytes} bytes of commands exceed the entry limit of {limit} bytes")]
     TooLarge { bytes: usize, limit: usize },
     /// The commands may have been applied, or may be later, or never. The table shows the outcome after a read barrier.
     #[error("outcome unknown: the commands may have been applied, or may be later")]

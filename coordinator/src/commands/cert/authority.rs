@@ -107,7 +107,7 @@ impl Authority {
         })?;
         if key.subject_public_key_info() != certificate.public_key() {
             let problem = format!(
-                "it is not the key of {}; restore both from one copy",
+                "it is not the key of {}; restore both from the same backup",
                 file.display()
             );
             return Err(bad(&key_file, problem));

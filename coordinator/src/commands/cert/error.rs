@@ -20,9 +20,9 @@ pub enum CertError {
     },
     /// An authority exists already, and is never overwritten.
     #[error(
-        "{folder} exists, and is unchanged: `unanimo cert node ID` makes the certificate of another node, and with --replace renews one. \
-         Certificates of a new authority are refused until all processes trust it: choose another --folder for one, and follow \
-         docs/security.md",
+        "{folder} exists, and is unchanged: `unanimo cert node ID` creates another node's certificate; add --replace to renew one. \
+         Certificates of a new authority are refused until all processes trust it: choose another --folder for a new authority, and \
+         follow docs/security.md",
         folder = folder.display()
     )]
     AuthorityExists {
@@ -62,8 +62,8 @@ pub enum CertError {
     },
     /// The folder does not trust the authority that would sign its certificate.
     #[error(
-        "{file} trusts another authority, and its folder is unchanged: name the folder of that authority with --folder. If another one \
-         has replaced it everywhere, delete the file",
+        "{file} trusts another authority, and its folder is unchanged: name the folder of that authority with --folder. If that authority \
+         has been replaced everywhere, delete the file",
         file = file.display()
     )]
     OtherAuthority {

@@ -55,8 +55,7 @@ fn needs_operator(known: &v1::TransactionStatus, member: &v1::MemberStatus) -> O
         return Some(Diagnosis::new(
             "branch_set_aside",
             format!(
-                "{name} cannot apply the decision, because its data lacks what it promised, such as after a prepared transaction was \
-                 rolled back by hand: {error}"
+                "{name} cannot apply the decision, because its prepared work is missing, for example after a manual rollback: {error}"
             ),
             format!(
                 "the transaction is {}: correct the data of {name} accordingly, then run `unanimo settle {} --participant {name} --reason \
@@ -86,7 +85,7 @@ fn of_branch(
         let remedy = match &holder.holder {
             Some(Holder::Transaction(blocker)) => format!("run `unanimo why {blocker}`{deadline}"),
             Some(Holder::Other(_)) | None => {
-                format!("end the holder of the lock, or wait for its release{deadline}")
+                format!("terminate the lock holder, or wait for it to release the lock{deadline}")
             }
         };
         let explanation = format!("{name} waits for a lock that {} holds", describe_holder(holder));
@@ -98,11 +97,12 @@ fn of_branch(
     if !branch.last_error.is_empty() {
         let work = match &known.outcome {
             Some(_) => "apply the decision",
-            None => "restore what it has promised",
+            None => "restore its prepared branch",
         };
         let explanation = format!("{name} cannot yet {work}: {}", branch.last_error);
-        let remedy =
-            format!("repair what the error names, such as the database of {name}; {name} tries again");
+        let remedy = format!(
+            "fix the cause of the error, for example in the database of {name}; {name} retries automatically"
+        );
         return Some((
             Severity::Failing,
             Diagnosis::new("resource_unavailable", explanation, remedy),
@@ -180,7 +180,7 @@ fn of_silence(known: &v1::TransactionStatus, member: &v1::MemberStatus) -> Diagn
         "slow_participant",
         format!("{name} has not answered for {:?}", rounded(known.since_ms)),
         format!(
-            "see what {name} waits for, such as locks in its database, or a process that is paused{}",
+            "check whether {name} is blocked, for example by database locks or a paused process{}",
             deadline(known)
         ),
     )
@@ -202,7 +202,7 @@ pub(super) fn describe_holder(holder: &v1::LockHolder) -> String {
     match &holder.holder {
         Some(Holder::Transaction(transaction)) => format!("transaction {transaction}"),
         Some(Holder::Other(text)) => text.clone(),
-        None => "something that this version does not know".to_owned(),
+        None => "a holder unknown to this version".to_owned(),
     }
 }
 

@@ -21,7 +21,7 @@ impl ClusterOperator {
             }
             // A service chooses the text of its reason, which may have several lines.
             Ok(Outcome(Decision::Abort(why))) => Ok(format!(
-                "transaction {transaction} was aborted before: {}\n",
+                "transaction {transaction} was already aborted: {}\n",
                 in_one_line(&why.to_string())
             )),
             Err(_) => Ok(format!("transaction {transaction} has ended\n")),

@@ -90,16 +90,18 @@ impl NoLeader {
     pub(super) fn remedy(self) -> &'static str {
         match self {
             Self::NotFormed => {
-                "start all nodes that the configuration files name as peers; their logs say what they wait for"
+                "start all nodes that the configuration files name as peers; see their logs for the cause"
             }
             Self::NoMajority { .. } => {
                 "start the nodes that do not answer, or repair their network, and delete nothing. If they are lost for good, see \
                  docs/operations/runbook.md, \"Lost majority\""
             }
-            Self::Unreachable { .. } => "if this lasts, run the command on a machine that reaches all nodes",
+            Self::Unreachable { .. } => {
+                "if this persists, run the command on a machine that reaches all nodes"
+            }
             Self::Silent { .. } => {
                 "the other nodes elect a new leader within seconds. If not, run the command on a machine that reaches all nodes. Restart \
-                 the process if it is paused or hangs"
+                 the process if it is paused or hung"
             }
             Self::Electing => {
                 "wait for a few seconds. If no node wins, disks or the network stall for longer than raft.election_min_ms"
@@ -114,7 +116,7 @@ impl fmt::Display for NoLeader {
             Self::NotFormed => f.write_str("no node leads: the cluster has not formed yet"),
             Self::NoMajority { answering, voters } => {
                 let answering = counts::answering(*answering, *voters, "voter");
-                write!(f, "no node leads: {answering}, which is no majority")
+                write!(f, "no node leads: {answering}, which is not a majority")
             }
             Self::Unreachable { leader } => {
                 write!(f, "node {leader} leads, and this machine does not reach it")

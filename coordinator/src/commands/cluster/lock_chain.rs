@@ -71,7 +71,7 @@ fn deadlock(diagnosis: &Diagnosis, circle: &[String]) -> Diagnosis {
                 "{}, and {youngest} waits for its own lock: two of its members change the same data",
                 diagnosis.explanation
             ),
-            format!("{abort}. Let one service make both changes"),
+            format!("{abort}. Make both changes in one service"),
         ),
         _ => (
             format!(
@@ -79,7 +79,7 @@ fn deadlock(diagnosis: &Diagnosis, circle: &[String]) -> Diagnosis {
                 diagnosis.explanation,
                 circle.join(", ")
             ),
-            format!("{abort}. Let all transactions take their locks in one order"),
+            format!("{abort}. Make all transactions acquire their locks in one order"),
         ),
     };
     Diagnosis::new("deadlock", explanation, remedy)

@@ -211,7 +211,7 @@ impl ClusterStatus {
         let leader = self.view.leader().map(|leader| leader.id);
         if let Some(leader) = leader.filter(|leader| node.is_voter && *leader != status.leader) {
             problems.push(format!(
-                "node {id} does not follow the leader, which is node {leader}: if this lasts, repair the network between them"
+                "node {id} does not follow the leader, which is node {leader}: if this persists, repair the network between them"
             ));
         }
         let behind = self.behind(status);
@@ -228,7 +228,7 @@ impl ClusterStatus {
         let (available, size) = (status.disk_available_bytes, status.disk_bytes);
         if available < size / 10 {
             problems.push(format!(
-                "the disk of node {id} is nearly full, with {} left: the node ends when it is full",
+                "the disk of node {id} is nearly full, with {} left: the node exits when the disk is full",
                 gibibytes(available)
             ));
         }

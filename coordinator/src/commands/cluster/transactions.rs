@@ -59,7 +59,7 @@ impl ClusterOperator {
         let view = self.view().await?;
         if view.leader().is_none() {
             tracing::warn!(
-                "no leader answers: the list has recorded decisions, and undecided transactions about which participants inquire"
+                "no leader answers: the list shows only recorded decisions and undecided transactions with participant inquiries"
             );
         }
         self.transactions_in(&view, query).await
@@ -264,7 +264,7 @@ pub(super) fn state(known: &v1::TransactionStatus) -> String {
         State::Ended => format!("{} {since:?} ago, and ended", decided(known)),
         State::InDoubt => format!("in doubt for {since:?}"),
         State::Expired => "older than the retention window, without a record".to_owned(),
-        State::Unspecified => "in a state that this version does not know".to_owned(),
+        State::Unspecified => "in a state unknown to this version".to_owned(),
     }
 }
 

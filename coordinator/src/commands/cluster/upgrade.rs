@@ -65,7 +65,7 @@ fn describe(view: &ClusterView, participants: &[v1::ParticipantStatus]) -> Strin
     }
     let next = match waits_for.as_slice() {
         [] if known.level < highest => {
-            "run `unanimo upgrade finish`; after that no node can go back".to_owned()
+            "run `unanimo upgrade finish`; after that no node can be downgraded".to_owned()
         }
         [] => "none: the upgrade is finished".to_owned(),
         waits_for => waits_for.join("; "),

@@ -22,7 +22,7 @@ pub(super) fn diagnose(
     match (known, state) {
         (Some(known), Some(State::Ended)) => {
             let explanation = format!("nothing: it is {}, and its members have finished", decided(known));
-            let remedy = "none is needed. If a service shows something else, its data was changed since";
+            let remedy = "none is needed. If a service's data differs, it was changed after the transaction";
             return Diagnosis::new("ended", explanation, remedy);
         }
         (Some(known), Some(State::Expired)) if known.origin() == Origin::LostCluster => {
@@ -30,8 +30,8 @@ pub(super) fn diagnose(
                 "expired",
                 "nothing here: its id is older than the retention window, and it has no record. The lost cluster that this one replaces \
                  may have committed it",
-                "if a service is still in doubt, end the branch in its data as at the other members; see docs/operations/runbook.md, \
-                 \"All data folders empty\"",
+                "if a service is still in doubt, apply the other members' outcome to its data; see docs/operations/runbook.md, \"All data \
+                 folders empty\"",
             );
         }
         (_, Some(State::Expired)) => {
@@ -60,12 +60,12 @@ pub(super) fn diagnose(
         State::Deciding => Diagnosis::new(
             "recording",
             "voting has ended, and a majority of the nodes has yet to record the decision",
-            "wait a moment. If it lasts, look at the disks and the network of the nodes",
+            "wait a moment. If this persists, check the nodes' disks and network",
         ),
         State::InDoubt => Diagnosis::new(
             "not_adopted",
-            "members have promised and inquire, and the leader has not requested the votes",
-            "wait a moment. If it lasts, the log of the leader or of these members says why the inquiries are refused",
+            "prepared members are inquiring, but the leader has not requested the votes",
+            "wait a moment. If this persists, check the logs of the leader and these members for refused inquiries",
         ),
         State::Voting | State::Completing | State::Ended | State::Expired | State::Unspecified => {
             of_members(known, participants).unwrap_or_else(|| {
@@ -99,8 +99,8 @@ fn of_lost_decision(known: &v1::TransactionStatus, member: Option<Diagnosis>) ->
             "the lost cluster that this one replaces may have committed it, and its members have not decided it yet{waits}"
         ),
         format!(
-            "start the members that are down. If all run, and it lasts for over a minute, get the outcome from the initiator or a member \
-             that is not in doubt, and run `unanimo resolve commit {} --reason TEXT`, or the same with `abort`; see \
+            "start the members that are down. If all are up and this persists for over a minute, get the outcome from the initiator or a \
+             member that is not in doubt, and run `unanimo resolve commit {} --reason TEXT`, or the same with `abort`; see \
              docs/operations/recovery.md",
             known.transaction
         ),

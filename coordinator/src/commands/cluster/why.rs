@@ -181,7 +181,7 @@ fn describe(known: &v1::TransactionStatus, member: &v1::MemberStatus) -> String 
     if let Some(branch) = &member.branch {
         let _ = write!(text, ", {}", branch_state(branch));
         if let Some(holder) = branch.lock_holders.first() {
-            let _ = write!(text, ", waits for a lock of {}", describe_holder(holder));
+            let _ = write!(text, ", waits for a lock held by {}", describe_holder(holder));
         }
     }
     if member.failed_calls > 0 {
@@ -199,10 +199,13 @@ fn describe(known: &v1::TransactionStatus, member: &v1::MemberStatus) -> String 
 fn branch_state(branch: &v1::BranchStatus) -> String {
     use branch_status::State as Branch;
     match branch.state() {
-        Branch::Unspecified => "in a state that this version does not know".to_owned(),
-        Branch::Unknown => "does not work on it".to_owned(),
-        Branch::Executing => format!("executes its operation for {:?}", rounded(branch.since_ms)),
-        Branch::Joined => "has its work, and no request for a vote".to_owned(),
+        Branch::Unspecified => "in a state unknown to this version".to_owned(),
+        Branch::Unknown => "has no active branch".to_owned(),
+        Branch::Executing => format!(
+            "has been executing its operation for {:?}",
+            rounded(branch.since_ms)
+        ),
+        Branch::Joined => "has joined and awaits Prepare".to_owned(),
         Branch::Promised => "has promised".to_owned(),
         Branch::Applying => "applies the decision".to_owned(),
         Branch::SetAside => format!("has set it aside for {:?}", rounded(branch.since_ms)),

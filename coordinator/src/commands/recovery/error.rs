@@ -44,14 +44,14 @@ pub enum BackupError {
         source: io::Error,
     },
     /// The stream failed or timed out, or a signal ended the command.
-    #[error("the backup is not complete, and nothing was kept of it: {0}; repeat the command")]
+    #[error("the backup is not complete, and was discarded: {0}; repeat the command")]
     Interrupted(String),
     /// A configuration file cannot be used.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// The backup is of another cluster.
     #[error(
-        "the data is of cluster {found}, and the configuration is for cluster {expected}: correct the key cluster in it"
+        "the data belongs to cluster {found}, but the configuration is for cluster {expected}: correct the key cluster in it"
     )]
     OtherCluster {
         /// The cluster of the backup.
@@ -79,8 +79,8 @@ pub enum BackupError {
     },
     /// The clock of this machine is slow.
     #[error(
-        "the clock of this machine shows {}, and the data is from {}: correct the clock, because the new cluster derives from it which \
-         transactions the lost one may have decided",
+        "the clock of this machine shows {}, and the data is from {}: correct the clock, because the new cluster uses it to determine \
+         which transactions the lost one may have decided",
         now.date(), time.date()
     )]
     SlowClock {
@@ -106,7 +106,7 @@ pub enum BackupError {
         folder: PathBuf,
     },
     /// The folder holds no node's data.
-    #[error("the data folder {folder} has no log of a node: correct the key data in its configuration", folder = folder.display())]
+    #[error("the data folder {folder} contains no Raft log: correct the key data in its configuration", folder = folder.display())]
     NoData {
         /// The value of the configuration key `data`.
         folder: PathBuf,
@@ -123,7 +123,7 @@ pub enum BackupError {
     /// Other nodes of the cluster run.
     #[error(
         "the cluster is not lost, because these nodes answer, and may have later decisions: {}. Restart the other nodes. Only if a \
-         majority is gone for good, stop all that run, and any other service that answers at a node's address. Nothing was written",
+         majority is gone for good, stop all running nodes and any other service that answers at a node's address. Nothing was written",
         running.join(", ")
     )]
     NotLost {

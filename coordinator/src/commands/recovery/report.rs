@@ -50,9 +50,9 @@ pub(super) fn survivor(contents: &BackupContents, node: NodeId, committed: u64) 
         .map_or("none".to_owned(), |last| last.date().to_string());
     format!(
         "The log of node {} ends with entry {index} of term {term}, and the node knew that entry {committed} was committed. The members \
-         determine the outcome of later decisions. Its last certain decision: {last}.\n\
-         Use the node whose last entry has the highest term, and of these the one with the highest entry.\n\
-         If other nodes have led since, their decisions are lost: initiators may know them, and participants may have applied them.",
+         determine the outcome of later decisions. Its last certain decision: {last}.\nUse the node whose last entry has the highest \
+         term, and break ties by the highest index.\nIf other nodes have led since, their decisions are lost: initiators may know them, \
+         and participants may have applied them.",
         node.0
     )
 }
@@ -80,12 +80,10 @@ pub(super) fn describe_next_steps(
         ),
     };
     format!(
-        "Node {node} is the first of a new cluster {cluster} with identity {identity}. It has what was decided until entry {index} of \
-         term {term}.\n\
-         Later changes are lost: a request that is retried under its idempotency key runs again, and certificates that were revoked are \
-         accepted.\n\
-         Next: {stop}. Then start node {node}, and add others. Participants that \
-         look for nodes at {address} follow by themselves; clients that were given the lost identity need the new one. The log of the \
-         leader names transactions that need `unanimo resolve`: see docs/operations/recovery.md\n"
+        "Node {node} is the first of a new cluster {cluster} with identity {identity}. It contains the decisions up to entry {index} of \
+         term {term}.\nLater changes are lost: a request that is retried under its idempotency key runs again, and certificates that were \
+         revoked are accepted.\nNext: {stop}. Then start node {node}, and add others. Participants that look for nodes at {address} \
+         reconnect automatically; clients that were given the lost identity need the new one. The log of the leader names transactions \
+         that need `unanimo resolve`: see docs/operations/recovery.md\n"
     )
 }

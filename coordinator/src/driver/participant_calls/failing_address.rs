@@ -38,7 +38,7 @@ impl Drop for FailingAddress {
 
 /// Marks the error of a call that can be retried at another address.
 #[derive(Clone, Copy, Debug, Error)]
-#[error("other processes of the participant can be called")]
+#[error("other processes of the participant are reachable")]
 struct FailoverPossible;
 
 pub(super) fn mark_for_failover(mut error: Status) -> Status {

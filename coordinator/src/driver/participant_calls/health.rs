@@ -67,10 +67,10 @@ pub(super) enum FaultyReply {
         asked: ParticipantId,
         ours: ClusterId,
     },
-    #[error("reply to another kind of call")]
+    #[error("reply type does not match the call")]
     OtherCall,
     #[error(
-        "vote from generation {}, but generation {} is registered: a Yes has to contain the generation of the last Register",
+        "vote from generation {}, but generation {} is registered: a Yes vote must contain the generation of the last Register",
         voted.0, registered.0
     )]
     OtherGeneration {

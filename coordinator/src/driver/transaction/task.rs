@@ -379,7 +379,7 @@ impl TransactionTask {
                 // The members in doubt inquire again.
                 Err(DriverError::Lost { .. }) => TaskEvent::Lost,
                 Err(error) => {
-                    tracing::info!(transaction = %tx, %error, "proposal of a decision failed; left to the next leader");
+                    tracing::info!(transaction = %tx, %error, "decision proposal failed; the next leader takes over");
                     TaskEvent::Lost
                 }
             }

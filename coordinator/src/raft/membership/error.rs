@@ -65,8 +65,8 @@ pub(crate) enum MembershipError {
     TransferTimedOut { node: NodeId, timeout: Duration },
     /// The node's version does not support the cluster's level. Nothing was changed.
     #[error(
-        "node {node} at {address} speaks level {speaks}, but the cluster is at level {level}: run the version there that the \
-         other nodes run, and add it again; nothing was changed"
+        "node {node} at {address} speaks level {speaks}, but the cluster is at level {level}: upgrade it to the other nodes' version, and \
+         add it again; nothing was changed"
     )]
     TooOld {
         node: NodeId,
