@@ -35,7 +35,7 @@ pub enum StartError {
     },
     /// The certificate belongs to another participant or cluster.
     #[error(
-        "the certificate is for {found}, and this participant is {expected}: use its own certificate folder"
+        "the certificate is for {found}, and this participant is {expected}: use this participant's certificate folder"
     )]
     OtherCertificate {
         /// The role in the certificate.
@@ -121,7 +121,7 @@ pub enum StartError {
         "the resource manager holds transaction {transaction} prepared, but it is closed and forgotten here: it may have \
          been committed. Look it up at the transaction's other services. If the resource manager was restored from an old \
          copy, restore data at least as recent as the journal; if no such copy exists, end the transaction in the \
-         resource manager by hand with the outcome that the other services have. Then start again"
+         resource manager by hand with the same outcome as the other services. Then restart the participant"
     )]
     ResourceManagerHoldsClosed {
         /// The closed transaction that is still prepared.
@@ -129,7 +129,7 @@ pub enum StartError {
     },
     /// There is neither a data folder nor a database for the journal.
     #[error(
-        "the participant has no data folder, and its resource manager has no shared journal: name a folder, or use a database \
+        "the participant has no data folder, and its resource manager has no shared journal: configure a folder, or use a database \
          (`ResourceManager::shared_journal`)"
     )]
     NoJournal,
@@ -140,7 +140,7 @@ pub enum StartError {
         address: String,
     },
     /// The participant's own address is invalid.
-    #[error("the participant's own address: {0}")]
+    #[error("invalid participant address: {0}")]
     Address(#[from] AddressError),
     /// An address of the coordinators is invalid.
     #[error(transparent)]
@@ -189,8 +189,8 @@ impl fmt::Display for StopReason {
             Self::Shutdown => f.write_str("it was shut down"),
             Self::StorageFailed { source } => write!(
                 f,
-                "its storage failed: {}. Check the disk and its free space, then start it again: it continues \
-                 from what is on disk",
+                "its storage failed: {}. Check the disk and its free space, then restart it: it recovers \
+                 from disk",
                 error_chain(&**source)
             ),
             Self::ResourceManagerFailed { source } => {
@@ -246,7 +246,7 @@ pub enum JoinError {
     #[error("{0}; nothing was done")]
     BadContext(BadContext),
     /// The operation exceeds the size limit; nothing was done.
-    #[error("the operation has {bytes} bytes, the limit of this participant is {limit}; nothing was done")]
+    #[error("the operation has {bytes} bytes; this participant's limit is {limit}; nothing was done")]
     TooLarge {
         /// Size of the operation, in bytes.
         bytes: usize,
@@ -254,7 +254,7 @@ pub enum JoinError {
         limit: usize,
     },
     /// The call has already been answered, so its reply cannot report the operation; nothing was done.
-    #[error("the call already has its reply and takes no more operations; nothing was done")]
+    #[error("the call has already returned and takes no more operations; nothing was done")]
     TooLate,
     /// The participant does not admit the operation, for example while it starts or is overloaded; nothing was done.
     #[error("{}", .0.message())]
@@ -368,12 +368,12 @@ impl From<Refusal> for Status {
             ),
             Refusal::Expired => refusal(
                 ErrorReason::Expired,
-                "the transaction lies below the watermark; nothing was done",
+                "the transaction is below the watermark; nothing was done",
             ),
             Refusal::Premature { max } => refusal(
                 ErrorReason::Premature,
                 format!(
-                    "the transaction's id lies {max:?} or more ahead of this participant's clock; nothing was done"
+                    "the transaction's id is {max:?} or more ahead of this participant's clock; nothing was done"
                 ),
             ),
             Refusal::SetAside => refusal(

@@ -88,7 +88,7 @@ impl Peers {
                 ParticipantReply::Committed { .. } => None,
             },
             Ok(Err(error)) => {
-                tracing::warn!(%transaction, address, %error, "malformed reply of another process of the participant");
+                tracing::warn!(%transaction, address, %error, "malformed reply from another process of the participant");
                 None
             }
             Err(error) => {

@@ -13,7 +13,7 @@ use unanimo_core::{Generation, RequestHash, TransactionId};
 use crate::ResourceError;
 
 /// Why a call or a promise is refused before the cluster has confirmed the generation.
-pub const UNREGISTERED: &str = "the data of the database server is not registered yet";
+pub const UNREGISTERED: &str = "the database server's data is not registered yet";
 
 /// Why a closed transaction is refused.
 pub const CLOSED: &str = "the transaction is closed: its outcome may be forgotten";

@@ -134,7 +134,7 @@ pub fn check_identity(settings: Option<Settings>, metadata: &MetadataMap) -> Res
                 "the participant belongs to the cluster with identity {known}, and this one has {ours}: it formed anew, because \
                  all of its nodes started with empty data folders. Stop the nodes and mount their folders again. Only if those \
                  are lost for good, run `unanimo accept-participants --identity {known}` and start the participant again: \
-                 docs/operations/runbook.md, \"All data folders empty\", says what is lost then"
+                 docs/operations/runbook.md, \"All data folders empty\", describes what that loses"
             ),
         ));
     }

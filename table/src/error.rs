@@ -9,7 +9,7 @@ use std::sync::Arc;
 #[non_exhaustive]
 pub enum TableError {
     /// A key, a value or a batch exceeds its limit. Nothing was changed.
-    #[error("a {part} of {bytes} bytes is over the limit of {limit} bytes")]
+    #[error("a {part} of {bytes} bytes exceeds the limit of {limit} bytes")]
     TooLarge {
         /// The part that is too large.
         part: Part,
@@ -40,7 +40,7 @@ pub enum TableError {
     Closed,
 
     /// Another process, or another table of this process, has the directory open. The directory was not changed.
-    #[error("the directory {} is in use by another process, or by another table of this one", directory.display())]
+    #[error("the directory {} is in use by another process, or by another table in this process", directory.display())]
     Locked {
         /// The directory of the table.
         directory: PathBuf,

@@ -214,7 +214,7 @@ impl<S: Service> Run<S> {
                 }
                 CallResult::Refused(why) => {
                     return Err(format!(
-                        "{message:?} is answered, but its duplicate is refused: {why}"
+                        "{message:?} was accepted, but its duplicate was refused: {why}"
                     ));
                 }
                 CallResult::Crashed => {
@@ -269,7 +269,7 @@ impl<S: Service> Run<S> {
                 let aborted = matches!(vote, Vote::No { .. });
                 self.sent.push((prepare, Answer::Voted(vote.clone())));
                 if was_in_flight && !aborted {
-                    return Err(format!("a branch that was aborted during a call votes {vote}"));
+                    return Err(format!("a branch aborted during a call voted {vote}"));
                 }
                 self.handle_answer(abort, Answer::Acknowledged).map(drop)
             }

@@ -211,7 +211,7 @@ pub(super) fn read(row: &Row) -> Result<Record, BoxError> {
     let text = |index| row.text(index).unwrap_or_default();
     let status = Status::of_name(&text(1)).ok_or_else(|| {
         format!(
-            "the saga {} has the unknown status {:?}: a later version of unanimo-messages has written it",
+            "the saga {} has the unknown status {:?}: it was written by a later version of unanimo-messages",
             text(0),
             text(1)
         )

@@ -15,19 +15,19 @@ pub(crate) enum Refusal {
     #[error("send webhooks with POST")]
     Method,
     #[error(
-        "the headers webhook-id, webhook-timestamp and webhook-signature of Standard Webhooks are needed, with an id of at most 255 \
+        "the Standard Webhooks headers webhook-id, webhook-timestamp and webhook-signature are required, with an id of at most 255 \
          characters"
     )]
     Headers,
     #[error("webhook-timestamp is more than five minutes from this server's time: check both clocks")]
     Time,
-    #[error("no signature matches a secret of this server")]
+    #[error("no signature matches any of this server's secrets")]
     Signature,
-    #[error("the content is too large")]
+    #[error("the request body is too large")]
     Size,
-    #[error("the content did not arrive")]
+    #[error("cannot read the request body")]
     Interrupted,
-    #[error("the content did not arrive in time")]
+    #[error("timed out reading the request body")]
     Slow,
     #[error("too many messages are queued; retry later")]
     Busy,

@@ -13,7 +13,7 @@ const SIGNATURE_PREFIX: &str = "v1,";
 #[derive(Debug, Error)]
 pub enum SecretError {
     /// It is not Base64, or is empty.
-    #[error("invalid webhook secret: expected {SECRET_PREFIX} followed by Base64, as the sender shows it")]
+    #[error("invalid webhook secret: expected {SECRET_PREFIX} followed by Base64, as issued by the sender")]
     Unreadable,
     /// There is no secret.
     #[error("no secret to verify webhook signatures: set secrets or secret_file")]

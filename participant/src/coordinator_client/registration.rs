@@ -33,7 +33,7 @@ const MAX_REFUSALS: u32 = 10;
 
 /// The stop reason if the participant has recorded a cluster identity, but the answering cluster has none.
 pub(super) const WITHOUT_IDENTITY: &str = "this cluster has no identity, but the participant has recorded a cluster identity: \
-                                           the cluster formed anew with nodes of an earlier version";
+                                           the cluster formed anew from nodes that run an earlier version";
 
 /// The refusals since the last successful registration.
 #[derive(Default)]

@@ -107,7 +107,7 @@ impl Inner {
         };
         if ended.is_err() {
             let (participant, branches) = (&self.options.name, self.branches.in_flight());
-            tracing::warn!(%participant, branches, "shutdown timeout: branches are still in doubt; they inquire at the next start");
+            tracing::warn!(%participant, branches, "shutdown timeout: branches are still in doubt; inquiries resume at the next start");
         }
     }
 

@@ -204,7 +204,7 @@ pub trait ResourceManager: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Preparation, ResourceError>> + Send {
         let _ = (transaction, redo, operation);
         ready(Ok(Preparation::No {
-            reason: "this service takes one operation for each transaction".to_owned(),
+            reason: "this service accepts only one operation per transaction".to_owned(),
         }))
     }
 

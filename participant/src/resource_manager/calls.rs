@@ -172,8 +172,8 @@ impl ResourceCalls {
             Ok(Preparation::Yes { redo }) => {
                 if redo.is_empty() && self.lacks_prepared.swap(false, Ordering::Relaxed) {
                     tracing::warn!(%transaction, "the resource manager votes Yes with an empty redo, but does not implement \
-                        `ResourceManager::prepared`: transactions that a crash leaves prepared there would keep their locks for \
-                        ever. Implement it");
+                        `ResourceManager::prepared`: transactions left prepared by a crash would keep their locks \
+                        forever. Implement it");
                 }
                 return Some(Resolution::Yes { redo });
             }

@@ -96,7 +96,7 @@ pub enum SettleError {
     /// The participant has stopped, and it is unknown whether the settlement was recorded. If the next start sets the branch aside again,
     /// settle it again.
     #[error(
-        "the participant has stopped, settle the branch after the next start if it is still set aside: {0}"
+        "the participant has stopped; settle the branch after the next start if it is still set aside: {0}"
     )]
     Stopped(StopReason),
 }

@@ -81,7 +81,7 @@ fn check_caller(
     callers: AllowedCallers,
 ) -> Result<(), Status> {
     let Some(caller) = caller else {
-        let text = "this participant accepts messages of coordinators with TLS only: set the configuration key certificates of every \
+        let text = "this participant accepts coordinator messages with TLS only: set the configuration key certificates on every \
                     node, and serve the participant with the connections of Participant::incoming";
         return Err(forbidden(text));
     };

@@ -64,7 +64,7 @@ pub enum MalformedMessage {
         field: &'static str,
     },
     /// A field has the wrong length.
-    #[error("field {field} has {found} bytes, it must have {expected}")]
+    #[error("field {field} has {found} bytes, expected {expected}")]
     WrongLength {
         /// Name of the protobuf field.
         field: &'static str,
@@ -84,7 +84,7 @@ pub enum MalformedMessage {
         found: usize,
     },
     /// A number is too large.
-    #[error("field {field} is {found}, it must be below {limit}")]
+    #[error("field {field} is {found}, but must be below {limit}")]
     OutOfRange {
         /// Name of the protobuf field.
         field: &'static str,
@@ -134,7 +134,7 @@ pub enum MalformedMessage {
         source: prost::DecodeError,
     },
     /// The reply is about another transaction than the call.
-    #[error("the reply is about transaction {about:?}, the call was about {transaction}")]
+    #[error("the reply is about transaction {about:?}, but the call was about {transaction}")]
     WrongTransaction {
         /// The transaction of the reply.
         about: String,

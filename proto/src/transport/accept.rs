@@ -75,7 +75,7 @@ impl Acceptor {
                     if let Some(times) = self.failed.due() {
                         tracing::error!(
                             %error, times,
-                            "cannot accept connections; open ones continue. If file descriptors have run out, \
+                            "cannot accept connections; open connections are not affected. If file descriptors have run out, \
                              raise their limit (ulimit -n, LimitNOFILE= of systemd)"
                         );
                     }

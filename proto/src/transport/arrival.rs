@@ -204,7 +204,7 @@ impl ArrivingBody {
         if fits || self.counted < before {
             return Ok(());
         }
-        let full = "memory limit for incoming messages reached, and nothing was started; retry";
+        let full = "memory limit for incoming messages reached; nothing was started; retry";
         Err(with_retry_after(ErrorReason::Overloaded, full, RETRY_AFTER))
     }
 

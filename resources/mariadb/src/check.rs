@@ -23,7 +23,7 @@ const DENIED: [u16; 2] = [1142, 1044];
 pub enum ServerError {
     /// The server is not MariaDB.
     #[error(
-        "the server is not MariaDB; its version is {version}. MySQL ends XA transactions in another way, and is not supported"
+        "the server is not MariaDB; its version is {version}. MySQL is not supported because it ends XA transactions differently"
     )]
     NotMariaDb {
         /// The server's version.
@@ -102,7 +102,7 @@ pub(crate) async fn check(
     }
     if max_connections < connections {
         let remedy = format!(
-            "this participant may have {connections} connections. Run `set global max_connections = {}`, or lower \
+            "this participant may open {connections} connections. Run `set global max_connections = {}`, or lower \
              MariaDbOptions::connections",
             2 * connections
         );

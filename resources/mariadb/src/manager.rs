@@ -40,7 +40,7 @@ pub enum ConnectError {
     /// The participant has no data folder, so other processes have to read its journal. With XA they could not, because the changes of a
     /// prepared branch are invisible until the decision.
     #[error(
-        "MariaDB's XA needs a participant with a data folder: name one (ParticipantOptions::new), or use MariaDb::reservation"
+        "MariaDB's XA needs a participant with a data folder: configure one (ParticipantOptions::new), or use MariaDb::reservation"
     )]
     XaWithoutFolder,
 }

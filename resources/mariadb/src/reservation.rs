@@ -290,7 +290,7 @@ impl<R: Reservation> Reservations<R> {
 
 /// The failure for a stored operation that cannot be parsed. It is not final: a later version of the service may parse the operation.
 fn unreadable(error: BoxError) -> Failure {
-    Failure::Refused(format!("cannot read the operation that was reserved: {error}"))
+    Failure::Refused(format!("cannot read the reserved operation: {error}"))
 }
 
 impl<R: Reservation> ResourceManager for Reservations<R> {
@@ -316,8 +316,8 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
     }
 
     async fn extend(&self, _: TransactionId, _: Bytes, _: Bytes) -> Result<Preparation, ResourceError> {
-        let reason = "this service reserves, and takes one operation for each transaction; several of them, and interactive queries, \
-                      need MariaDb::xa".to_owned();
+        let reason = "this service uses reservations and accepts only one operation per transaction; multiple operations and interactive \
+                      queries require MariaDb::xa".to_owned();
         Ok(Preparation::No { reason })
     }
 
@@ -376,7 +376,7 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
         self.database.end_interrupted().await?;
         if !self.database.recover().await?.is_empty() {
             return Err(ResourceError::unavailable(
-                "an earlier run has left XA branches, which would keep their locks: start the service with MariaDb::xa, until all \
+                "an earlier run has left XA branches, which would keep their locks: run the service with MariaDb::xa until all \
                  its transactions have ended",
             ));
         }

@@ -137,7 +137,7 @@ impl Xa {
         }
         match &self.operation {
             Some(run) => self.branches.run(transaction, |sql| run(sql, operation)).await,
-            None => no("this service takes no operations of its own: it only joins interactive transactions"),
+            None => no("this service accepts no one-shot operations: it only joins interactive transactions"),
         }
     }
 }
@@ -190,8 +190,8 @@ impl ResourceManager for Xa {
         database.end_interrupted().await?;
         if !database.reservations().await?.is_empty() {
             return Err(ResourceError::unavailable(
-                "an earlier run has left reservations, which XA cannot confirm or cancel: start the service with \
-                 MariaDb::reservation, until all its transactions have ended",
+                "an earlier run has left reservations, which XA cannot confirm or cancel: run the service with \
+                 MariaDb::reservation until all its transactions have ended",
             ));
         }
         let prepared = database.recover().await?;

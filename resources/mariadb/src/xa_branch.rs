@@ -239,7 +239,7 @@ impl XaBranches {
                 .map(|(transaction, incarnation)| self.database.names().branch(transaction, incarnation));
             let cause = match names.any(|listed| listed == branch) {
                 true => {
-                    "the connection that has prepared it is still open. If it belongs to another process with this participant's \
+                    "the connection that prepared it is still open. If it belongs to another process with this participant's \
                      name, end that process"
                 }
                 false => {

@@ -54,7 +54,7 @@ impl Limits {
             let remedy = format!(
                 "every prepared transaction needs a slot, and {subject} may need {slots}. Run `alter system set \
                  max_prepared_transactions = {slots}`{times} and restart the server (standbys first), or lower \
-                 ParticipantOptions::in_flight, or use Postgres::reservation, which prepares none"
+                 ParticipantOptions::in_flight, or use Postgres::reservation, which uses no prepared transactions"
             );
             too_low.push(WrongSetting {
                 name: SLOTS,

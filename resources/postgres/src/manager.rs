@@ -199,7 +199,7 @@ impl<D: Driver> PostgresManager<D> {
         }
         let Some(run) = &self.operation else {
             let reason =
-                "this service takes no operations of its own: it only joins interactive transactions";
+                "this service accepts no one-shot operations: it only joins interactive transactions";
             return Ok(Preparation::No {
                 reason: reason.to_owned(),
             });

@@ -169,7 +169,7 @@ impl Server {
         while !self.rows(&left).await?.is_empty() {
             if Instant::now() > deadline {
                 return Err(unavailable(
-                    "the server has not ended killed connections of this participant",
+                    "this participant's killed connections are still open on the server",
                 ));
             }
             sleep(Duration::from_millis(1)).await;

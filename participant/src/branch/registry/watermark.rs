@@ -54,8 +54,8 @@ impl SharedWatermark {
         self.counters.watermarks_ignored.increment();
         if !self.has_warned.swap(true, Ordering::Relaxed) {
             let (participant, at, tolerance) = (&self.participant, watermark.timestamp(), MAX_AHEAD);
-            tracing::warn!(%participant, %watermark, %at, ?tolerance, "watermark ignored: it lies too far ahead of the local \
-                clock; check the clock, and the sender");
+            tracing::warn!(%participant, %watermark, %at, ?tolerance, "watermark ignored: it is too far ahead of the local \
+                clock; check the clock and the sender");
         }
     }
 

@@ -65,7 +65,7 @@ impl ResourceCalls {
             if shared.clock.now() >= request.deadline {
                 let reason = match reason.starts_with(BUSY) {
                     true => truncated(reason),
-                    false => format!("{BUSY} another process of the participant works on the transaction"),
+                    false => format!("{BUSY} another process of the participant is handling the transaction"),
                 };
                 return Some(Resolution::No { reason });
             }
@@ -199,7 +199,7 @@ impl ResourceCalls {
                 return Some(Resolution::NoWithHolds { reason, redo: held });
             }
             Ok(Promise::Elsewhere) => {
-                format!("{BUSY} another process of the participant works on the transaction")
+                format!("{BUSY} another process of the participant is handling the transaction")
             }
             Err(failure) => truncated(self.supervisor.reason_if_survivable(failure)?),
         };

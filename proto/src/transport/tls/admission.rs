@@ -29,7 +29,7 @@ impl Admission {
         self.reader.register(context.waker());
         if self.withdrawn.load(Ordering::Acquire) {
             let withdrawn =
-                "the peer's certificate has expired, was revoked, or has an authority that is not trusted";
+                "the peer's certificate has expired, was revoked, or was issued by an untrusted authority";
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, withdrawn));
         }
         Ok(())

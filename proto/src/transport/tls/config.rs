@@ -128,7 +128,7 @@ fn explain_refusal(error: &Error) -> String {
     let date = |time: UnixTime| Timestamp::from_unix_ms(time.as_secs().saturating_mul(1000)).date();
     match error {
         Error::InvalidCertificate(CertificateError::NotValidYetContext { not_before, .. }) => format!(
-            "it is not valid before {}, which the clock of this machine has not reached",
+            "it is not valid before {}, which is in the future by this machine's clock",
             date(*not_before)
         ),
         Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. }) => {

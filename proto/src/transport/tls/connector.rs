@@ -91,7 +91,7 @@ impl TlsConnector {
             {
                 tracing::warn!(
                     address,
-                    "connected in plain text, because the server does not speak TLS"
+                    "connected in plain text, because the server does not support TLS"
                 );
                 Ok(Socket::Plain(connect_tcp(tcp, uri).await?))
             }

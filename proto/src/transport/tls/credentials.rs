@@ -271,17 +271,11 @@ fn watch(shared: &Weak<CredentialsState>, loaded: Fingerprint) {
         let Some(shared) = shared.upgrade() else { return };
         let expired = shared.admissions.purge();
         if expired > 0 {
-            tracing::warn!(
-                expired,
-                "connections closed, because the certificates of their peers have expired"
-            );
+            tracing::warn!(expired, "connections closed: peer certificates expired");
         }
         if shared.unchecked.swap(false, Ordering::Acquire) {
             let closed = shared.admissions.recheck(&shared.current());
-            tracing::info!(
-                closed,
-                "open connections checked against the revoked certificates"
-            );
+            tracing::info!(closed, "open connections checked against the revocation list");
         }
         let files = Files::read(&shared.folder);
         let found = files.as_ref().ok().map(Files::fingerprint);

@@ -28,7 +28,7 @@ const MAX_BYTES: u64 = 1024 * 1024;
 pub enum CredentialsError {
     /// A file is missing or cannot be read.
     #[error(
-        "cannot read {file}: {source}. A certificate folder has {AUTHORITIES}, {CERTIFICATE} and {KEY}; `unanimo cert` makes one",
+        "cannot read {file}: {source}. A certificate folder contains {AUTHORITIES}, {CERTIFICATE} and {KEY}; create one with `unanimo cert`",
         file = file.display()
     )]
     Unreadable {
@@ -50,8 +50,8 @@ pub enum CredentialsError {
     BadName(#[from] BadEntry),
     /// The program has no crypto provider for TLS.
     #[error(
-        "no TLS crypto provider: enable the feature `tls` of unanimo-client or unanimo-participant, or install a CryptoProvider \
-         of rustls first"
+        "no TLS crypto provider: enable the feature `tls` of unanimo-client or unanimo-participant, or install a rustls \
+         CryptoProvider first"
     )]
     NoProvider,
     /// The files cannot be watched for changes.
@@ -117,7 +117,7 @@ impl Files {
         if is_readable_by_all(&file) {
             tracing::warn!(
                 file = %file.display(),
-                "every user of this machine can read the private key; chmod o-r protects it"
+                "every user of this machine can read the private key; restrict it with chmod o-r"
             );
         }
         // The library's message could quote the file.

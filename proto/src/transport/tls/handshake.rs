@@ -188,7 +188,7 @@ fn explain(error: &Error) -> String {
             }
             AlertDescription::CertificateUnknown => {
                 "the peer refused the certificate of this process, because it names no role in the peer's cluster, or is malformed: \
-                 make one with `unanimo cert`"
+                 issue a new one with `unanimo cert`"
             }
             AlertDescription::UnsupportedCertificate => {
                 "the peer refused the certificate of this process, because its extended key usage is wrong: nodes and \

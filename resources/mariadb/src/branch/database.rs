@@ -219,7 +219,7 @@ impl Database {
                 Ok(lease) => lease,
                 Err(NoConnection::Busy) => {
                     return Err(unavailable(
-                        "all connections for commits, or for holds, are in use",
+                        "the connection pool for commits or for holds is exhausted",
                     ));
                 }
                 Err(NoConnection::Failed(error)) => return Err(unavailable(error)),

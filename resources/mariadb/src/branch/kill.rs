@@ -68,7 +68,7 @@ pub(super) async fn end_connections(
         }
         if Instant::now() > deadline {
             return Err(unavailable(format!(
-                "the server has not ended killed connections of this participant: {killed:?}"
+                "this participant's killed connections are still open on the server: {killed:?}"
             )));
         }
         sleep(Duration::from_millis(1)).await;

@@ -88,7 +88,9 @@ impl Failure {
         match self {
             Self::Refused(reason) | Self::Lost(reason) => Ok(reason),
             Self::Busy(reason) => Ok(format!("{BUSY} {reason}")),
-            Self::Ended | Self::UnknownBranch => Ok(format!("{ENDED}; what it committed stays")),
+            Self::Ended | Self::UnknownBranch => {
+                Ok(format!("{ENDED}; its committed changes are not rolled back"))
+            }
             Self::Leaked => Ok(LEAKED.to_owned()),
             Self::Unavailable(error) => Err(ResourceError::unavailable(error)),
         }

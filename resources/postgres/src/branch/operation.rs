@@ -18,7 +18,7 @@ use crate::connections::driver::BoxError;
     message = "this is not a function for an SQL transaction",
     note = "an operation is `async |sql: &mut CONNECTION, operation: O| -> Result<Vote, BoxError>`, and a method's queries are \
             `async move |sql: &mut CONNECTION| -> Result<T, BoxError>`",
-    note = "the connection is `Sql`, or the one of the service's driver"
+    note = "the connection is `Sql`, or the connection type of the service's driver"
 )]
 pub trait Queries<'a, C: 'a, A>: Send {
     /// The result of the queries.

@@ -12,7 +12,8 @@ use crate::journal::tables;
 use crate::marks::{self, SETTING};
 use crate::names::{Incarnation, Names, identifier, literal};
 
-const ENDED: &str = "the operation ended its SQL transaction itself (COMMIT or ROLLBACK; what it committed stays), or changed application_name";
+const ENDED: &str = "the operation ended its SQL transaction itself (COMMIT or ROLLBACK; committed changes are not rolled \
+                     back), or changed application_name";
 const SWALLOWED: &str = "a statement of the operation failed, but the operation voted Yes; to continue after an error use a savepoint";
 
 /// An open SQL transaction. Dropping it closes the connection, and the server rolls back.

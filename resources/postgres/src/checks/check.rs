@@ -98,7 +98,7 @@ pub(crate) async fn check(
         add("default_transaction_read_only", value(9), remedy);
     }
     if value(3) == "t" {
-        let remedy = "the server is a standby, which only reads. Name the primary, or all hosts and \
+        let remedy = "the server is a standby and is read-only. Name the primary, or list all hosts with \
                       target_session_attrs=read-write";
         add("in_recovery", "on".to_owned(), remedy.to_owned());
     }

@@ -78,7 +78,7 @@ impl<D: Driver> FailoverCheck<D> {
         if is_standby == "t" {
             // Does not check the data, because a standby may still catch up.
             return Err(ResourceError::unavailable(
-                "the server is a standby, which only reads",
+                "the server is a standby and is read-only",
             ));
         }
         let mut compared = self.timeline.lock().await;
@@ -109,7 +109,7 @@ impl<D: Driver> FailoverCheck<D> {
         }
         Err(ResourceError::failed(format!(
             "the database server lacks {promises} promises and {commits} commits of this participant: a lagging standby has \
-             become the primary. Bring the former primary back, or restart the service to accept the loss; \
+             become the primary. Restore the former primary, or restart the service to accept the loss; \
              docs/operations/runbook.md, \"Branches changed by hand\""
         )))
     }

@@ -69,8 +69,8 @@ impl StartCheck {
             let exists = self.server.rows(table::IS_READABLE).await?;
             if column(exists.first(), 0) == "t" && !table::list_open(&self.server).await?.is_empty() {
                 return Err(ResourceError::unavailable(
-                    "an earlier run has left reservations, which only a Reservation can confirm or cancel: start the service \
-                     with Postgres::reservation, until all its transactions have ended",
+                    "an earlier run has left reservations, which only a Reservation can confirm or cancel: run the service \
+                     with Postgres::reservation until all its transactions have ended",
                 ));
             }
             Ok(Promises::Prepared)
@@ -89,8 +89,8 @@ impl StartCheck {
             self.create_table(table::TABLE, table::CREATE).await?;
             if !self.server.prepared().await?.is_empty() {
                 return Err(ResourceError::unavailable(
-                    "an earlier run has left prepared transactions, which keep their locks: start the service with \
-                     Postgres::operation, until all its transactions have ended",
+                    "an earlier run has left prepared transactions, which keep their locks: run the service with \
+                     Postgres::operation until all its transactions have ended",
                 ));
             }
             // Otherwise this process could promise at a server that takes no more connections, and be unable to confirm.

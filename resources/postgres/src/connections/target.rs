@@ -34,8 +34,8 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// connection leads through a pooler.
 const REACHES_SERVER: &str = "unanimo.reaches_server";
 
-const MIXED_HOSTS: &str = "the connection leads to a pooler, and an earlier one led to a server: name only servers, or only poolers, in \
-                           the connection string";
+const MIXED_HOSTS: &str = "the connection leads to a pooler, but an earlier one led directly to a server: list only servers or \
+                           only poolers in the connection string";
 
 /// Makes the server end a session whose client does not respond.
 const KEEPALIVE: &str = "-c tcp_keepalives_idle=5 -c tcp_keepalives_interval=2 -c tcp_keepalives_count=3 -c tcp_user_timeout=15000";
@@ -53,7 +53,7 @@ pub enum ConnectionError {
     /// The server has no TLS, which the connection string requires.
     #[error(
         "the server does not support TLS. Enable it (`ssl = on`, with a certificate). Or add sslmode=disable to the connection \
-         string: then anyone on the network path can read and change all data, and pose as the server"
+         string: then anyone on the network path can read and change all data, and impersonate the server"
     )]
     WithoutTls,
     /// The file with the password cannot be read.

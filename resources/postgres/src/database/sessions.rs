@@ -205,7 +205,7 @@ impl<D: Driver> Sessions<D> {
             let mut lease = match pool.take(TIMEOUT).await {
                 Ok(lease) => lease,
                 Err(NoConnection::Busy) => {
-                    let error = "all connections for confirmations, or for holds, are in use";
+                    let error = "the connection pool for confirmations or for holds is exhausted";
                     return Err(ResourceError::unavailable(error));
                 }
                 Err(NoConnection::Failed(error)) => return Err(ResourceError::unavailable(error)),

@@ -127,7 +127,7 @@ impl Replication {
                     .await?;
             }
             SASL => self.prove_password(password, &data).await?,
-            _ => return Err("the server asks for an unknown kind of authentication".into()),
+            _ => return Err("the server requests an unknown authentication method".into()),
         }
         match self.authentication().await? {
             (OK, _) => Ok(()),

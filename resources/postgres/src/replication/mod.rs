@@ -82,7 +82,7 @@ impl Replication {
             let mut content = match self.receive().await? {
                 (b'd', content) => content,
                 (b'E', content) => return Err(refusal(&content)),
-                (b'c', _) => return Err("the server has ended the replication".into()),
+                (b'c', _) => return Err("the server ended the replication stream".into()),
                 _ => continue,
             };
             match content.first() {

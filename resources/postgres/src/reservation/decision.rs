@@ -12,7 +12,8 @@ use crate::connections::failure::Failure;
 use crate::reservation_table as table;
 use crate::server::TIMEOUT;
 
-const ENDED: &str = "the service ended its SQL transaction itself (COMMIT or ROLLBACK; what it committed stays), or changed application_name";
+const ENDED: &str = "the service ended its SQL transaction itself (COMMIT or ROLLBACK; committed changes are not rolled \
+                     back), or changed application_name";
 
 /// What the decision does with a reservation.
 #[derive(Clone, Copy)]
@@ -120,7 +121,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
 
 /// The failure for a stored operation that cannot be parsed. It is not final: a later version of the service may parse the operation.
 pub(super) fn unreadable(error: BoxError) -> Failure {
-    Failure::Refused(format!("cannot read the operation that was reserved: {error}"))
+    Failure::Refused(format!("cannot read the reserved operation: {error}"))
 }
 
 pub(super) async fn roll_back<D: Driver>(session: Session<D>) -> Result<(), ResourceError> {

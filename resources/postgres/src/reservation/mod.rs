@@ -256,8 +256,8 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
     }
 
     async fn extend(&self, _: TransactionId, _: Bytes, _: Bytes) -> Result<Preparation, ResourceError> {
-        let reason = "this service reserves, and takes one operation for each transaction; several of them, and interactive queries, \
-                      need Postgres::operation and Postgres::join";
+        let reason = "this service uses reservations and accepts only one operation per transaction; multiple operations and interactive \
+                      queries require Postgres::operation and Postgres::join";
         Ok(no(reason.to_owned()))
     }
 
