@@ -145,7 +145,7 @@ impl Branch {
                 | Phase::Aborting { .. }
                 | Phase::Recording { .. },
                 Record::Prepared(..) | Record::Committed { .. } | Record::Aborted { .. },
-            ) => unreachable!("these phases are not durable, so replay never meets them"),
+            ) => unreachable!("these phases are not durable, so they never occur in a replay"),
         };
         Ok(Self {
             transaction: self.transaction,

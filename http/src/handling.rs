@@ -284,7 +284,7 @@ impl<D: Database> RequestHandler<D> {
                 let error = error_chain(&*error);
                 tracing::warn!(
                     error,
-                    "old responses not deleted; a request retries after a minute or more"
+                    "cannot delete old responses; retrying on a request after at least a minute"
                 );
             }
         });

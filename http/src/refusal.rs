@@ -24,7 +24,7 @@ pub(crate) enum Refusal {
     UnknownCaller,
     #[error("the content exceeds {limit} bytes")]
     TooLarge { limit: usize },
-    #[error("the content did not arrive")]
+    #[error("the request body could not be read")]
     Interrupted,
     #[error("the key was used for another request: choose a new key for each operation")]
     OtherRequest,

@@ -33,8 +33,8 @@ pub(crate) struct Loan<C> {
 pub enum NoTransaction {
     /// The layer has lent no connection of this type.
     #[error(
-        "the request has no transaction of {connection}: put the layer Idempotency around this route, with such a database; GET and HEAD \
-         have none"
+        "the request has no transaction of {connection}: wrap this route in an Idempotency layer for that database; GET and \
+         HEAD requests have no transaction"
     )]
     Missing {
         /// The type of the connection.

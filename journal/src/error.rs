@@ -81,7 +81,10 @@ pub enum OpenError {
     },
     /// The replay hint belongs to another journal, or is older than a release. Nothing was changed. The journal itself may be intact:
     /// open it again without the hint.
-    #[error("the replay hint does not fit the {journal}: record {sequence} differs from the hint's landmark")]
+    #[error(
+        "the replay hint does not fit the {journal}: its landmark, record {sequence}, is missing or different, or later \
+         records were released"
+    )]
     Unfamiliar {
         /// The name of the journal.
         journal: &'static str,
@@ -105,7 +108,7 @@ pub enum OpenError {
 #[non_exhaustive]
 pub enum AppendError {
     /// The payload is larger than the journal's limit. The record is not in the journal.
-    #[error("a record of {length} bytes is too large for the {journal}, which takes {max}")]
+    #[error("a record of {length} bytes is too large for the {journal}: the limit is {max} bytes")]
     TooLarge {
         /// The name of the journal.
         journal: &'static str,
@@ -115,7 +118,7 @@ pub enum AppendError {
         max: usize,
     },
     /// The queue of the writer is full. The record is not in the journal; a later retry may succeed.
-    #[error("the {journal} has {queued} bytes waiting to be written, its limit is {max}")]
+    #[error("the {journal} has {queued} bytes waiting to be written, and its limit is {max}")]
     Full {
         /// The name of the journal.
         journal: &'static str,
@@ -156,7 +159,7 @@ pub enum ReadError {
         sequence: Sequence,
     },
     /// No record has this position yet.
-    #[error("the {journal} has no record {sequence} yet, the next one is {next}")]
+    #[error("the {journal} has no record {sequence} yet; the next one is {next}")]
     NotYet {
         /// The name of the journal.
         journal: &'static str,
@@ -166,7 +169,7 @@ pub enum ReadError {
         next: Sequence,
     },
     /// The record was released by its owner.
-    #[error("record {sequence} of the {journal} was released, the first one kept is {first}")]
+    #[error("record {sequence} of the {journal} was released; the first retained record is {first}")]
     Released {
         /// The name of the journal.
         journal: &'static str,

@@ -212,6 +212,6 @@ fn check_limits(parts: &ReplicaParts) -> Result<(), StartError> {
         return Ok(());
     }
     Err(StartError::Options {
-        reason: format!("max_record_bytes of the log is {limit}, at least {needed} are needed"),
+        reason: format!("max_record_bytes of the log is {limit}, but must be at least {needed}"),
     })
 }

@@ -44,7 +44,7 @@ impl Probe {
             "" => Ok(Self::Liveness),
             CoordinatorServer::<CoordinatorService>::NAME => Ok(Self::Readiness),
             _ => Err(Status::not_found(format!(
-                "unknown service {service:?}; the empty name is for liveness, {:?} for readiness",
+                "unknown service {service:?}; use the empty name for liveness, or {:?} for readiness",
                 CoordinatorServer::<CoordinatorService>::NAME
             ))),
         }

@@ -68,7 +68,7 @@ impl From<RateExceeded> for Status {
 pub(super) fn no_leader() -> Status {
     with_retry_after(
         ErrorReason::NoLeader,
-        "no leader has taken the call; retry. `unanimo status` shows whether the cluster has one",
+        "no leader accepted the call; retry. `unanimo status` shows whether the cluster has one",
         NO_LEADER_RETRY,
     )
 }

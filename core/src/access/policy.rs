@@ -97,7 +97,7 @@ impl Call {
         let allowed: Vec<_> = allowed.map(RoleKind::as_str).collect();
         // The example names the last allowed role, because operators lack a certificate more often than nodes do.
         let example = allowed.last().copied().unwrap_or_default();
-        let remedy = format!("use a certificate for that role, as `unanimo cert {example}` makes it");
+        let remedy = format!("use a certificate for that role: create one with `unanimo cert {example}`");
         Err(self.forbidden(role, allowed.join(" or "), remedy))
     }
 

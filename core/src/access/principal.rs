@@ -44,7 +44,7 @@ pub struct PrincipalError {
 enum PrincipalProblem {
     #[error("it does not begin with {SCHEME}")]
     Scheme,
-    #[error("it has {0} bytes, and a SPIFFE ID at most {MAX_BYTES}, so name fewer participants")]
+    #[error("it has {0} bytes, but a SPIFFE ID may have at most {MAX_BYTES}, so name fewer participants")]
     TooLong(usize),
     #[error("no participants follow {MAY_USE}; leave it out to allow all")]
     NoParticipants,

@@ -62,9 +62,9 @@ impl std::fmt::Display for HeaderFault {
                 )
             }
             HeaderFault::Checksum => write!(f, "the checksum of its header does not match"),
-            HeaderFault::Number(stated) => write!(f, "its header says that it is segment {stated}"),
+            HeaderFault::Number(stated) => write!(f, "its header has the segment number {stated}"),
             HeaderFault::Length { stated } => {
-                write!(f, "its header says that it is {stated} bytes long, but it is not")
+                write!(f, "its length differs from the {stated} bytes in its header")
             }
         }
     }

@@ -167,7 +167,7 @@ impl State {
         if let Some(after) = after {
             assert!(
                 after < sequence,
-                "{journal}: records after {after} cannot be truncated, the next is {sequence}"
+                "{journal}: records after {after} cannot be truncated; the next record is {sequence}"
             );
             self.truncated.cut(after.next(), sequence);
         }

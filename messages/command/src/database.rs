@@ -53,6 +53,6 @@ pub(crate) fn url(argument: Option<String>, name: &str, variable: &str) -> Resul
         .or_else(|| std::env::var(variable).ok())
         .filter(|url| !url.is_empty());
     url.ok_or_else(|| {
-        format!("name the {name} with --{name} URL, or in the environment variable {variable}").into()
+        format!("specify the {name} with --{name} URL, or in the environment variable {variable}").into()
     })
 }

@@ -97,7 +97,7 @@ fn progress(saga: &Instance) -> String {
     let since = timestamp(saga.since).date();
     match &saga.reason {
         _ if saga.step.is_empty() => format!("ended {since}"),
-        Some(reason) => format!("compensates {} since {since}, because of: {reason}", saga.step),
+        Some(reason) => format!("compensating {} since {since}, because of: {reason}", saga.step),
         None => format!("at the step {} since {since}", saga.step),
     }
 }
@@ -130,7 +130,7 @@ fn stuck_saga_remedy(id: &impl Display, saga: &Instance) -> String {
 pub(crate) fn saga_remedy(id: &impl Display, saga: &Instance) -> String {
     let step = step(saga);
     format!(
-        "do the work by hand, and run `unanimo messages skip {id} --step {step}`; or undo all of the saga with \
+        "do the work by hand, and run `unanimo messages skip {id} --step {step}`; or undo the whole saga with \
          `unanimo messages compensate {id}`"
     )
 }

@@ -21,7 +21,7 @@ pub(crate) fn options(url: &str, password_file: Option<PathBuf>) -> Result<Kafka
         .map(|server| server.parse().map(|address: Address| address.to_string()));
     // The parser's own error may quote a password.
     let Ok(servers) = servers.collect::<Result<Vec<_>, _>>() else {
-        return Err("the URL of Kafka is malformed: write kafkas://USER@HOST:PORT,HOST:PORT".into());
+        return Err("invalid Kafka URL: write kafkas://USER@HOST:PORT,HOST:PORT".into());
     };
     if user.is_some() != password_file.is_some() || user.is_some_and(|user| user.contains(':')) {
         return Err(
@@ -36,7 +36,7 @@ pub(crate) fn options(url: &str, password_file: Option<PathBuf>) -> Result<Kafka
         "sasl.mechanism=PLAIN" => SaslMechanism::Plain,
         _ => {
             return Err(
-                "the URL of Kafka has an unknown setting: after the question mark write sasl.mechanism=PLAIN, \
+                "the Kafka URL has an unknown setting: after the question mark write sasl.mechanism=PLAIN, \
                  SCRAM-SHA-256 or SCRAM-SHA-512"
                     .into(),
             );

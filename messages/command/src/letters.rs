@@ -170,7 +170,10 @@ impl<D: Database + Clone> Letters<D> {
 }
 
 fn unknown(id: LetterId) -> BoxError {
-    format!("there is no dead letter or refused message {id}: it may have been handled since, or waits behind another one")
+    format!(
+        "there is no dead letter or refused message {id}: it may already have been retried or dropped, or be queued \
+         behind an earlier message of its key"
+    )
         .into()
 }
 

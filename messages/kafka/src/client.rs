@@ -29,7 +29,10 @@ pub(crate) async fn connect(options: &KafkaOptions) -> Result<Kafka, Failure> {
     let client = builder.connect().await;
     let client = client.map_err(|error| connect_failure(&error, servers))?;
     if !options.tls && !are_local(servers) {
-        tracing::warn!(servers, "Kafka is used in plain text: set the option `tls`");
+        tracing::warn!(
+            servers,
+            "the Kafka connection is in plain text: set the option `tls`"
+        );
     }
     Ok(client)
 }

@@ -34,7 +34,7 @@ pub(crate) fn connect_failure(error: &KrafkaError, servers: &str) -> Failure {
         )),
         KrafkaError::Config { .. } => Failure::Refused(format!("the Kafka options are invalid ({error})")),
         _ => Failure::Unavailable(format!(
-            "cannot connect to Kafka at {servers} ({}): check the addresses, and that the brokers run",
+            "cannot connect to Kafka at {servers} ({}): check the addresses, and that the brokers are running",
             cause(error)
         )),
     }
@@ -56,7 +56,7 @@ pub(crate) fn topic_failure(error: &KrafkaError, topic: &str) -> Failure {
         )),
         ErrorCode::InvalidSessionTimeout => Failure::Refused(format!(
             "the option `redeliver_after` is outside the range that the brokers accept ({error}): 6 s to 30 min, unless \
-             group.min.session.timeout.ms and group.max.session.timeout.ms say otherwise"
+             group.min.session.timeout.ms and group.max.session.timeout.ms set other limits"
         )),
         _ => Failure::Unavailable(format!(
             "a Kafka request for the topic {topic} failed ({}): look at the brokers, their disks, and the in-sync replicas of the topic",

@@ -65,7 +65,7 @@ impl ConsumerRebalanceListener for Handover {
             if !matches!(timeout(COMMIT_TIMEOUT, commit).await, Ok(Ok(()))) {
                 tracing::debug!(
                     topic = self.topic,
-                    "last offsets not committed; messages are redelivered"
+                    "cannot commit the final offsets; messages will be redelivered"
                 );
             }
         }
@@ -171,7 +171,7 @@ impl<'a> Member<'a> {
                 && let Err(error) =
                     commit_offsets(&self.consumer, &self.source.topic, &[(partition, next)]).await
             {
-                tracing::debug!(%error, partition, "stored offset not committed to the group");
+                tracing::debug!(%error, partition, "cannot commit the stored offset to the group");
             }
         }
         Ok(())

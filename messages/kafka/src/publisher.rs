@@ -119,13 +119,13 @@ fn refusal(error: &KrafkaError, topic: &str, size: usize) -> PublishError {
         } => {
             if size >= BATCH {
                 return Failure::Refused(format!(
-                    "it is larger than the topic {topic} accepts: send less, or raise max.message.bytes of the topic"
+                    "it is larger than the topic {topic} accepts: send a smaller message, or raise max.message.bytes of the topic"
                 ))
                 .into();
             }
             // The error may be the fault of another message in the same batch.
             Failure::Unavailable(format!(
-                "the topic {topic} accepts less than {BATCH} bytes at a time: raise its max.message.bytes"
+                "the topic {topic} limits batches to less than {BATCH} bytes: raise its max.message.bytes"
             ))
             .into()
         }

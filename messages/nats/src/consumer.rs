@@ -110,7 +110,7 @@ fn warn_of_loss(stream: &Stream) {
     if has_limit && config.discard == DiscardPolicy::Old {
         tracing::warn!(
             stream = config.name,
-            "a full stream drops its oldest messages, consumed or not: set its discard policy to new"
+            "a full stream drops its oldest messages, even unconsumed ones: set its discard policy to new"
         );
     }
 }

@@ -58,11 +58,11 @@ impl NatsPublisher {
             .and_then(|cause| cause.downcast_ref::<jetstream::Error>());
         match (error.kind(), code.map(jetstream::Error::error_code)) {
             (PublishErrorKind::MaxPayloadExceeded, _) => Failure::Refused(format!(
-                "it is larger than NATS accepts ({} bytes with its headers): send less, or raise max_payload of the server",
+                "it is larger than NATS accepts ({} bytes with its headers): send a smaller message, or raise max_payload of the server",
                 connection.client.max_payload()
             )),
             (_, Some(ErrorCode::STREAM_MESSAGE_EXCEEDS_MAXIMUM)) => Failure::Refused(format!(
-                "it is larger than the stream of {topic} accepts: send less, or raise the stream's max_msg_size"
+                "it is larger than the stream of {topic} accepts: send a smaller message, or raise the stream's max_msg_size"
             )),
             (_, Some(ErrorCode::STREAM_HEADER_EXCEEDS_MAXIMUM)) => {
                 Failure::Refused("its headers are larger than 64 KiB: shorten its key".to_owned())
@@ -71,7 +71,7 @@ impl NatsPublisher {
                 "the stream of {topic} is full ({error}): consume its messages, or raise its limits"
             )),
             (PublishErrorKind::TimedOut, _) => Failure::Unavailable(format!(
-                "publish to NATS timed out after {:?}: look at the server's log and its disk",
+                "publish to NATS timed out after {:?}: check the server's log and its disk",
                 self.options.confirm_timeout
             )),
             _ => Failure::Unavailable(format!("cannot publish to NATS: {error}")),

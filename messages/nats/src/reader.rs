@@ -269,7 +269,7 @@ async fn extend_deadlines(source: &Source) {
             tracing::debug!(
                 topic = source.topic,
                 ?failure,
-                "deadlines of deliveries not extended"
+                "cannot extend acknowledgement deadlines"
             );
         }
     }

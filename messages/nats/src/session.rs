@@ -57,7 +57,10 @@ impl Connection {
         let borrowed = Arc::downgrade(&credentials);
         let log_in = move |_| {
             let credentials = borrowed.upgrade().as_deref().cloned();
-            ready(credentials.ok_or_else(|| AuthError::new("the connection was lost, and is not restored")))
+            ready(
+                credentials
+                    .ok_or_else(|| AuthError::new("the connection was lost, and has not been restored")),
+            )
         };
         let settings = ConnectOptions::with_auth_callback(log_in)
             .name("unanimo")
@@ -83,7 +86,7 @@ impl Connection {
         if is_plain && !servers.iter().all(|server| is_local(server.host())) {
             tracing::warn!(
                 server = addresses,
-                "NATS is used in plain text: write tls: in its URL"
+                "the NATS connection is in plain text: write tls: in its URL"
             );
         }
         let mut jetstream = jetstream::new(client.clone());
@@ -207,7 +210,7 @@ fn connect_failure(error: &ConnectError, addresses: &str) -> Failure {
             "cannot connect to NATS at {addresses} ({error}): check the server's certificate, and its CA in `certificates`"
         )),
         _ => Failure::Unavailable(format!(
-            "cannot connect to NATS at {addresses} ({error}): check the address, and that the server runs"
+            "cannot connect to NATS at {addresses} ({error}): check the address, and that the server is running"
         )),
     }
 }

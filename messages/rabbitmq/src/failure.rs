@@ -15,7 +15,7 @@ pub(crate) fn of_connecting(error: &Error, address: &str, user: &str) -> Failure
         )),
         _ => Failure::Unavailable(format!(
             "cannot connect to RabbitMQ at {address} ({error}): check the address, the certificate's issuer (cacertfile), and \
-             that the server runs"
+             that the server is running"
         )),
     }
 }
@@ -24,7 +24,7 @@ pub(crate) fn of_connecting(error: &Error, address: &str, user: &str) -> Failure
 pub(crate) fn of_publishing(error: &Error) -> Failure {
     match reply(error) {
         Some((AMQPErrorKind::Soft(AMQPSoftError::PRECONDITIONFAILED), text)) => Failure::Refused(format!(
-            "{text}. Send less, or raise max_message_size in rabbitmq.conf"
+            "{text}. Send a smaller message, or raise max_message_size in rabbitmq.conf"
         )),
         // These two errors concern the exchange and the user's permissions, so they say nothing about this message.
         Some((AMQPErrorKind::Soft(AMQPSoftError::NOTFOUND), text)) => {
@@ -59,8 +59,8 @@ fn connection_failure(error: &Error) -> Failure {
 /// out of order, and RabbitMQ 4 would drop messages after 20 deliveries.
 pub(crate) fn missing_queue(queue: &str) -> String {
     format!(
-        "there is no queue {queue}: declare it, durable, with x-single-active-consumer, and in a cluster of type quorum, at RabbitMQ 4 \
-         with x-delivery-limit -1"
+        "there is no queue {queue}: declare it as a durable queue with x-single-active-consumer=true; in a cluster set \
+         x-queue-type=quorum, and on RabbitMQ 4 also set x-delivery-limit -1"
     )
 }
 

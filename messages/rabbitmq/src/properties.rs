@@ -30,7 +30,7 @@ pub(crate) fn write(message: &Message, frame_max: usize) -> Result<BasicProperti
     let length: usize = headers.iter().map(|(name, value)| name.len() + value.len()).sum();
     if length + OVERHEAD > frame_max {
         return Err(Failure::Refused(format!(
-            "its headers have {length} bytes, and frames of this server at most {frame_max}: shorten the key, or raise frame_max in \
+            "its headers have {length} bytes, but the server's frame limit is {frame_max}: shorten the key, or raise frame_max in \
              rabbitmq.conf"
         )));
     }

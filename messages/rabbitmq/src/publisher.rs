@@ -76,7 +76,7 @@ impl RabbitMqPublisher {
                 format!("the exchange {exchange} has no queue for {topic}: bind one")
             }
             Confirmation::Nack(None) | Confirmation::NotRequested => format!(
-                "the queue for {topic} takes no more messages: it is full (max-length with overflow=reject-publish) or has failed. \
+                "the queue for {topic} rejects messages: it is full (max-length with overflow=reject-publish) or has failed. \
                  Consume its messages, or raise its limit"
             ),
         };
@@ -102,7 +102,7 @@ impl Publisher for RabbitMqPublisher {
         loop {
             if pool.connection.status().blocked() {
                 return Err(Failure::Unavailable(
-                    "RabbitMQ takes no messages, because its memory or its disk is nearly full: see rabbitmq-diagnostics alarms".to_owned(),
+                    "RabbitMQ blocks publishers, because its memory or its disk is nearly full: see rabbitmq-diagnostics alarms".to_owned(),
                 )
                 .into());
             }

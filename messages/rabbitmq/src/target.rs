@@ -35,7 +35,7 @@ const SETTINGS: [&str; 5] = [
 pub enum UrlError {
     /// The URL is malformed.
     #[error(
-        "cannot parse the URL of RabbitMQ ({reason}). Its form is amqps://user:password@host:5671/virtual-host, with %3F for a \
+        "cannot parse the RabbitMQ URL ({reason}). Use amqps://user:password@host:5671/virtual-host, with %3F for a \
          question mark in the password"
     )]
     Malformed {
@@ -44,7 +44,7 @@ pub enum UrlError {
     },
     /// The URL has an unknown setting. The text does not quote it, because it may be part of a password with a question mark.
     #[error(
-        "the URL of RabbitMQ has an unknown setting after its question mark. The known ones are {ROOT_FILE}, {}",
+        "the RabbitMQ URL has an unknown setting after its question mark. The known ones are {ROOT_FILE}, {}",
         SETTINGS.join(", ")
     )]
     Setting,
@@ -76,7 +76,7 @@ impl Target {
         if uri.scheme == AMQPScheme::AMQP && !is_local(&uri.authority.host) {
             tracing::warn!(
                 host = uri.authority.host,
-                "RabbitMQ is used in plain text; encrypt with amqps:"
+                "the RabbitMQ connection is in plain text; encrypt with amqps:"
             );
         }
         Ok(Self {
@@ -96,7 +96,7 @@ impl Target {
         timeout(within, step).await.map_err(|_| {
             let address = self.address();
             Failure::Unavailable(format!(
-                "RabbitMQ at {address} did not answer within {within:?}: check the address, and that the server runs"
+                "RabbitMQ at {address} did not answer within {within:?}: check the address, and that the server is running"
             ))
         })
     }

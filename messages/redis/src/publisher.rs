@@ -51,7 +51,8 @@ impl RedisPublisher {
 impl Publisher for RedisPublisher {
     async fn publish(&self, message: &Message) -> Result<(), PublishError> {
         if message.payload.len() > MAX_PAYLOAD {
-            let reason = "it is larger than 512 MiB, which Redis does not accept: send less".to_owned();
+            let reason =
+                "it is larger than 512 MiB, which Redis does not accept: send a smaller message".to_owned();
             return Err(PublishError::Refused { reason });
         }
         let connection = self.link.session(Connection::open(&self.options)).await;
@@ -64,7 +65,7 @@ impl Publisher for RedisPublisher {
             Err(error) => match self.exceeded_limit(&error, message.payload.len()).await {
                 Some(limit) => Err(PublishError::Refused {
                     reason: format!(
-                        "it is larger than {limit} bytes, the proto-max-bulk-len of Redis: raise that, or send less"
+                        "it is larger than {limit} bytes, the proto-max-bulk-len of Redis: raise that limit, or send a smaller message"
                     ),
                 }),
                 // All other errors concern the whole topic, not this message.

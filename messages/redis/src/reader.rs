@@ -204,7 +204,7 @@ async fn extend_deadlines(source: &Source) {
             Err(_) => continue,
         };
         if let Err(error) = extended {
-            tracing::debug!(topic = source.topic, %error, "deadlines of deliveries not extended");
+            tracing::debug!(topic = source.topic, %error, "cannot reset the idle time of pending messages");
         }
     }
 }

@@ -65,13 +65,13 @@ impl Connection {
         let opened = match timeout(CONNECT_TIMEOUT, opening).await {
             Ok(opened) => opened.map_err(|error| unreachable(&error, &address)),
             Err(_) => Err(Failure::Unavailable(format!(
-                "Redis at {address} did not answer within {CONNECT_TIMEOUT:?}: check the address, and that the server runs"
+                "Redis at {address} did not answer within {CONNECT_TIMEOUT:?}: check the address, and that the server is running"
             ))),
         };
         if opened.is_ok() && secure.is_none() && !is_local(host) {
             tracing::warn!(
                 server = &*address,
-                "Redis is used in plain text: write rediss: in its URL"
+                "the Redis connection is in plain text: write rediss: in its URL"
             );
         }
         opened
@@ -110,9 +110,7 @@ impl Connection {
 }
 
 fn bad_url() -> Failure {
-    Failure::Refused(
-        "the URL of Redis is invalid: write rediss://user:password@host:port/database".to_owned(),
-    )
+    Failure::Refused("invalid Redis URL: write rediss://user:password@host:port/database".to_owned())
 }
 
 fn unreachable(error: &RedisError, address: &str) -> Failure {
@@ -122,8 +120,8 @@ fn unreachable(error: &RedisError, address: &str) -> Failure {
         ));
     }
     Failure::Unavailable(format!(
-        "cannot connect to Redis at {address} ({error}): check the address, that the server runs, and with TLS its certificate and the \
-         issuer in `certificates`"
+        "cannot connect to Redis at {address} ({error}): check the address, that the server is running, and with TLS its \
+         certificate and the issuer in `certificates`"
     ))
 }
 
@@ -137,7 +135,7 @@ pub(crate) fn failure(error: &RedisError, topic: &str) -> Failure {
             "the key {topic} in Redis is not a stream: delete it, or choose another topic"
         )),
         Some("NOPERM") => Failure::Refused(format!(
-            "Redis answers {error}: give the user this permission with ACL SETUSER"
+            "Redis denied the command ({error}): give the user this permission with ACL SETUSER"
         )),
         Some("READONLY") => {
             Failure::Unavailable("this Redis is a replica: use the primary's address in the URL".to_owned())

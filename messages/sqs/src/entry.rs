@@ -66,7 +66,7 @@ impl Entry {
         }
         if bytes > MAX_BYTES {
             return Err(Failure::Refused(format!(
-                "it has {bytes} bytes as text and attributes, and SQS accepts 1 MiB: send less"
+                "it has {bytes} bytes as text and attributes, and SQS accepts 1 MiB: send a smaller message"
             )));
         }
         Ok(Self {

@@ -45,7 +45,7 @@ impl SqsPublisher {
             Some(code @ ("InvalidParameterValue" | "InvalidMessageContents")) => {
                 let reason = error.message().unwrap_or(code);
                 let reason = format!(
-                    "SQS answers: {reason} Send a smaller message, or raise the queue's MaximumMessageSize"
+                    "SQS rejected the message: {reason} Send a smaller message, or raise the queue's MaximumMessageSize"
                 );
                 PublishError::Refused { reason }
             }

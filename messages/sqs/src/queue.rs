@@ -20,8 +20,8 @@ pub(crate) fn name(topic: &str) -> Result<String, Failure> {
         return Ok(format!("{topic}{SUFFIX}"));
     }
     Err(Failure::Refused(format!(
-        "{topic:?} cannot be the name of a queue of SQS: use at most {MAX_NAME} letters, digits, hyphens and underscores, to which \
-         {SUFFIX} is added"
+        "{topic:?} cannot be the name of a queue of SQS: use at most {MAX_NAME} letters, digits, hyphens and underscores; \
+         {SUFFIX} is appended"
     )))
 }
 
@@ -76,7 +76,7 @@ where
             "SQS throttles requests for the queue {queue}: {detail}. Set its attributes \
              FifoThroughputLimit=perMessageGroupId and DeduplicationScope=messageGroup"
         )),
-        _ => Failure::Unavailable(format!("SQS answers {code} for the queue {queue}: {detail}")),
+        _ => Failure::Unavailable(format!("SQS returned {code} for the queue {queue}: {detail}")),
     }
 }
 

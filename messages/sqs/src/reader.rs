@@ -121,7 +121,7 @@ async fn extend_deadlines(source: &Source) {
             tracing::debug!(
                 topic = source.topic,
                 ?failure,
-                "deadlines of deliveries not extended"
+                "cannot extend visibility timeouts"
             );
         }
     }

@@ -29,8 +29,8 @@ impl Start {
             _ if !has_messages => Ok(Self::First),
             Some(start) => Ok(start),
             None => Err(Failure::Refused(format!(
-                "the broker has messages of {topic}, but no subscription {name}. Set the option `start` to begin with the first of \
-                 them, or with the next one that is published"
+                "the broker has messages of {topic}, but no subscription {name}. Set the option `start` to begin with the \
+                 earliest message or with the next published one"
             ))),
         }
     }

@@ -28,7 +28,7 @@ pub(super) async fn keep_retrying<D: Database>(work: Arc<Work<D>>) {
     // Separate from `work.database`, whose calls may succeed meanwhile.
     let outage = Arc::new(Outage::new(
         work.inbox.consumer(),
-        "cannot settle a dead letter; its key waits, and the message is retried",
+        "cannot settle a dead letter; its key stays blocked, and the message is retried",
     ));
     while work.pause(RETRY_EVERY).await {
         while keys.try_join_next().is_some() {}
@@ -101,7 +101,7 @@ async fn attempt<D: Database>(
 pub(super) async fn keep_cleaning_up<D: Database>(work: Arc<Work<D>>) {
     let outage = Outage::new(
         work.inbox.consumer(),
-        "old marks of the inbox not deleted; retrying every hour",
+        "cannot delete old inbox marks; retrying every hour",
     );
     // Separate from `work.database`: a successful call that does not use this table would otherwise log the end of the outage.
     let window_outage = Outage::new(

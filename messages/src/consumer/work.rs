@@ -289,7 +289,7 @@ impl<D: Database> Work<D> {
         let consumer = self.inbox.consumer();
         tracing::warn!(
             %consumer, message = %id, %topic, %error,
-            "cannot store a message with the dead letters; retrying, and its key is blocked: check the rights on the tables \
+            "cannot store a message in the dead-letter table; retrying, and its key is blocked: check the rights on the tables \
              (consumer_tables), and on MariaDB max_allowed_packet"
         );
     }

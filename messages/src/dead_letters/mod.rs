@@ -34,7 +34,7 @@ pub struct DeadLetters<D: Database> {
 #[derive(Debug, Error)]
 pub enum DeadLetterError {
     /// There is no dead letter with this number.
-    #[error("there is no dead letter {number}; it may have been handled since")]
+    #[error("there is no dead letter {number}; it may already have been retried or dropped")]
     Unknown {
         /// The dead letter number that was asked for.
         number: i64,

@@ -31,7 +31,7 @@ impl OffsetStore {
             ),
             compactions: Outage::new(
                 &consumer,
-                "old offsets not deleted; retrying with the next checkpoint",
+                "cannot delete old offsets; retrying with the next checkpoint",
             ),
             consumer,
         }

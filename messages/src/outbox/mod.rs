@@ -218,7 +218,7 @@ pub(crate) fn header_problem(text: &str) -> Option<String> {
     if text.is_empty() {
         Some("is empty".to_owned())
     } else if text.contains(char::is_control) {
-        Some("has a control character, which no header carries".to_owned())
+        Some("has a control character, which is not allowed in a header".to_owned())
     } else if text.len() > MAX_CHARACTERS && text.chars().count() > MAX_CHARACTERS {
         let characters = text.chars().count();
         Some(format!(

@@ -210,8 +210,8 @@ impl<P: Publisher> RelaySession<P> {
             PublishOutcome::Refused { reason } => {
                 self.metrics.refuse();
                 if self.is_new(format!("{topic}: {reason}")) {
-                    tracing::error!(%topic, message = %id, %reason, "the broker refused a message; later ones of \
-                        its key wait: correct the cause, then retry or drop it with `unanimo messages`");
+                    tracing::error!(%topic, message = %id, %reason, "the broker refused a message; later messages with its \
+                    key are blocked: correct the cause, then retry or drop it with `unanimo messages`");
                 }
             }
             PublishOutcome::Unavailable { reason } => {

@@ -90,7 +90,7 @@ where
         let is_new = self.plan.find(&step.name).is_none();
         assert!(
             is_new,
-            "two steps of the saga {} are called {}",
+            "two steps of the saga {} have the name {}",
             self.name, step.name
         );
         self.plan.0.push(step);

@@ -49,7 +49,7 @@ pub struct Instance {
 #[derive(Debug, Error)]
 pub enum SagaError {
     /// There is no such saga.
-    #[error("there is no saga with the id {id:?}; it may have been deleted after its end")]
+    #[error("there is no saga with the id {id:?}; it may have been deleted after it ended")]
     Unknown {
         /// The id of the saga that was asked for.
         id: String,

@@ -174,7 +174,7 @@ impl LeaderWatch {
         match self.raft.handle_transfer_leader(request).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                tracing::info!(%error, "early election refused; leaving it to the election timeout")
+                tracing::info!(%error, "early election refused; waiting for the election timeout")
             }
             Err(error) => tracing::debug!(%error, "the replica has stopped"),
         }

@@ -78,7 +78,7 @@ impl Reachability {
         outage.logged = true;
         match self.calls {
             CallKind::Replication => {
-                tracing::warn!(%node, address, %error, "follower unreachable; it catches up once it answers");
+                tracing::warn!(%node, address, %error, "follower unreachable; replication resumes once it replies");
             }
             CallKind::Votes => tracing::warn!(
                 %node,

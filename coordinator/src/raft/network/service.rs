@@ -85,7 +85,7 @@ impl RaftService {
         if target == self.node.0 {
             return Ok(());
         }
-        let message = format!("the message is for {}, this is {}", NodeId(target), self.node);
+        let message = format!("the message is for {}, but this is {}", NodeId(target), self.node);
         Err(refusal(ErrorReason::WrongTarget, message))
     }
 

@@ -195,7 +195,7 @@ impl SnapshotReader {
         }
         if offset != length {
             return Err(damaged(format!(
-                "there is data after the trailer, from byte {offset} on"
+                "unexpected data after the trailer, at byte {offset}"
             )));
         }
         self.finished = true;

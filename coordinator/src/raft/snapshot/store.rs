@@ -134,7 +134,7 @@ impl SnapshotStore {
             return Ok(());
         }
         let reason = format!(
-            "the snapshot belongs to cluster {found}, this is cluster {}",
+            "the snapshot belongs to cluster {found}, but this is cluster {}",
             self.cluster
         );
         Err(io::Error::other(reason))

@@ -59,7 +59,7 @@ impl BeforeImages {
         state: impl FnOnce() -> T,
     ) -> (ReadView<'a>, T) {
         let mut open = self.lock();
-        assert!(open.is_none(), "a read view is open already");
+        assert!(open.is_none(), "a read view is already open");
         *open = Some(Images::new());
         (ReadView { images: self, table }, state())
     }

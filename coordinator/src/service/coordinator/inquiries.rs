@@ -25,8 +25,9 @@ impl CoordinatorService {
         check_participants(Call::Inquire, &extensions, [&inquirer])?;
         let found = message.inquiries.len();
         if found > MAX_INQUIRIES {
-            let message =
-                format!("{found} inquiries in one call, the limit is {MAX_INQUIRIES}; send several calls");
+            let message = format!(
+                "{found} inquiries in one call, but the limit is {MAX_INQUIRIES}; send several calls"
+            );
             return Err(refusal(ErrorReason::Malformed, message));
         }
         let (mut answers, mut places, mut open) = (Vec::with_capacity(found), Vec::new(), Vec::new());
@@ -136,7 +137,8 @@ fn parse(inquiry: v1::Inquiry, inquirer: &ParticipantId) -> Result<Inquiry, Stat
     let inquiry = Inquiry::from_wire(inquiry, inquirer)?;
     let (found, limit) = (inquiry.members.len(), unanimo_core::Limits::default().members);
     if found > limit {
-        let message = format!("the inquiry names {found} participants, the limit is {limit} per transaction");
+        let message =
+            format!("the inquiry names {found} participants, but the limit is {limit} per transaction");
         return Err(refusal(ErrorReason::Malformed, message));
     }
     Ok(inquiry)
