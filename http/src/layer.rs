@@ -1,4 +1,4 @@
-//! The layer, for `Router::layer` of axum or `ServiceBuilder` of tower.
+//! Idempotency-key middleware, for axum's `Router::layer` or tower's `ServiceBuilder`.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};

@@ -9,7 +9,7 @@ use crate::nemesis::InjectedFault;
 /// Time in doubt is the interval from the prepare to the first decision received, by the participant's clock. Some of it is
 /// excused:
 ///
-/// - While a member of the transaction is disturbed, or so many nodes that no quorum remains, no decision can be expected. The
+/// - While a member of the transaction is disturbed, or the nodes have no quorum, no decision can be expected. The
 ///   same holds for faults that may affect all processes: networks, messages, faults that name no process.
 /// - A node that is down while a quorum remains excuses one election, however long it is down. A node that is slow or lacks
 ///   resources may stay the leader, so the whole time is excused.
@@ -43,7 +43,7 @@ const PROCESS_FAULTS: [&str; 15] = [
     "wiped",
     "restore",
 ];
-/// The subset of `PROCESS_FAULTS` that stops a process, so that the nodes replace an affected leader.
+/// The faults that stop a process, so that the nodes replace an affected leader.
 const STOPPING_FAULTS: [&str; 10] = [
     "kill",
     "pause",

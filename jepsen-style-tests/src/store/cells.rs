@@ -21,7 +21,7 @@ use crate::wire::{Cell, Effect, Step, Steps, step};
 
 /// Timeout for each lock: a few times the duration of a transaction.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
-/// Timeout while an older transaction holds the lock. In every deadlock some transaction waits for an older one. Its shorter
+/// Timeout behind an older holder or waiter. In every deadlock some transaction waits for an older one. Its shorter
 /// timeout resolves the deadlock before the others time out.
 const LOCK_TIMEOUT_OF_YOUNGER: Duration = Duration::from_millis(200);
 /// The reason of a No after a lock timeout.

@@ -1,4 +1,4 @@
-//! Converts messages to and from Kafka records, by the binding of CloudEvents.
+//! Converts messages to and from Kafka records, using the CloudEvents Kafka binding.
 
 use krafka::{ConsumerRecord, Record};
 use unanimo_messages::{Message, Unreadable};

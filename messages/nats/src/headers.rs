@@ -1,4 +1,4 @@
-//! Converts messages to and from NATS headers, by the binding of CloudEvents.
+//! Converts messages to and from NATS headers, using the CloudEvents NATS binding.
 
 use std::cell::Cell;
 

@@ -64,23 +64,23 @@ const MARIADB_COMPACT: &str = "set statement innodb_lock_wait_timeout = 0 for de
      where consumer = ? and log = ? and next_offset between ? and ? limit ?";
 
 /// The consumer and the partition of some rows.
-pub(super) type Key<'a> = [Value<'a>; 2];
+pub(super) type OffsetKey<'a> = [Value<'a>; 2];
 
 pub(super) type TableFuture<'a, T> = BoxFuture<'a, Result<T, BoxError>>;
 
 /// Hides the type of the database from subscribers.
 pub(super) trait OffsetTable: Send + Sync {
-    fn has_checkpoint<'a>(&'a self, key: Key<'a>) -> TableFuture<'a, bool>;
+    fn has_checkpoint<'a>(&'a self, key: OffsetKey<'a>) -> TableFuture<'a, bool>;
 
     /// Advances the checkpoint over the ranges that follow it, and returns it.
-    fn resume<'a>(&'a self, key: Key<'a>) -> TableFuture<'a, Option<i64>>;
+    fn resume<'a>(&'a self, key: OffsetKey<'a>) -> TableFuture<'a, Option<i64>>;
 
-    fn checkpoint<'a>(&'a self, key: Key<'a>, next: i64) -> TableFuture<'a, ()>;
+    fn checkpoint<'a>(&'a self, key: OffsetKey<'a>, next: i64) -> TableFuture<'a, ()>;
 
     /// Deletes the ranges that a checkpoint covers.
-    fn compact<'a>(&'a self, key: Key<'a>, next: i64) -> TableFuture<'a, ()>;
+    fn compact<'a>(&'a self, key: OffsetKey<'a>, next: i64) -> TableFuture<'a, ()>;
 
-    fn reset<'a>(&'a self, key: Key<'a>, next: i64) -> TableFuture<'a, ()>;
+    fn reset<'a>(&'a self, key: OffsetKey<'a>, next: i64) -> TableFuture<'a, ()>;
 }
 
 /// Adds the row of an offset within an SQL transaction, if the offset belongs to this consumer.
@@ -98,11 +98,11 @@ pub(super) async fn store(sql: &mut impl Sql, consumer: &str, offset: &Offset) -
 }
 
 impl<D: Database> OffsetTable for Pool<D> {
-    fn has_checkpoint<'a>(&'a self, key: Key<'a>) -> TableFuture<'a, bool> {
+    fn has_checkpoint<'a>(&'a self, key: OffsetKey<'a>) -> TableFuture<'a, bool> {
         Box::pin(async move { Ok(!self.query(&READ_CHECKPOINT, &key).await?.is_empty()) })
     }
 
-    fn resume<'a>(&'a self, key: Key<'a>) -> TableFuture<'a, Option<i64>> {
+    fn resume<'a>(&'a self, key: OffsetKey<'a>) -> TableFuture<'a, Option<i64>> {
         Box::pin(with_default_timeout(async move {
             let mut lease = self.take().await?;
             let sql = &mut lease.connection;
@@ -119,7 +119,7 @@ impl<D: Database> OffsetTable for Pool<D> {
         }))
     }
 
-    fn checkpoint<'a>(&'a self, key: Key<'a>, next: i64) -> TableFuture<'a, ()> {
+    fn checkpoint<'a>(&'a self, key: OffsetKey<'a>, next: i64) -> TableFuture<'a, ()> {
         Box::pin(with_default_timeout(async move {
             let mut lease = self.take().await?;
             write_checkpoint(&mut lease.connection, key, next).await?;
@@ -128,7 +128,7 @@ impl<D: Database> OffsetTable for Pool<D> {
         }))
     }
 
-    fn compact<'a>(&'a self, key @ [consumer, log]: Key<'a>, next: i64) -> TableFuture<'a, ()> {
+    fn compact<'a>(&'a self, key @ [consumer, log]: OffsetKey<'a>, next: i64) -> TableFuture<'a, ()> {
         Box::pin(with_default_timeout(async move {
             let mut lease = self.take().await?;
             let sql = &mut lease.connection;
@@ -155,7 +155,7 @@ impl<D: Database> OffsetTable for Pool<D> {
         }))
     }
 
-    fn reset<'a>(&'a self, key: Key<'a>, next: i64) -> TableFuture<'a, ()> {
+    fn reset<'a>(&'a self, key: OffsetKey<'a>, next: i64) -> TableFuture<'a, ()> {
         Box::pin(with_default_timeout(async move {
             let mut lease = self.take().await?;
             let sql = &mut lease.connection;
@@ -172,7 +172,7 @@ impl<D: Database> OffsetTable for Pool<D> {
 /// The ranges that end after this offset, in order.
 async fn read_ranges(
     sql: &mut impl Connection,
-    [consumer, log]: Key<'_>,
+    [consumer, log]: OffsetKey<'_>,
     after: i64,
 ) -> Result<Vec<Range<i64>>, BoxError> {
     let values = [consumer, log, Value::Integer(after)];
@@ -180,7 +180,11 @@ async fn read_ranges(
     Ok(rows.iter().map(|row| row.integer(0)..row.integer(1)).collect())
 }
 
-async fn write_checkpoint(sql: &mut impl Sql, [consumer, log]: Key<'_>, next: i64) -> Result<(), BoxError> {
+async fn write_checkpoint(
+    sql: &mut impl Sql,
+    [consumer, log]: OffsetKey<'_>,
+    next: i64,
+) -> Result<(), BoxError> {
     let write = match sql.dialect() {
         Dialect::Postgres => POSTGRES_CHECKPOINT,
         Dialect::MariaDb => MARIADB_CHECKPOINT,

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::mark::bounded;
-use super::offset_table::{Key, OffsetTable, TableFuture};
+use super::offset_table::{OffsetKey, OffsetTable, TableFuture};
 use crate::database::Database;
 use crate::offset::Offset;
 use crate::outage::Outage;
@@ -89,7 +89,7 @@ impl OffsetStore {
         self.table.reset(self.key(&bounded(log.to_owned())), next).await
     }
 
-    fn key<'a>(&'a self, log: &'a str) -> Key<'a> {
+    fn key<'a>(&'a self, log: &'a str) -> OffsetKey<'a> {
         [Value::Text(&self.consumer), Value::Text(log)]
     }
 }

@@ -3,13 +3,13 @@
 //! A saga sends itself commands through the service's outbox, so it continues after any crash, in any process of the service. The readme
 //! says when to use a saga.
 
-mod alarm;
 mod command;
 mod operators;
 mod plan;
 mod record;
 mod step;
 mod tables;
+mod timer;
 mod worker;
 
 use std::sync::Arc;
@@ -26,7 +26,6 @@ use crate::message::Message;
 use crate::outbox::header_problem;
 use crate::sql::{BoxError, Sql};
 use crate::subscriber::Subscriber;
-use alarm::Alarm;
 use command::Command;
 pub use command::is_command;
 pub use operators::{Instance, SagaError, Sagas};
@@ -35,6 +34,7 @@ pub use record::Status;
 use record::now;
 pub use step::{CallKeys, Progress, Step, StepFunction};
 pub use tables::{create_saga_tables, saga_tables};
+use timer::SagaTimer;
 use worker::{Worker, encode};
 
 /// Maximum bytes of the name of a saga, and of an id.
@@ -166,7 +166,7 @@ where
         D: Database<Connection = C> + Clone,
     {
         let inbox = Inbox::new(&self.name);
-        let alarm = Alarm::new(Arc::clone(&self), database.clone());
+        let timer = SagaTimer::new(Arc::clone(&self), database.clone());
         let worker = Arc::new(Worker {
             saga: self,
             database: database.clone(),
@@ -185,7 +185,7 @@ where
         let consumer = Consumer::new(inbox, subscriber, database).options(options);
         select! {
             () = consumer.run(handler, stop) => {}
-            () = alarm.keep_waking() => {}
+            () = timer.run() => {}
         }
     }
 

@@ -22,19 +22,19 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum sagas in one query.
 const BATCH: i64 = 1000;
 
-pub(super) struct Alarm<D: Database, S> {
+pub(super) struct SagaTimer<D: Database, S> {
     saga: Arc<Saga<D::Connection, S>>,
     pool: Pool<D>,
 }
 
-impl<D: Database, S> Alarm<D, S> {
+impl<D: Database, S> SagaTimer<D, S> {
     pub(super) fn new(saga: Arc<Saga<D::Connection, S>>, database: D) -> Self {
         let pool = connections(database);
         Self { saga, pool }
     }
 
     /// Runs until it is dropped.
-    pub(super) async fn keep_waking(&self) {
+    pub(super) async fn run(&self) {
         let outage = Outage::new(
             &self.saga.name,
             "the table of sagas is unavailable or missing (saga_tables); step timeouts are delayed",
