@@ -26,9 +26,9 @@ pub(crate) struct Sender {
 impl fmt::Display for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Coordinator(place) => write!(f, "c{}", u16::from(*place) + 1),
-            Self::Participant(place) => write!(f, "p{}", u16::from(*place) + 1),
-            Self::Initiator(place) => write!(f, "i{}", u16::from(*place) + 1),
+            Self::Coordinator(place) => write!(f, "c{}", u32::from(*place) + 1),
+            Self::Participant(place) => write!(f, "p{}", u32::from(*place) + 1),
+            Self::Initiator(place) => write!(f, "i{}", u32::from(*place) + 1),
         }
     }
 }
@@ -53,7 +53,7 @@ impl FromStr for Node {
 
 /// The participant's name in the protocol.
 pub(crate) fn participant_id(place: usize) -> ParticipantId {
-    match ParticipantId::new(&format!("p{}", u16::from(*place) + 1)) {
+    match ParticipantId::new(&format!("p{}", u32::from(*place) + 1)) {
         Ok(id) => id,
         Err(error) => unreachable!("generated participant name is invalid: {error}"),
     }

@@ -9,7 +9,7 @@ use super::step::{Action, Step};
 use crate::dead_letters::NEVER;
 use crate::sql::BoxError;
 
-/// After this time the alarm resends a command, because a broker may have lost it, or an operator may have discarded it. The timeout is
+/// After this time the timer resends a command, because a broker may have lost it, or an operator may have discarded it. The timeout is
 /// long, because a command may also be late behind the backlog of a slow consumer. But a command may repeat a call, so the timeout stays
 /// below one day, a common retention of idempotency keys.
 pub(super) const LOST_AFTER: Duration = Duration::from_secs(12 * 60 * 60);
@@ -56,7 +56,7 @@ impl<C, S> Plan<C, S> {
         limit.map_or(NEVER, |limit| after(record.since, limit))
     }
 
-    /// When the alarm wakes a saga: at the deadline of its step, or earlier to resend a command that may be lost. A saga that
+    /// When the timer wakes a saga: at the deadline of its step, or earlier to resend a command that may be lost. A saga that
     /// waits for a message has no command.
     pub(super) fn due(&self, record: &Record, is_waiting: bool, now: i64) -> i64 {
         let deadline = self.deadline(record);
