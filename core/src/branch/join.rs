@@ -14,8 +14,7 @@ use crate::{IgnoreReason, RequestHash, Timestamp, TransactionId, Vote};
 
 const UNFINISHED: &str = "an operation was still running when the commit was requested";
 const EXPIRED: &str = "the deadline passed before the commit was requested";
-const COMMITTING: &str =
-    "the commit of the transaction has begun at this participant, so it takes no more operations";
+const COMMITTING: &str = "the commit of the transaction has begun here, it takes no more operations";
 
 fn refused(reason: &str) -> JoinAnswer {
     JoinAnswer::Refused {

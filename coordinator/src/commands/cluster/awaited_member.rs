@@ -55,7 +55,8 @@ fn needs_operator(known: &v1::TransactionStatus, member: &v1::MemberStatus) -> O
         return Some(Diagnosis::new(
             "branch_set_aside",
             format!(
-                "{name} cannot apply the decision, because its prepared work is missing, for example after a manual rollback: {error}"
+                "{name} cannot apply the decision, because its prepared work is missing or changed, for example after a manual \
+                 rollback: {error}"
             ),
             format!(
                 "the transaction is {}: correct the data of {name} accordingly, then run `unanimo settle {} --participant {name} --reason \
