@@ -53,7 +53,7 @@ impl FromStr for Node {
 
 /// The participant's name in the protocol.
 pub(crate) fn participant_id(place: usize) -> ParticipantId {
-    match ParticipantId::new(&format!("p{}", u32::from(*place) + 1)) {
+    match ParticipantId::new(&format!("p{}", place + 1)) {
         Ok(id) => id,
         Err(error) => unreachable!("generated participant name is invalid: {error}"),
     }
