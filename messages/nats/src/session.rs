@@ -57,10 +57,7 @@ impl Connection {
         let borrowed = Arc::downgrade(&credentials);
         let log_in = move |_| {
             let credentials = borrowed.upgrade().as_deref().cloned();
-            ready(
-                credentials
-                    .ok_or_else(|| AuthError::new("the connection was lost, and has not been restored")),
-            )
+            ready(credentials.ok_or_else(|| AuthError::new("the connection was lost, and is never reused")))
         };
         let settings = ConnectOptions::with_auth_callback(log_in)
             .name("unanimo")

@@ -15,7 +15,7 @@ use crate::message::Message;
 use crate::sql::BoxError;
 
 /// The reason with which a branch votes No if [`Inbox::once`] has returned false.
-pub const HANDLED: &str = "the message was already handled";
+pub const HANDLED: &str = "the message was handled before";
 
 impl Inbox {
     /// Handles a message by a distributed transaction: every branch commits, or none does.

@@ -211,7 +211,7 @@ impl<P: Publisher> RelaySession<P> {
                 self.metrics.refuse();
                 if self.is_new(format!("{topic}: {reason}")) {
                     tracing::error!(%topic, message = %id, %reason, "the broker refused a message; later messages with its \
-                    key are blocked: correct the cause, then retry or drop it with `unanimo messages`");
+                        key are blocked: correct the cause, then retry or drop it with `unanimo messages`");
                 }
             }
             PublishOutcome::Unavailable { reason } => {
