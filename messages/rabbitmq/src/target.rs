@@ -63,7 +63,7 @@ impl Target {
         let mut uri = uri.map_err(|reason| UrlError::Malformed { reason })?;
         uri.query.heartbeat.get_or_insert(HEARTBEAT_SECONDS);
         let mut root_file = None;
-        let (_, settings) = options.url.rsplit_once('?').unwrap_or_default();
+        let (_, settings) = options.url.split_once('?').unwrap_or_default();
         for setting in settings.split('&').filter(|setting| !setting.is_empty()) {
             let (name, value) = setting.split_once('=').unwrap_or((setting, ""));
             if name == ROOT_FILE {
