@@ -152,6 +152,14 @@ mod tests {
     }
 
     #[test]
+    fn the_settings_begin_at_the_first_question_mark() {
+        let with_file = target("amqps://broker.example?cacertfile=/a?b.pem").unwrap();
+        assert_eq!(with_file.root_file, Some("/a?b.pem".into()));
+        let unknown = target("amqps://broker.example?verify=verify_none?heartbeat=5");
+        assert!(matches!(unknown, Err(UrlError::Setting)));
+    }
+
+    #[test]
     fn a_bad_url_is_refused_without_its_password() {
         for (url, expected) in [
             (
