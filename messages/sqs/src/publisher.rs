@@ -44,9 +44,11 @@ impl SqsPublisher {
         Err(match error.code() {
             Some(code @ ("InvalidParameterValue" | "InvalidMessageContents")) => {
                 let reason = error.message().unwrap_or(code);
-                let reason = format!(
-                    "SQS rejected the message: {reason} Send a smaller message, or raise the queue's MaximumMessageSize"
-                );
+                let mut reason = format!("SQS rejected the message: {reason}");
+                // An oversized message has no error code of its own.
+                if reason.contains("Message must be shorter than") {
+                    reason.push_str(" Send a smaller message, or raise the queue's MaximumMessageSize");
+                }
                 PublishError::Refused { reason }
             }
             // All other errors concern the whole topic, not this message.
