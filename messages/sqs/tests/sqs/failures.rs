@@ -84,13 +84,37 @@ async fn a_throttled_publish_can_be_retried() {
 /// Replies as SQS does when it throttles a client.
 async fn throttle_calls(listener: &TcpListener) {
     let error = r#"{"__type":"com.amazonaws.sqs#RequestThrottled","message":"Rate exceeded."}"#;
-    let head = "HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length:";
-    let answer = format!("{head} {}\r\n\r\n{error}", error.len());
+    answer_calls(listener, |_| ("400 Bad Request", error)).await;
+}
+
+#[tokio::test]
+async fn a_refusal_for_another_reason_suggests_no_smaller_message() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let publisher = SqsPublisher::new(options(&listener.local_addr().unwrap().to_string()));
+    let message = message("picky", "a", 1);
+    let error = r#"{"__type":"com.amazonaws.sqs#InvalidParameterValue","message":"Too many attributes."}"#;
+    let server = answer_calls(&listener, |request| match request.contains("GetQueueUrl") {
+        true => ("200 OK", r#"{"QueueUrl":"picky.fifo"}"#),
+        false => ("400 Bad Request", error),
+    });
+    let expected = "SQS rejected the message: Too many attributes.";
+    tokio::select! {
+        refused = refusal(&publisher, &message) => assert_eq!(refused, (true, expected.to_owned())),
+        () = server => {}
+    }
+}
+
+/// Answers each request with the status and the body that `reply` returns for it.
+async fn answer_calls(listener: &TcpListener, reply: impl Fn(&str) -> (&'static str, &'static str)) {
     loop {
         let (mut client, _) = listener.accept().await.unwrap();
         let mut request = Vec::new();
-        // The body is a JSON object with the name of the queue.
+        // The body is a JSON object.
         while !request.ends_with(b"}") && client.read_buf(&mut request).await.unwrap() > 0 {}
+        let (status, body) = reply(&String::from_utf8_lossy(&request));
+        let length = body.len();
+        let answer =
+            format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}");
         client.write_all(answer.as_bytes()).await.unwrap();
     }
 }
