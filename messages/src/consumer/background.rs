@@ -35,7 +35,7 @@ pub(super) async fn keep_retrying<D: Database>(work: Arc<Work<D>>) {
         if let Some(blocked) = work.database.note(work.queue.count().await) {
             work.metrics.set_blocked(blocked);
         }
-        let room = work.options.parallel.max(1).saturating_sub(keys.len());
+        let room = work.options.parallel.saturating_sub(keys.len());
         if room > 0 {
             let claimed = work.queue.claim(room).await;
             for claim in work.database.note(claimed).unwrap_or_default() {

@@ -56,7 +56,7 @@ impl<R: Send + 'static, D: Database> InFlight<R, D> {
             true => options.in_flight,
             false => options.in_flight.min(options.parallel),
         };
-        self.queues.len() < limit.max(1)
+        self.queues.len() < limit
     }
 
     /// Records a lost connection, after which the broker redelivers the messages in memory. If connections break after a short time,

@@ -77,9 +77,11 @@ impl<S: Subscriber, D: Database> Consumer<S, D> {
         }
     }
 
-    /// Changes the options.
+    /// Changes the options. A `parallel` or `in_flight` of zero counts as one.
     #[must_use]
-    pub fn options(self, options: ConsumerOptions) -> Self {
+    pub fn options(self, mut options: ConsumerOptions) -> Self {
+        options.parallel = options.parallel.max(1);
+        options.in_flight = options.in_flight.max(1);
         Self { options, ..self }
     }
 

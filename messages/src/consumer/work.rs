@@ -90,7 +90,7 @@ impl<D: Database> Work<D> {
         let consumer = inbox.consumer();
         Self {
             queue: Queue::new(consumer, database),
-            running: Semaphore::new(options.parallel.max(1)),
+            running: Semaphore::new(options.parallel),
             options,
             stop: CancellationToken::new(),
             database: Outage::new(
