@@ -104,7 +104,7 @@ impl<D: Driver> Database<D> {
 
     /// Whether the participant has no data folder, and several processes may serve it.
     pub(crate) fn shares_journal(&self) -> bool {
-        self.failover.is_none()
+        self.sessions.shares_journal()
     }
 
     /// See [`StartCheck::start_preparing`].

@@ -82,7 +82,7 @@ impl<D: Driver> Sessions<D> {
         ))
     }
 
-    fn shares_journal(&self) -> bool {
+    pub(super) fn shares_journal(&self) -> bool {
         self.failover.is_none()
     }
 
