@@ -143,7 +143,14 @@ async fn a_promise_costs_one_forced_write() {
     let shop = Shop::start().await;
     let other = Process::start(&elsewhere.url, shop.without_folder("blocked", 2)).await;
     let slow = Script::new(&[&wait_for_lock(82)]).bytes();
-    let count = "select wal_sync from pg_stat_wal";
+    let version = "select current_setting('server_version_num')::int";
+    let version: i32 = world.client.query_one(version, &[]).await.unwrap().get(0);
+    let count = if version >= 180_000 {
+        // The context `init` counts the creation of WAL segments, which `wal_sync` leaves out.
+        "select sum(fsyncs)::bigint from pg_stat_io where object = 'wal' and context = 'normal'"
+    } else {
+        "select wal_sync from pg_stat_wal"
+    };
     let forced = async || world.client.query_one(count, &[]).await.unwrap().get::<_, i64>(0);
     let prepared = "pg_prepared_xacts";
     let reserved = "unanimo_reservations where operation is not null";
