@@ -370,7 +370,11 @@ impl<S: Service> Run<S> {
             self.interventions += self.sent.len() as u32;
             for (message, _) in self.sent.clone().into_iter().rev() {
                 // Any reply is allowed: a Prepare of a finished transaction may be answered with either vote.
-                let _ = self.ensure_running()?.send(&message);
+                if let CallResult::Crashed = self.ensure_running()?.send(&message) {
+                    return Err(format!(
+                        "the participant stopped on a late duplicate of {message:?}"
+                    ));
+                }
             }
             let after = self.effects()?;
             if after != before {
