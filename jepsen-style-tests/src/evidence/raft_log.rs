@@ -118,17 +118,21 @@ impl NodeLog {
             let fell = format!("a vote of term {} after one of term {}", vote.term, before.term);
             note(&mut self.found.repeated, || fell);
         }
+        self.check_double_vote(&vote);
+        self.vote = Some(vote);
+    }
+
+    /// Records the vote, and reports a second candidate or leader in its term.
+    fn check_double_vote(&mut self, vote: &Vote) {
         let (what, nodes) = match vote.committed {
             false => ("votes for", &mut self.granted),
             true => ("leaders", &mut self.followed),
         };
         let nodes = nodes.entry(vote.term).or_default();
-        nodes.insert(vote.node);
-        if nodes.len() > 1 {
+        if nodes.insert(vote.node) && nodes.len() > 1 {
             let twice = format!("{what} {nodes:?} in term {}", vote.term);
             note(&mut self.found.repeated, || twice);
         }
-        self.vote = Some(vote);
     }
 
     /// Checks a record that repeats the vote and committed position of the records it replaces.
@@ -143,6 +147,9 @@ impl NodeLog {
                     terms[0], terms[1]
                 )
             });
+        }
+        if let Some(vote) = &vote {
+            self.check_double_vote(vote);
         }
         self.vote = vote;
         self.committed = self.committed.max(committed.map_or(0, |id| id.index));
