@@ -275,6 +275,33 @@ mod tests {
     }
 
     #[test]
+    fn a_double_vote_in_a_truncation_or_a_purge_is_found() {
+        let granted = |node| {
+            Some(Vote {
+                term: 2,
+                node,
+                committed: false,
+            })
+        };
+        let cut = |node| {
+            Record::Truncation(Truncation {
+                vote: granted(node),
+                ..Truncation::default()
+            })
+        };
+        let purge = |node| {
+            Record::Purge(Purge {
+                vote: granted(node),
+                ..Purge::default()
+            })
+        };
+        let right = log([cut(1), purge(1), vote(2, 3)]);
+        assert_eq!(right.found.repeated, Vec::<String>::new());
+        let twice = log([cut(1), purge(3), purge(3)]);
+        assert_eq!(twice.found.repeated, ["votes for {1, 3} in term 2"]);
+    }
+
+    #[test]
     fn logs_that_contradict_each_other_are_found() {
         let committed = |index| Record::Committed(id(1, index));
         let compare = |one: NodeLog, two: NodeLog| evaluate_logs(BTreeMap::from([(1, one), (2, two)]));
