@@ -14,6 +14,7 @@ use crate::arguments::{Arguments, Command, RunArguments};
 use crate::banks::bank_process;
 use crate::harness::cluster::Programs;
 use crate::harness::schedule::Schedule;
+use crate::plural::counted;
 use crate::report::Report;
 use crate::workload::load::{LoadOptions, Work};
 use crate::workload::progress::Progress;
@@ -187,7 +188,8 @@ fn read_work(arguments: &RunArguments) -> Result<(Work, String, Option<u64>), in
             Ok((Work::Listed(transfers), file.display().to_string(), None))
         }
         (None, Some(count), _) => {
-            let _ = writeln!(io::stderr(), "{count} transfers are generated with --seed {seed}");
+            let subject = counted(count, "transfer is", "transfers are");
+            let _ = writeln!(io::stderr(), "{subject} generated with --seed {seed}");
             let transfers = generate::generate(count, seed);
             Ok((Work::Listed(transfers), format!("{count} generated"), Some(seed)))
         }

@@ -28,6 +28,7 @@ mod banks;
 mod checks;
 mod command;
 mod harness;
+mod plural;
 mod run;
 mod runbook;
 mod table;

@@ -23,6 +23,7 @@ use crate::harness::faults::{FaultError, Faults, InjectedFaults};
 use crate::harness::observer::{Observer, POLL_EVERY};
 use crate::harness::schedule::{Extent, Schedule};
 use crate::harness::tls_change::{ChangeUnderLoad, TlsChange, TlsChangeError};
+use crate::plural::counted;
 use crate::report::{Findings, Report};
 use crate::workload::application::Application;
 use crate::workload::auditor::audit_periodically;
@@ -341,7 +342,8 @@ async fn left_prepared(
     for (&bank, database) in databases {
         let mut prepared = database.prepared().await?;
         while prepared > 0 && Instant::now() < deadline {
-            progress.show_step(format!("{bank} has {prepared} transactions prepared"));
+            let transactions = counted(prepared, "transaction", "transactions");
+            progress.show_step(format!("{bank} has {transactions} prepared"));
             sleep(POLL_EVERY).await;
             prepared = database.prepared().await?;
         }

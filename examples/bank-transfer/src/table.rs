@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::InDoubtSummary;
+use crate::plural::counted;
 use crate::report::{ElectionTimeout, Report};
 use crate::workload::distribution::Quantiles;
 
@@ -49,7 +50,7 @@ impl fmt::Display for Report {
             let ElectionTimeout { min, max } = self.election_timeout_ms;
             line(f, "election timeouts", &format!("{min} to {max} ms"))?;
             let InDoubtSummary { times: spread, count } = &self.in_doubt_ms;
-            let in_doubt = format!("{}, of {count} branches", times(spread));
+            let in_doubt = format!("{}, of {}", times(spread), counted(*count, "branch", "branches"));
             line(f, "in doubt, leader killed", &in_doubt)?;
         }
         line(f, "in doubt", &times(&self.in_doubt_all_ms.times))?;

@@ -5,6 +5,7 @@ use std::fmt;
 use thiserror::Error;
 use unanimo_core::TransactionId;
 
+use crate::plural::counted;
 use crate::{AccountId, BankName, Operation};
 
 /// Identifies a transfer in a violation.
@@ -175,7 +176,10 @@ pub enum Violation {
         transaction: TransactionId,
     },
     /// Transactions keep their locks in a database, although all are decided.
-    #[error("left prepared: the database of {bank} has {count} prepared transactions")]
+    #[error(
+        "left prepared: the database of {bank} has {}",
+        counted(*count, "prepared transaction", "prepared transactions")
+    )]
     LeftPrepared {
         /// The bank whose database holds the locks.
         bank: BankName,
@@ -184,7 +188,8 @@ pub enum Violation {
     },
     /// A participant refused messages that the protocol does not allow.
     #[error(
-        "refused messages: the participant of {bank} refused {count} messages that break the protocol's rules"
+        "refused messages: the participant of {bank} refused {} the protocol's rules",
+        counted(*count, "message that breaks", "messages that break")
     )]
     RefusedMessages {
         /// The bank whose participant refused the messages.

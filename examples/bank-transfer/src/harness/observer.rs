@@ -13,6 +13,7 @@ use unanimo_proto::v1::{GetStatusReply, GetStatusRequest, admin_client::AdminCli
 
 use super::cluster::{Addresses, Role};
 use crate::BankName;
+use crate::plural::counted;
 use crate::wire::{GetStatisticsReply, GetStatisticsRequest, bank_client::BankClient};
 
 /// Timeout of one status call. A killed process does not answer.
@@ -155,8 +156,9 @@ impl Observer {
             match self.statistics(bank).await {
                 Some(statistics) if statistics.in_flight + statistics.in_doubt > 0 => {
                     return Err(format!(
-                        "{bank} has {} branches in flight, {} in doubt",
-                        statistics.in_flight, statistics.in_doubt
+                        "{bank} has {} in flight, {} in doubt",
+                        counted(statistics.in_flight, "branch", "branches"),
+                        statistics.in_doubt
                     ));
                 }
                 Some(_) => {}

@@ -7,6 +7,7 @@ use thiserror::Error;
 use super::{HEADER, MAX_KEY_BYTES, MAX_LINE_BYTES, MAX_ROWS};
 use crate::account::AccountError;
 use crate::amount::AmountError;
+use crate::plural::counted;
 
 /// Maximum bad rows in an error's text; the others are counted.
 pub(super) const MAX_BAD_ROWS_SHOWN: usize = 20;
@@ -67,7 +68,11 @@ pub enum InputError {
         row: u64,
     },
     /// Some rows are bad.
-    #[error("input file {file} has {count} bad rows; nothing was started{}", listed(bad, *count))]
+    #[error(
+        "input file {file} has {}; nothing was started{}",
+        counted(*count, "bad row", "bad rows"),
+        listed(bad, *count)
+    )]
     BadRows {
         /// The input file's name, for the message.
         file: String,
@@ -105,7 +110,11 @@ impl fmt::Display for BadRow {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum RowProblem {
     /// The number of columns is wrong.
-    #[error("has {found} columns, but the header has {expected}{}", surplus(*found, *expected))]
+    #[error(
+        "has {}, but the header has {expected}{}",
+        counted(*found, "column", "columns"),
+        surplus(*found, *expected)
+    )]
     Columns {
         /// Columns in the row.
         found: usize,
