@@ -123,7 +123,7 @@ fn the_table_shows_the_same_figures() {
         "    insufficient funds       2\n",
         "  longest without leader   1030 ms\n",
         "  election timeouts        300 to 600 ms\n",
-        "  in doubt, leader killed  p50 400.0 ms, p99 400.0 ms, max 400.0 ms, of 1 branches\n",
+        "  in doubt, leader killed  p50 400.0 ms, p99 400.0 ms, max 400.0 ms, of 1 branch\n",
         "  in doubt                 p50 3.0 ms, p99 3.0 ms, max 400.0 ms\n",
         "  audits                   120 while transfers ran, 0 wrong, 7 more refused\n",
         "  aborted fully prepared   0\n",

@@ -181,7 +181,7 @@ fn a_bad_row_is_named_with_file_row_column_and_value() {
     let cases = [
         ("north-000001,south-000002,12.50", "has 3 columns"),
         ("north-000001,south-000002,12.50,k2,more", "has 5 columns"),
-        ("nonsense", "has 1 columns"),
+        ("nonsense", "has 1 column,"),
         (
             "north-1,south-000002,1,k2",
             "column from: \"north-1\" is not an account",
@@ -244,7 +244,7 @@ fn a_bad_row_is_named_with_file_row_column_and_value() {
     for (row, says) in cases {
         let error = refused_row(row);
         assert!(
-            error.contains("book.csv has 1 bad rows; nothing was started"),
+            error.contains("book.csv has 1 bad row; nothing was started"),
             "{error}"
         );
         assert!(error.contains(&format!("row 3: {says}")), "{row}: {error}");
@@ -303,7 +303,7 @@ fn a_file_without_header_or_rows_is_refused() {
 fn an_unclosed_quote_is_reported_at_the_row_that_opens_it() {
     let error = refused(GOOD.replace("k1", "\"k1"));
     assert!(
-        error.ends_with("has 1 bad rows; nothing was started\n  row 2: has a quote that is never closed"),
+        error.ends_with("has 1 bad row; nothing was started\n  row 2: has a quote that is never closed"),
         "{error}"
     );
     // The next quote, in an ignored column, closes it. The transfers between them must not be lost.
@@ -331,7 +331,7 @@ fn an_overlong_line_is_refused() {
         "{error}"
     );
     let long = refused(format!("{GOOD}{}\n", "x".repeat(60_000)));
-    assert!(long.contains("row 4: has 1 columns"), "{long}");
+    assert!(long.contains("row 4: has 1 column,"), "{long}");
 }
 
 #[test]

@@ -250,7 +250,7 @@ fn a_file_with_bad_rows_is_refused_before_anything_is_started() {
         "book.csv has 3 bad rows; nothing was started",
         "row 3: column amount: \"-3\" is negative",
         "row 4: column to: \"north-000001\" is also the account in column from",
-        "row 5: has 1 columns",
+        "row 5: has 1 column,",
     ] {
         assert!(errors.contains(says), "{errors}\nhas no\n{says}");
     }
