@@ -109,7 +109,7 @@ pub enum Column {
 }
 
 impl Row {
-    /// An integer, 0 if it is null.
+    /// An integer; 0 if the column is null, missing or not an integer.
     pub fn integer(&self, index: usize) -> i64 {
         match self.0.get(index) {
             Some(Column::Integer(number)) => *number,
@@ -117,7 +117,7 @@ impl Row {
         }
     }
 
-    /// Bytes, none if they are null.
+    /// Bytes; none if the column is null, missing or an integer.
     pub fn bytes(&self, index: usize) -> Option<Bytes> {
         match self.0.get(index) {
             Some(Column::Bytes(bytes)) => Some(bytes.clone()),
@@ -125,7 +125,7 @@ impl Row {
         }
     }
 
-    /// A text, none if it is null.
+    /// A text; none if the column is null, missing or an integer.
     pub fn text(&self, index: usize) -> Option<String> {
         let bytes = self.bytes(index)?;
         Some(String::from_utf8_lossy(&bytes).into_owned())
