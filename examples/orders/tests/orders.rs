@@ -9,10 +9,30 @@ use std::time::{Duration, Instant};
 use orders::checkout::{CustomerOrder, place, place_until};
 use orders::demo::{Answers, Books, Process, Shop, audit, open};
 use serde_json::{Value, json};
+use tempfile::TempDir;
 use unanimo_client::{AbortReason, Client, ClientOptions, Decision};
 use unanimo_proto::transport::TcpConnector;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_orders");
+
+/// Starts a shop, and waits until it takes orders. The folder has to outlive the shop.
+async fn open_shop() -> (TempDir, Shop, Client) {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().to_owned();
+    let starting = tokio::task::spawn_blocking(move || Shop::start(Path::new(PROGRAM), &path));
+    let mut shop = starting.await.unwrap().unwrap();
+    let client = open(&mut shop).await.unwrap();
+    (folder, shop, client)
+}
+
+fn lamp_order(number: i64, quantity: u32) -> CustomerOrder {
+    CustomerOrder {
+        number,
+        customer: "ada".to_owned(),
+        item: "lamp".to_owned(),
+        quantity,
+    }
+}
 
 #[test]
 fn orders_and_stock_agree_despite_kills() {
@@ -45,24 +65,17 @@ fn orders_and_stock_agree_despite_kills() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sold_out_item_leaves_no_order() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().to_owned();
-    let starting = tokio::task::spawn_blocking(move || Shop::start(Path::new(PROGRAM), &path));
-    let mut shop = starting.await.unwrap().unwrap();
-    let client = open(&mut shop).await.unwrap();
-    let order = |number, quantity| CustomerOrder {
-        number,
-        customer: "ada".to_owned(),
-        item: "lamp".to_owned(),
-        quantity,
-    };
+    let (_folder, mut shop, client) = open_shop().await;
     let lamps = shop.books().await.unwrap().free["lamp"];
     let all = u32::try_from(lamps).unwrap();
     // A retry returns the first call's outcome.
     for _ in 0..2 {
-        assert_eq!(place(&client, &order(1, all)).await.unwrap(), Decision::Commit);
+        assert_eq!(
+            place(&client, &lamp_order(1, all)).await.unwrap(),
+            Decision::Commit
+        );
     }
-    let refused = place(&client, &order(2, 1)).await.unwrap();
+    let refused = place(&client, &lamp_order(2, 1)).await.unwrap();
     assert_eq!(refused.to_string(), "Abort(stock voted No: sold out)");
     let books = shop.books().await.unwrap();
     assert_eq!(books.orders.keys().collect::<Vec<_>>(), [&1]);
@@ -72,23 +85,15 @@ async fn a_sold_out_item_leaves_no_order() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_timeout_is_never_reported_as_an_abort() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().to_owned();
-    let starting = tokio::task::spawn_blocking(move || Shop::start(Path::new(PROGRAM), &path));
-    let mut shop = starting.await.unwrap().unwrap();
-    let client = open(&mut shop).await.unwrap();
-    let order = CustomerOrder {
-        number: 1,
-        customer: "ada".to_owned(),
-        item: "lamp".to_owned(),
-        quantity: 1,
-    };
-    // The first attempt aborts, because a restarting service cannot vote within a millisecond.
+    let (_folder, mut shop, client) = open_shop().await;
+    let order = lamp_order(1, 1);
+    // The first attempt aborts, because the stock service is down until after its voting deadline.
     let mut options = ClientOptions::new("shop".parse().unwrap(), shop.coordinators());
     options.voting_timeout = Some(Duration::from_millis(1));
     let hasty = Client::new(options, TcpConnector::shared().as_ref()).unwrap();
-    shop.restart(Process::StockService).unwrap();
+    shop.kill(Process::StockService).unwrap();
     place_until(&hasty, &order, Instant::now()).await.unwrap_err();
+    shop.restart(Process::StockService).unwrap();
     assert_eq!(place(&client, &order).await.unwrap(), Decision::Commit);
     // This retry times out at the aborted attempt, before it reaches the committed one.
     let error = place_until(&client, &order, Instant::now()).await.unwrap_err();

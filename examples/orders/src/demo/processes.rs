@@ -77,9 +77,14 @@ impl Shop {
         (0..NODES).map(|place| self.ports.address(place)).collect()
     }
 
-    /// Sends SIGKILL to a process, and restarts it.
+    /// Sends SIGKILL to a process, which stays down until its [`restart`](Self::restart).
+    pub fn kill(&mut self, process: Process) -> Result<(), ProcessError> {
+        self.processes.kill(process)
+    }
+
+    /// Sends SIGKILL to a process if it runs, and restarts it.
     pub fn restart(&mut self, process: Process) -> Result<(), ProcessError> {
-        self.processes.kill(process)?;
+        self.kill(process)?;
         self.processes.start(process)
     }
 
