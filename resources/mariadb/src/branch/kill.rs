@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use unanimo_participant::ResourceError;
 
 use super::closing::{CLOSE_TIMEOUT, SECOND_STEP, list_open};
 use crate::connections::connection::Target;
-use crate::connections::deadline::{TIMEOUT, statement_timed_out, unavailable};
+use crate::connections::deadline::{TIMEOUT, unavailable, with_timeout};
 use crate::connections::failure::code;
 use crate::names::{LOCKS, Names};
 
@@ -33,7 +33,7 @@ pub(super) async fn end_connections(
     let deadline = Instant::now() + TIMEOUT;
     let mut killed = Vec::new();
     loop {
-        let found: Vec<Option<u32>> = reply(connection.query(list.as_str()))
+        let found: Vec<Option<u32>> = with_timeout(connection.query(list.as_str()))
             .await?
             .map_err(unavailable)?;
         let left = found
@@ -55,7 +55,7 @@ pub(super) async fn end_connections(
             if killed.contains(&id) {
                 continue;
             }
-            match reply(connection.query_drop(format!("kill {id}"))).await? {
+            match with_timeout(connection.query_drop(format!("kill {id}"))).await? {
                 Err(error) if code(&error) != Some(NO_CONNECTION) => {
                     let error = unanimo_core::error_chain(&error);
                     return Err(unavailable(format!(
@@ -75,13 +75,6 @@ pub(super) async fn end_connections(
     }
 }
 
-/// The driver's result of a statement, or an error after [`TIMEOUT`].
-async fn reply<T>(statement: impl Future<Output = T>) -> Result<T, ResourceError> {
-    timeout(TIMEOUT, statement)
-        .await
-        .map_err(|_| statement_timed_out())
-}
-
 /// Waits until the server has closed these connections, which it does after it has released their locks. A timeout is not an error, because
 /// after a restart of the server other connections may reuse the ids.
 async fn wait_until_closed(connection: &mut Conn, ended: &[u32]) -> Result<(), ResourceError> {
@@ -91,7 +84,7 @@ async fn wait_until_closed(connection: &mut Conn, ended: &[u32]) -> Result<(), R
     let list = list_open(ended);
     let deadline = Instant::now() + CLOSE_TIMEOUT;
     loop {
-        let open: Vec<u32> = reply(connection.query(list.as_str()))
+        let open: Vec<u32> = with_timeout(connection.query(list.as_str()))
             .await?
             .map_err(unavailable)?;
         if open.is_empty() || Instant::now() > deadline {

@@ -12,9 +12,7 @@ use super::failure::{BoxError, Failure};
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The result of a statement, or an error after [`TIMEOUT`].
-pub(crate) async fn with_timeout<T>(
-    statement: impl Future<Output = Result<T, Failure>>,
-) -> Result<Result<T, Failure>, ResourceError> {
+pub(crate) async fn with_timeout<T>(statement: impl Future<Output = T>) -> Result<T, ResourceError> {
     timeout(TIMEOUT, statement)
         .await
         .map_err(|_| statement_timed_out())

@@ -123,7 +123,7 @@ impl<R: Reservation> Holds<R> {
             if vote == Vote::Yes {
                 session.run(&format!("{RELEASE_GUARD}; commit")).await?;
             }
-            Ok(vote)
+            Ok::<_, Failure>(vote)
         });
         let vote = match voted.await? {
             Ok(Vote::Yes) => {
@@ -286,7 +286,7 @@ impl<R: Reservation> Reservations<R> {
             // Dropped, because the session cannot use the connection while an `Sql` exists.
             drop(sql);
             session.run(&format!("{RELEASE_GUARD}; commit")).await?;
-            Ok(true)
+            Ok::<_, Failure>(true)
         });
         match ended.await? {
             Ok(has_ended) => {
