@@ -1,8 +1,12 @@
 //! Checks a server before a participant relies on it.
 
+use std::io;
+use std::time::Duration;
+
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 use thiserror::Error;
+use tokio::time::timeout;
 use unanimo_core::error_chain;
 use unanimo_participant::database::{WrongSetting, join_settings};
 
@@ -12,6 +16,9 @@ use crate::table::{CREATE, TABLE};
 
 /// Minimum version. Earlier versions lose prepared XA branches with their connection, or are untested.
 const VERSION: (u32, u32) = (10, 6);
+
+/// Timeout of a whole check. It is long, because creating a table waits for the disk.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The table does not exist.
 const NO_TABLE: u16 = 1146;
@@ -54,6 +61,18 @@ pub enum ServerError {
     /// The check itself failed.
     #[error("cannot check the server's settings: {}", error_chain(.0))]
     Query(#[from] mysql_async::Error),
+}
+
+/// The result of a check, or an error after [`TIMEOUT`].
+pub(crate) async fn with_check_timeout(
+    check: impl Future<Output = Result<(), ServerError>>,
+) -> Result<(), ServerError> {
+    timeout(TIMEOUT, check).await.unwrap_or_else(|_| {
+        let message = format!("the server did not answer within {TIMEOUT:?}");
+        Err(ServerError::Query(
+            io::Error::new(io::ErrorKind::TimedOut, message).into(),
+        ))
+    })
 }
 
 /// Checks the server for a participant with up to `connections` connections, besides those for holds, and creates missing tables.

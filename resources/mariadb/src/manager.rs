@@ -9,7 +9,7 @@ use unanimo_core::error_chain;
 use unanimo_participant::ParticipantOptions;
 
 use crate::branch::database::{Database, Promises};
-use crate::check::{ServerError, check, check_xa};
+use crate::check::{ServerError, check, check_xa, with_check_timeout};
 use crate::connections::connection::{ConnectionError, Target};
 use crate::connections::tls::{TlsError, tls};
 use crate::names::{Incarnation, Names};
@@ -111,7 +111,7 @@ impl MariaDb {
         };
         let mut connection = target.connect().await?;
         let connections = options.connections + options.finishing_connections;
-        check(&mut connection, connections, options.shares_journal).await?;
+        with_check_timeout(check(&mut connection, connections, options.shares_journal)).await?;
         Ok(Self {
             options,
             names,
@@ -146,7 +146,7 @@ impl MariaDb {
         if self.names.shares_journal {
             return Err(ConnectError::XaWithoutFolder);
         }
-        check_xa(&mut self.target.connect().await?).await?;
+        with_check_timeout(check_xa(&mut self.target.connect().await?)).await?;
         let database = Database::new(&self.options, self.names, self.target, Promises::Prepared);
         let branches = Arc::new(XaBranches::new(database));
         spawn_sweeps(&branches, self.options.sweep_pause);

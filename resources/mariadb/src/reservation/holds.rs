@@ -15,7 +15,7 @@ use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
 use super::{End, Reservation, Reservations, hold_table, unreadable};
 use crate::branch::database::{BATCH, Database};
-use crate::check::create_table;
+use crate::check::{create_table, with_check_timeout};
 use crate::connections::deadline::{unavailable, with_timeout};
 use crate::connections::failure::{BoxError, Failure};
 use crate::connections::session::{BEGIN, RELEASE_GUARD};
@@ -149,8 +149,8 @@ impl<R: Reservation> Reservations<R> {
         let expiry = self.database.hold_expiry();
         let start = async {
             let mut connection = self.database.target().connect().await.map_err(unavailable)?;
-            let created = create_table(&mut connection, hold_table::TABLE, hold_table::CREATE).await;
-            created.map_err(unavailable)?;
+            let created = create_table(&mut connection, hold_table::TABLE, hold_table::CREATE);
+            with_check_timeout(created).await.map_err(unavailable)?;
             // A failed disconnect does not matter.
             let _ = connection.disconnect().await;
             let (database, service) = (Arc::downgrade(&self.database), Arc::clone(&self.service));
