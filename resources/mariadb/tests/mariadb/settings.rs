@@ -9,13 +9,42 @@ use unanimo_participant::shared_journal::Promise;
 use unanimo_participant::{Bytes, ResourceManager as _};
 
 use crate::reserving_processes::ReservingProcess;
-use crate::support::{World, commit, connected, start_server, take_lamp, transaction, yes};
+use crate::support::{TIMEOUT, World, commit, connected, start_server, take_lamp, transaction, yes};
 
 async fn refused(options: MariaDbOptions) -> ConnectError {
     MariaDb::connect_with(options)
         .await
         .err()
         .expect("expected a connect error")
+}
+
+#[tokio::test]
+async fn a_stalled_start_check_times_out() {
+    let world = World::new("stalled_check").await;
+    // The first start creates the table.
+    connected(|| MariaDb::connect_with(world.options())).await;
+    let mut blocker = world.connect().await;
+    blocker
+        .query_drop("lock tables unanimo_branches write")
+        .await
+        .unwrap();
+    let start = connected(|| async {
+        match MariaDb::connect_with(world.options()).await {
+            Ok(_) => panic!("expected a connect error"),
+            Err(ConnectError::Server(error)) => Ok(error.to_string()),
+            Err(error) => Err(error),
+        }
+    });
+    let mut start = Box::pin(start);
+    let is_blocked = "select count(*) from information_schema.processlist \
+                      where db = database() and state = 'Waiting for table metadata lock'";
+    tokio::select! {
+        error = &mut start => panic!("{error}"),
+        () = world.wait_until(is_blocked) => {}
+    }
+    tokio::time::pause();
+    let error = tokio::time::timeout(10 * TIMEOUT, start).await.unwrap();
+    assert!(error.contains("did not answer within 60s"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
