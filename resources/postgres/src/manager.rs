@@ -20,7 +20,7 @@ use crate::connections::connection_string::{ConnectionString, UrlError};
 use crate::connections::driver::Driver;
 use crate::connections::pool::Pool;
 use crate::connections::sql::TokioPostgres;
-use crate::connections::target::{ConnectionError, Target};
+use crate::connections::target::{ConnectionError, Target, with_setup_timeout};
 use crate::connections::tls::TlsError;
 use crate::database::{Database, PreparedJournal};
 use crate::limits::ProcessDemand;
@@ -97,11 +97,11 @@ impl<D: Driver> PostgresManager<D> {
         let own_driver = TokioPostgres::new(trust.as_ref())?;
         let first = target.connect_first(&own_driver).await?;
         if target.is_pooled {
-            check_pooler(&first.connection, options.role.as_deref()).await?;
+            with_setup_timeout(check_pooler(&first.connection, options.role.as_deref())).await??;
         }
         let connections = options.connections + options.finishing_connections;
         let demand = ProcessDemand::new(options.in_flight, connections);
-        let checked = check(&first.connection, demand, options.shares_journal).await?;
+        let checked = with_setup_timeout(check(&first.connection, demand, options.shares_journal)).await??;
         // Creates the driver here, so that a connection string that it does not support is reported before the first operation.
         let driver = D::new(trust.as_ref())?;
         let checks_client = target.enable_dead_client_detection(&first).await?;

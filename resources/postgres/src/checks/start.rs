@@ -11,6 +11,7 @@ use super::check::{CheckedServer, ServerError, create_unpartitioned};
 use crate::connections::connection::column;
 use crate::connections::driver::Driver;
 use crate::connections::pool::Pool;
+use crate::connections::target::with_setup_timeout;
 use crate::limits::ProcessDemand;
 use crate::reservation_table as table;
 use crate::server::Server;
@@ -129,7 +130,10 @@ impl StartCheck {
         statement: &str,
     ) -> Result<(), ResourceError> {
         let lease = self.server.connection().await?;
-        let created = create_unpartitioned(&lease.connection.connection, table, statement).await;
+        let creating = create_unpartitioned(&lease.connection.connection, table, statement);
+        let created = with_setup_timeout(creating)
+            .await
+            .map_err(ResourceError::unavailable)?;
         created.map_err(|error| match error {
             ServerError::Query(_) => ResourceError::unavailable(error),
             refused => ResourceError::failed(refused),

@@ -24,6 +24,9 @@ const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(30);
 /// the login, which a frozen server never answers.
 const TIMEOUTS_PER_HOST: u32 = 4;
 
+/// Timeout of each step that sets up a session or checks the server. It is long, because creating a table waits for the disk.
+const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// Idle time before the first TCP keepalive probe of a connection, and the interval of the probes. They detect a server whose machine or
 /// network has failed. Without them a commit would try one dead connection of the pool after another, each until
 /// [`UNACKNOWLEDGED_TIMEOUT`].
@@ -173,7 +176,7 @@ impl Target {
         let (name, value) = CLIENT_CHECK;
         // Set only for this statement, because behind a pooler the setting would leak to other clients.
         let set = format!("select set_config('{name}', '{value}', true)");
-        let checks_client = match first.connection.rows(&set).await {
+        let checks_client = match with_setup_timeout(first.connection.rows(&set)).await? {
             Ok(_) => true,
             // PostgreSQL 13 lacks this setting, and some operating systems do not support it.
             Err(error) if error.as_db_error().is_some() => false,
@@ -205,7 +208,8 @@ impl Target {
 
     async fn set_role<D: Driver>(&self, connection: &mut D::Connection) -> Result<(), ConnectionError> {
         if let Some(role) = &self.role {
-            D::run(connection, &format!("set role {}", identifier(role))).await?;
+            let set = format!("set role {}", identifier(role));
+            with_setup_timeout(D::run(connection, &set)).await??;
         }
         Ok(())
     }
@@ -244,6 +248,14 @@ impl Target {
     }
 }
 
+/// The result of a step, or an error after [`SETUP_TIMEOUT`].
+pub(crate) async fn with_setup_timeout<T>(step: impl Future<Output = T>) -> Result<T, ConnectionError> {
+    let within = SETUP_TIMEOUT;
+    timeout(within, step)
+        .await
+        .map_err(|_| ConnectionError::TimedOut { within })
+}
+
 fn count_hosts(config: &Config) -> usize {
     config.get_hosts().len().max(config.get_hostaddrs().len())
 }
@@ -253,9 +265,9 @@ fn has_several_hosts(config: &Config) -> bool {
 }
 
 /// Whether the server has the startup option of this connection.
-async fn reaches_server<D: Driver>(connection: &mut D::Connection) -> Result<bool, BoxError> {
+async fn reaches_server<D: Driver>(connection: &mut D::Connection) -> Result<bool, ConnectionError> {
     let read = format!("select current_setting('{REACHES_SERVER}', true)");
-    Ok(D::run(connection, &read).await? == ["yes"])
+    Ok(with_setup_timeout(D::run(connection, &read)).await?? == ["yes"])
 }
 
 /// Whether the server has refused TLS, which `tokio-postgres` reports only by this text.
