@@ -8,13 +8,35 @@ use unanimo_postgres::{ConnectError, Connector, PostgresOptions, ServerError};
 use crate::driver::Postgres;
 use crate::pooler::Pooler;
 use crate::reservations::take_lamp;
-use crate::support::{CONNECTIONS, Plans, SLOTS, Script, World, commit, take_seat, transaction, yes};
+use crate::support::{
+    CONNECTIONS, Plans, SLOTS, Script, TIMEOUT, World, commit, take_seat, transaction, yes,
+};
 
 async fn refused(options: PostgresOptions) -> ConnectError {
     Postgres::connect_with(options)
         .await
         .err()
         .expect("connect must fail")
+}
+
+#[tokio::test]
+async fn a_stalled_start_check_times_out() {
+    let world = World::new("stalled_check").await;
+    // The check waits for this transaction when it creates the same table.
+    let block = "begin; create table unanimo_marks ()";
+    world.client.batch_execute(block).await.unwrap();
+    let mut start = Box::pin(refused(world.options()));
+    let is_blocked = "select exists (select from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid)))";
+    tokio::select! {
+        error = &mut start => panic!("{error}"),
+        () = world.wait_until(is_blocked) => {}
+    }
+    tokio::time::pause();
+    let error = tokio::time::timeout(10 * TIMEOUT, start)
+        .await
+        .unwrap()
+        .to_string();
+    assert!(error.contains("did not answer within 60s"), "{error}");
 }
 
 #[tokio::test]
