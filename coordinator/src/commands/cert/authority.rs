@@ -13,7 +13,7 @@ use unanimo_core::access::{Principal, Role, RoleKind};
 use unanimo_proto::certificate::Certificate;
 
 use super::error::CertError;
-use super::files::{Readers, exists, make_folder, write};
+use super::files::{Readers, exists, make_folder, rename, write};
 
 /// The folder of the authority, a sibling of the certificates' folders.
 pub(super) const AUTHORITY: &str = "authority";
@@ -67,7 +67,7 @@ impl Authority {
         let key_file = unfinished.join(AUTHORITY_KEY);
         write(&key_file, &key.serialize_pem(), Readers::Owner)?;
         write(&unfinished.join(AUTHORITY_CERTIFICATE), &pem, Readers::All)?;
-        fs::rename(&unfinished, &folder).map_err(|error| CertError::writing(&folder, error))?;
+        rename(&unfinished, &folder).map_err(|error| CertError::writing(&folder, error))?;
         Ok(Self {
             cluster,
             issuer: Issuer::new(params, key),

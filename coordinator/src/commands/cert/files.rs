@@ -1,6 +1,6 @@
 //! Writes the files of `unanimo cert`. Only their owner may read new private keys.
 
-use std::fs::{self, Metadata, OpenOptions};
+use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::Path;
@@ -19,15 +19,28 @@ pub(super) fn exists(folder: &Path) -> Result<bool, CertError> {
     exists.map_err(|error| CertError::reading(folder, error))
 }
 
-/// Makes a folder and its missing parents.
+/// Makes a folder and its missing parents, durably.
 pub(super) fn make_folder(folder: &Path, readers: Readers) -> Result<(), CertError> {
     let mut builder = fs::DirBuilder::new();
     let mode = match readers {
         Readers::Owner => 0o700,
         Readers::All => 0o755,
     };
+    let missing: Vec<&Path> = folder.ancestors().take_while(|path| !path.exists()).collect();
     let made = builder.recursive(true).mode(mode).create(folder);
-    made.map_err(|error| CertError::writing(folder, error))
+    let synced = made.and_then(|()| missing.into_iter().try_for_each(sync_parent));
+    synced.map_err(|error| CertError::writing(folder, error))
+}
+
+/// Renames a file or a folder within its parent, durably.
+pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    sync_parent(to)
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    // `Path::parent` is empty for a bare name.
+    File::open(path.with_file_name("."))?.sync_all()
 }
 
 /// Writes a file atomically: readers find the old text or the new one. The new file inherits owner, group and mode from the old one,
@@ -36,7 +49,7 @@ pub(super) fn write(file: &Path, text: &str, readers: Readers) -> Result<(), Cer
     let unfinished = file.with_extension("unfinished");
     let written = metadata(file)
         .and_then(|replaced| write_new(&unfinished, text, readers, replaced.as_ref()))
-        .and_then(|()| fs::rename(&unfinished, file));
+        .and_then(|()| rename(&unfinished, file));
     written.map_err(|error| {
         // The file may not exist.
         let _ = fs::remove_file(&unfinished);
