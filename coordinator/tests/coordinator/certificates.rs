@@ -81,6 +81,38 @@ fn mode(file: &Path) -> u32 {
 }
 
 #[test]
+fn new_names_are_synced() {
+    let folder = Folder::new();
+    let trace = folder.0.path().join("trace");
+    let output = Command::new("strace")
+        .args(["-f", "-qq", "-y", "-e", "trace=/^(mkdir|rename),fsync", "-o"])
+        .arg(&trace)
+        .arg(env!("CARGO_BIN_EXE_unanimo"))
+        .args(["cert", "init", "--cluster", "demo", "--nodes", "1"])
+        .current_dir(folder.0.path())
+        .output()
+        .expect("this test needs strace: apt-get install strace");
+    assert!(output.status.success(), "{output:?}");
+    let trace = fs::read_to_string(trace).unwrap();
+    let root = folder.0.path().canonicalize().unwrap();
+    for name in [
+        "certificates",
+        "certificates/.authority/ca.key",
+        "certificates/authority",
+        "certificates/node-1",
+        "certificates/node-1/tls.crt",
+    ] {
+        let (_, later) = trace.rsplit_once(&format!("\"{name}\"")).expect(name);
+        let parent = format!("<{}>", root.join(name).parent().unwrap().display());
+        let next_sync = later.lines().find(|line| line.contains("fsync("));
+        assert!(
+            next_sync.is_some_and(|line| line.contains(&parent)),
+            "{name}: {trace}"
+        );
+    }
+}
+
+#[test]
 fn openssl_accepts_the_certificates_and_each_is_read_back_as_its_role() {
     let folder = Folder::new();
     let report = folder.make("init --cluster demo");
