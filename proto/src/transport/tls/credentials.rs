@@ -209,11 +209,13 @@ impl CredentialsState {
         Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Warns before the expiry: otherwise operators would notice it only when new connections fail. Returns whether a renewal is due.
+    /// Warns before and after the expiry, which operators otherwise notice only when new connections fail. Returns whether renewal is due.
     fn warn_of_expiry(&self) -> bool {
         let (current, now) = (self.current(), SystemTime::now());
         let is_due = current.renewal_due <= now;
-        if is_due {
+        if current.expires <= now {
+            tracing::warn!(folder = %self.folder.display(), "the certificate of this process has expired; renew it");
+        } else if is_due {
             let left = current.expires.duration_since(now);
             let days = left.unwrap_or_default().as_secs() / SECONDS_PER_DAY;
             tracing::warn!(folder = %self.folder.display(), days, "the certificate of this process expires soon; renew it");
