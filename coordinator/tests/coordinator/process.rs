@@ -255,6 +255,18 @@ async fn log_status_and_metrics_name_the_expiry_of_a_certificate() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_expired_certificate_is_logged_as_expired() {
+    let authority = Authority::new("authority");
+    let certificates = authority.folder_for("spiffe://demo/node/1", Validity::InThePast);
+    let node = Node::start_with("", &format!("certificates = \"{}\"", certificates.display()), "");
+    let log = eventually("the reminder is logged", async || {
+        Some(node.log()).filter(|log| log.contains("; renew it"))
+    })
+    .await;
+    assert!(log.contains("of this process has expired; renew it"), "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn all_interfaces_report_the_same_version() {
     let metrics = format!("127.0.0.1:{}", free_port());
     let node = Node::start_with("", &format!("metrics_address = \"{metrics}\""), "");
