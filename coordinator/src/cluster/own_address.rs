@@ -140,7 +140,9 @@ impl OwnAddress {
     /// The address at which another node lists this one.
     async fn listed_by(&self, node: NodeId, addresses: &[String]) -> Option<String> {
         for address in addresses {
-            let peer = PeerNode::new(node, address.as_str(), &*self.nodes.connector).ok()?;
+            let Ok(peer) = PeerNode::new(node, address.as_str(), &*self.nodes.connector) else {
+                continue;
+            };
             if let Ok(answer) = self.nodes.status(&peer).await {
                 return self.listed_in(&answer.status);
             }
