@@ -38,6 +38,16 @@ pub(crate) struct SharedBranches {
     tasks: TaskTracker,
 }
 
+/// What became of the local entry of a branch after a read of the shared journal.
+#[derive(PartialEq, Eq)]
+enum Replacement {
+    Done,
+    /// The entry stays, because it is newer than the state read.
+    Stale,
+    /// The entry stays, because this process still works on the branch. It may vote No although the journal has a promise.
+    Unresolved,
+}
+
 impl SharedBranches {
     /// None for a participant with a data folder.
     pub(crate) fn new(branches: &Arc<Branches>, dependencies: &Dependencies) -> Option<Self> {
@@ -191,7 +201,7 @@ impl SharedBranches {
                 // loss, and an operator has to intervene.
                 JournaledBranch::Promised { promise, witness }
                 | JournaledBranch::Unprepared { promise, witness } => {
-                    if !self.adopt(transaction, promise, witness) {
+                    if self.adopt(transaction, promise, witness) != Replacement::Unresolved {
                         return Some(None);
                     }
                     // The branch can take over the promise once the call of this process has ended.
@@ -214,8 +224,8 @@ impl SharedBranches {
         })
     }
 
-    /// Takes over a promise of another process, unless the branch is in flight here. True if this process still works on the branch.
-    fn adopt(&self, transaction: TransactionId, promise: Prepared, witness: Witness) -> bool {
+    /// Takes over a promise of another process, unless the branch is in flight here.
+    fn adopt(&self, transaction: TransactionId, promise: Prepared, witness: Witness) -> Replacement {
         self.replace(transaction, |_| {
             let mut entry = Entry::new(Branch::promised(transaction, promise), false);
             entry.promised_at = Some(witness);
@@ -223,11 +233,20 @@ impl SharedBranches {
         })
     }
 
-    /// Replaces the local entry of a branch, unless the entry is newer than the state read from the journal. True if this process still
-    /// works on the branch, and so may vote No although the journal has a promise.
-    fn replace(&self, transaction: TransactionId, with: impl FnOnce(Option<Entry>) -> Option<Entry>) -> bool {
-        let veto = |known: &Entry| (!self.is_hint(known)).then(|| is_unresolved(known.branch.phase()));
-        self.branches.replace(transaction, veto, with).unwrap_or(false)
+    /// Replaces the local entry of a branch, unless the entry is newer than the state read from the journal.
+    fn replace(
+        &self,
+        transaction: TransactionId,
+        with: impl FnOnce(Option<Entry>) -> Option<Entry>,
+    ) -> Replacement {
+        let veto = |known: &Entry| {
+            (!self.is_hint(known)).then(|| match is_unresolved(known.branch.phase()) {
+                true => Replacement::Unresolved,
+                false => Replacement::Stale,
+            })
+        };
+        let vetoed = self.branches.replace(transaction, veto, with);
+        vetoed.unwrap_or(Replacement::Done)
     }
 
     /// Whether the shared journal may have a newer state.
@@ -257,9 +276,9 @@ impl SharedBranches {
             }
             if let JournaledBranch::Promised { promise, witness } =
                 self.calls.find(&self.shared, transaction).await?
+                && self.adopt(transaction, promise, witness) == Replacement::Done
             {
                 tracing::info!(%transaction, participant = %self.participant, "took over a promise in doubt");
-                self.adopt(transaction, promise, witness);
             }
         }
         self.retry_settled().await
