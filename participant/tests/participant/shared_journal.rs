@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::net::TcpListener;
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, Position, PromiseState, RequestHash, Vote};
@@ -17,7 +18,7 @@ use unanimo_participant::{
 use unanimo_proto::ErrorReason;
 
 use crate::join::{join, vote};
-use crate::support::{FakeCoordinator, Peer, World, commit_hash, eventually, reason, transaction};
+use crate::support::{FakeCoordinator, Log, Peer, World, commit_hash, eventually, reason, transaction};
 
 /// A journal that another process of the participant may change.
 #[derive(Clone)]
@@ -30,6 +31,10 @@ struct Journal {
     disk: Arc<tokio::sync::Mutex<()>>,
     /// Number of lookups.
     lookups: Arc<AtomicU64>,
+    /// Delays the answer of the next lookup until the sender is dropped.
+    lookup_gate: Arc<Mutex<Option<oneshot::Receiver<()>>>>,
+    /// The answer of `open_promises`.
+    open: Vec<TransactionId>,
     /// Locked to stall the operations of this process.
     operating: Arc<tokio::sync::Mutex<()>>,
     /// Whether `settle` fails.
@@ -58,6 +63,8 @@ impl Journal {
             heartbeats: Arc::default(),
             disk: Arc::default(),
             lookups: Arc::default(),
+            lookup_gate: Arc::default(),
+            open: Vec::new(),
             operating: Arc::default(),
             is_read_only: Arc::default(),
             was_left: Arc::default(),
@@ -117,11 +124,17 @@ impl SharedJournal for Journal {
     fn find(&self, transaction: TransactionId) -> JournalFuture<'_, Lookup> {
         self.lookups.fetch_add(1, Ordering::Relaxed);
         let found = self.promises.lock().unwrap().get(&transaction).cloned();
-        self.answer(|_| found.unwrap_or(Lookup::Nothing))
+        let gate = self.lookup_gate.lock().unwrap().take();
+        Box::pin(async move {
+            if let Some(gate) = gate {
+                let _ = gate.await;
+            }
+            Ok(found.unwrap_or(Lookup::Nothing))
+        })
     }
 
     fn open_promises(&self) -> JournalFuture<'_, Vec<TransactionId>> {
-        self.answer(|_| Vec::new())
+        self.answer(|_| self.open.clone())
     }
 
     fn settle(&self, transaction: TransactionId, request: RequestHash) -> JournalFuture<'_, ()> {
@@ -278,6 +291,35 @@ async fn a_restored_cluster_learns_decisions_that_another_process_applied() {
         (Vote::Yes, Some(PromiseState::Committed))
     );
     assert!(matches!(repeated(aborted).await, (Vote::No { .. }, None)));
+}
+
+#[tokio::test]
+async fn a_takeover_is_logged_only_if_it_takes_place() {
+    let (log, _capturing) = Log::start();
+    let coordinator = FakeCoordinator::start();
+    let journal = Journal::new();
+    let (_promising, first) = start(&coordinator, journal.clone()).await;
+    let [raced, orphan] = [2, 3].map(transaction);
+    for promise in [raced, orphan] {
+        assert_eq!(first.prepare(promise, "x").await.unwrap().vote, Vote::Yes);
+    }
+    let (release, gate) = oneshot::channel();
+    let journal = Journal {
+        lookup_gate: Arc::new(Mutex::new(Some(gate))),
+        open: vec![raced, orphan],
+        ..journal
+    };
+    let (_adopting, second) = start(&coordinator, journal.clone()).await;
+    eventually("the first promise is looked up", || {
+        journal.lookup_gate.lock().unwrap().is_none()
+    })
+    .await;
+    assert_eq!(second.prepare_again(raced).await.unwrap().vote, Vote::Yes);
+    drop(release);
+    let takeovers =
+        |promise: TransactionId| log.count(&format!("took over a promise in doubt transaction={promise}"));
+    eventually("the second promise is taken over", || takeovers(orphan) > 0).await;
+    assert_eq!(takeovers(raced), 0);
 }
 
 /// Promises a transaction, and rolls it back by hand.
