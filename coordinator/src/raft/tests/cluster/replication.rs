@@ -318,20 +318,32 @@ async fn a_lost_or_damaged_table_is_rebuilt_from_the_snapshot_and_the_log() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_proposal_without_a_majority_has_an_unknown_outcome() {
     let mut cluster = Cluster::form(3, |options| options.propose_timeout_ms = 1500).await;
-    let leader = cluster.leader().await;
-    for follower in (1..=3).filter(|number| *number != leader) {
-        cluster.stop(follower).await;
-    }
-    let node = &cluster.nodes[&leader];
-    let (proposed, barrier) = tokio::join!(node.propose(vec![decide(1, 1, 1)]), node.replica.read_barrier());
-    assert!(
-        matches!(proposed, Err(ProposeError::Unknown | ProposeError::Busy)),
-        "{proposed:?}"
-    );
-    assert!(
-        matches!(barrier, Err(ProposeError::Busy | ProposeError::NotLeader { .. })),
-        "{barrier:?}"
-    );
+    let unknown = timeout(DEADLINE, async {
+        loop {
+            let leader = cluster.leader().await;
+            let followers = [1 + leader % 3, 1 + (leader + 1) % 3];
+            for follower in followers {
+                cluster.stop(follower).await;
+            }
+            let node = &cluster.nodes[&leader];
+            let (proposed, barrier) =
+                tokio::join!(node.propose(vec![decide(1, 1, 1)]), node.replica.read_barrier());
+            assert!(
+                matches!(barrier, Err(ProposeError::Busy | ProposeError::NotLeader { .. })),
+                "{barrier:?}"
+            );
+            match proposed {
+                Err(ProposeError::Unknown) => break,
+                // After a stall, the lease has expired before the proposal.
+                Err(ProposeError::Busy) => {}
+                other => panic!("{other:?}"),
+            }
+            for follower in followers {
+                cluster.start(follower).await;
+            }
+        }
+    });
+    unknown.await.expect("no proposal had an unknown outcome");
     cluster.stop_all().await;
 }
 
