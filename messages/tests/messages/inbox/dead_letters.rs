@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::{Barrier, oneshot};
 use tokio::task::JoinHandle;
+use tokio::time::timeout;
 use unanimo_messages::{
     BoxError, Bytes, Connection as _, Consumer, ConsumerOptions, Database as _, DeadLetter, DeadLetterError,
     DeadLetters, Dialect, Inbox, Message, Unreadable,
@@ -17,6 +18,7 @@ use super::consumers::quick;
 use super::session::Service;
 use super::world::{World, message, take_effect, wait_until};
 use crate::log;
+use crate::servers::TIMEOUT;
 
 const ATTEMPTS: u32 = 4;
 
@@ -322,5 +324,59 @@ async fn a_dead_letter_is_retried_if_parallel_is_zero() {
     let before = calls.load(Ordering::Relaxed);
     letters.retry(letter.number).await.unwrap();
     wait_until("the retry", async || calls.load(Ordering::Relaxed) > before).await;
+    running.abort();
+}
+
+#[tokio::test]
+async fn a_handler_keeps_running_while_the_renewal_of_its_claim_is_blocked() {
+    let world = World::new(Dialect::Postgres, "blocked_renewal").await;
+    let (broker, is_repaired) = (Broker::default(), Arc::new(AtomicBool::new(false)));
+    broker.send([message(1, 0)]);
+    // The repaired handler waits here three times. The first time shows its start, and the third that it has run after the second.
+    let barrier = Arc::new(Barrier::new(2));
+    let (repaired, steps) = (Arc::clone(&is_repaired), Arc::clone(&barrier));
+    let handler = async move |_: Message| -> Result<(), BoxError> {
+        if !repaired.load(Ordering::Relaxed) {
+            return Err("there is no customer 0".into());
+        }
+        for _ in 0..3 {
+            steps.wait().await;
+        }
+        Ok(())
+    };
+    let options = ConsumerOptions {
+        // Keeps the consumer from claiming the key again if the lease expires.
+        parallel: 1,
+        attempts: 1,
+        ..quick()
+    };
+    let consumer = Consumer::new(Inbox::new("billing"), broker.subscribe(), world.database.clone());
+    let running = tokio::spawn(consumer.options(options).run(handler, pending()));
+    let letters = DeadLetters::new(world.database.clone());
+    let letter = wait_for_letter(&letters, 0).await;
+    is_repaired.store(true, Ordering::Relaxed);
+    letters.retry(letter.number).await.unwrap();
+    timeout(TIMEOUT, barrier.wait()).await.unwrap();
+
+    let mut blocker = world.connect().await;
+    let lock = "begin; select 1 from unanimo_blocked_keys for update";
+    blocker.run(lock).await.unwrap();
+    // A claim is renewed after a third of its lease of ten seconds.
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(4)).await;
+    tokio::time::resume();
+    let renewals = "select count(*) from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'";
+    world.wait_for(1, renewals).await;
+
+    tokio::time::pause();
+    for _ in 0..2 {
+        let step = timeout(Duration::from_secs(1), barrier.wait()).await;
+        step.expect("the handler waits for the renewal");
+    }
+    tokio::time::resume();
+    blocker.run("rollback").await.unwrap();
+    world
+        .wait_for(0, "select count(*) from unanimo_dead_letters")
+        .await;
     running.abort();
 }
