@@ -1,6 +1,7 @@
 //! Outboxes on separate MariaDB servers, which crash, or have unsuitable settings.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use local_processes::MariaDbServer;
 use tokio::sync::Notify;
@@ -142,4 +143,32 @@ async fn a_relay_that_cannot_delete_sends_nothing() {
     let _relay = world.relay(&broker).await;
     world.wait_for("select count(*) from unanimo_outbox", 0).await;
     assert_eq!(broker.deliveries(), 1);
+}
+
+#[tokio::test]
+async fn a_stalled_probe_of_a_table_times_out_and_is_retried() {
+    let (world, broker) = (
+        TestOutbox::mariadb("stalled_probe").await,
+        RefusingBroker::default(),
+    );
+    world.commit("a1").await;
+    let mut blocker = world.connect().await;
+    blocker.run("lock tables unanimo_outbox write").await;
+    let _relay = world.relay(&broker).await;
+    let blocked = "from information_schema.processlist where db = database() and state = 'Waiting for table metadata lock'";
+    world.wait_for(&format!("select count(*) {blocked}"), 1).await;
+    let first = world
+        .connect()
+        .await
+        .number(&format!("select id {blocked}"))
+        .await;
+    // The timeout of a statement is a minute.
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(61)).await;
+    tokio::time::resume();
+    world
+        .wait_for(&format!("select count(*) {blocked} and id > {first}"), 1)
+        .await;
+    blocker.run("unlock tables").await;
+    assert_eq!(broker.texts(1).await, ["a1"]);
 }
