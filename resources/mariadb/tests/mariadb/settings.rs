@@ -1,15 +1,19 @@
 //! Checks of the server, its settings, privileges and passwords.
 
 use std::fs;
+use std::sync::Arc;
 
-use unanimo_mariadb::mysql_async::Conn;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
+use unanimo_mariadb::mysql_async::{Conn, Opts};
 use unanimo_mariadb::{ConnectError, MariaDb, MariaDbOptions, ServerError};
 use unanimo_participant::shared_journal::Promise;
 use unanimo_participant::{Bytes, ResourceManager as _};
 
 use crate::reserving_processes::ReservingProcess;
-use crate::support::{TIMEOUT, World, commit, connected, start_server, take_lamp, transaction, yes};
+use crate::support::{Scripts, TIMEOUT, World, commit, connected, start_server, take_lamp, transaction, yes};
 
 async fn refused(options: MariaDbOptions) -> ConnectError {
     MariaDb::connect_with(options)
@@ -195,4 +199,48 @@ async fn a_changed_password_needs_no_restart() {
     fs::write(&file, "\u{feff}second\r\n").unwrap();
     commit(&manager, 1, redo).await;
     assert_eq!(world.lamps().await, (19, 1));
+}
+
+/// Forwards connections to the server. It withholds each statement that contains `text`, and notifies `withheld`.
+async fn withhold(listener: TcpListener, server: (String, u16), text: &'static str, withheld: Arc<Notify>) {
+    loop {
+        let (mut from_client, mut to_client) = listener.accept().await.unwrap().0.into_split();
+        let (mut from_server, mut to_server) = TcpStream::connect(server.clone()).await.unwrap().into_split();
+        tokio::spawn(async move { tokio::io::copy(&mut from_server, &mut to_client).await });
+        let withheld = Arc::clone(&withheld);
+        tokio::spawn(async move {
+            let mut buffer = vec![0; 1 << 16];
+            while let Ok(length @ 1..) = from_client.read(&mut buffer).await {
+                if String::from_utf8_lossy(&buffer[..length]).contains(text) {
+                    withheld.notify_one();
+                } else if to_server.write_all(&buffer[..length]).await.is_err() {
+                    break;
+                }
+            }
+        });
+    }
+}
+
+#[tokio::test]
+async fn an_unanswered_search_for_earlier_connections_times_out() {
+    let world = World::new("unanswered_search").await;
+    let opts = Opts::from_url(&world.url).unwrap();
+    let (host, port) = (opts.ip_or_hostname().to_owned(), opts.tcp_port());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let proxy = listener.local_addr().unwrap().to_string();
+    let url = world.url.replace(&format!("{host}:{port}"), &proxy);
+    let (search, withheld) = ("select distinct is_used_lock", Arc::new(Notify::new()));
+    tokio::spawn(withhold(listener, (host, port), search, Arc::clone(&withheld)));
+    let options = MariaDbOptions::new(&url, &world.participant());
+    let server = connected(|| MariaDb::connect_with(options.clone())).await;
+    let manager = server.reservation(Scripts);
+    let mut recovery = Box::pin(manager.prepared());
+    tokio::select! {
+        prepared = &mut recovery => panic!("{prepared:?}"),
+        () = withheld.notified() => {}
+    }
+    tokio::time::pause();
+    let recovered = tokio::time::timeout(10 * TIMEOUT, recovery).await.unwrap();
+    let error = unanimo_core::error_chain(&recovered.unwrap_err());
+    assert!(error.contains("did not answer within 30s"), "{error}");
 }
