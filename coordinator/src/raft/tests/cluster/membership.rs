@@ -1,18 +1,23 @@
 //! Adding and removing nodes.
 
 use std::future::ready;
+use std::io;
+use std::sync::{Arc, Mutex};
 
+use futures::FutureExt as _;
+use futures::future::try_join_all;
+use openraft::storage::RaftLogStorage as _;
 use openraft::{BasicNode, ChangeMembers};
 use tokio::time::timeout;
 use unanimo_core::table::Level;
-use unanimo_journal::SimulatedDisk;
+use unanimo_journal::{Disk, DiskFile, SimulatedDisk};
 use unanimo_table::MemoryTable;
 
 use super::node::{Cluster, DEADLINE, Site};
 use super::replication::small_snapshots;
-use super::single_node::start_single_node;
+use super::single_node::{single_node_parts, start_leader, start_single_node};
 use crate::raft::tests::fixture::decide;
-use crate::raft::{MembershipError, NodeId, Role};
+use crate::raft::{MemberState, MembershipError, NodeId, Role};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_is_added_and_removed_and_its_id_is_not_reused() {
@@ -201,5 +206,106 @@ async fn a_change_behind_a_stuck_one_times_out_without_effect() {
         "{error}"
     );
     drop(stuck);
+    replica.shutdown().await;
+}
+
+/// An action that runs within the next read of a file.
+type ReadHook = Arc<Mutex<Option<Box<dyn FnOnce() + Send>>>>;
+
+struct HookedDisk(Arc<dyn Disk>, ReadHook);
+
+struct HookedFile(Arc<dyn DiskFile>, ReadHook);
+
+impl Disk for HookedDisk {
+    fn list(&self) -> io::Result<Vec<String>> {
+        self.0.list()
+    }
+
+    fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(Arc::new(HookedFile(self.0.create(name)?, Arc::clone(&self.1))))
+    }
+
+    fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(Arc::new(HookedFile(self.0.open(name)?, Arc::clone(&self.1))))
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.0.rename(from, to)
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.0.remove(name)
+    }
+
+    fn sync_directory(&self) -> io::Result<()> {
+        self.0.sync_directory()
+    }
+}
+
+impl DiskFile for HookedFile {
+    fn length(&self) -> io::Result<u64> {
+        self.0.length()
+    }
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        let action = self.1.lock().unwrap().take();
+        if let Some(action) = action {
+            action();
+        }
+        self.0.read_at(buffer, offset)
+    }
+
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.0.write_at(bytes, offset)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.0.sync_data()
+    }
+
+    fn sync_all(&self) -> io::Result<()> {
+        self.0.sync_all()
+    }
+}
+
+/// The purged entries may have made a voter of the learner.
+#[tokio::test]
+async fn an_id_is_not_reused_if_the_log_is_purged_during_the_search() {
+    let (mut options, mut parts) =
+        single_node_parts(&SimulatedDisk::new(), &MemoryTable::new(), &SimulatedDisk::new());
+    (options.cached_log_bytes, options.propose_timeout_ms) = (0, 60_000);
+    let hook = ReadHook::default();
+    parts.log_disk = Arc::new(HookedDisk(Arc::clone(&parts.log_disk), Arc::clone(&hook)));
+    let replica = start_leader(options, parts).await;
+    let (raft, learner) = (&replica.shared.raft, Site::new(2).await);
+    replica.read_barrier().await.unwrap();
+    let nodes = [(2, BasicNode::new(&learner.address))].into();
+    for change in [
+        ChangeMembers::AddNodes(nodes),
+        ChangeMembers::RemoveNodes([2].into()),
+    ] {
+        raft.change_membership(change, true).await.unwrap();
+    }
+    // The search reads pages of 1,000 entries, and finds the learner in the first one.
+    let proposals = (0..1000).map(|number| replica.propose(vec![decide(number, 1, 1)]));
+    try_join_all(proposals).await.unwrap();
+    let mut log = replica.shared.storage.log().clone();
+    let (_, last) = log.bounds();
+    let wait = raft.wait(Some(DEADLINE));
+    wait.metrics(|metrics| metrics.last_applied >= last, "applied")
+        .await
+        .unwrap();
+    replica.take_snapshot().await.unwrap();
+    let state = replica.member_state(NodeId(2), &learner.address).await;
+    assert_eq!(state.unwrap(), MemberState::RemovedLearner);
+
+    // The first page stays readable, because the journal's writer is a task, and the search does not yield.
+    let purge = move || log.purge(last.unwrap()).now_or_never().unwrap().unwrap();
+    *hook.lock().unwrap() = Some(Box::new(purge));
+    let state = replica.member_state(NodeId(2), &learner.address).await;
+    assert!(
+        matches!(state, Err(MembershipError::UsedBefore { .. })),
+        "{state:?}"
+    );
     replica.shutdown().await;
 }
