@@ -63,3 +63,15 @@ pub(crate) fn participant_id(place: usize) -> ParticipantId {
 pub(crate) fn participant_place(id: &ParticipantId) -> usize {
     usize::from(id.as_str().as_bytes()[1] - b'1')
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_highest_numbers_print_without_overflow() {
+        assert_eq!(Node::Coordinator(u8::MAX).to_string(), "c256");
+        assert_eq!(Node::Participant(u8::MAX).to_string(), "p256");
+        assert_eq!(Node::Initiator(u16::MAX).to_string(), "i65536");
+    }
+}
