@@ -11,11 +11,14 @@ use nix::unistd::Uid;
 use super::server::{Product, Server, find_program, system};
 use crate::ServerError;
 
+/// How the paths of [`SYSTEM_TABLES`] begin in an installation: since MariaDB 11, and before.
+const PREFIXES: [&str; 2] = ["share/mariadb/mariadb_", "share/mysql/mysql_"];
+
 /// The files with the statements that create the system tables, from the server's package.
 const SYSTEM_TABLES: [&str; 3] = [
-    "mysql_system_tables.sql",
-    "mysql_performance_tables.sql",
-    "mysql_system_tables_data.sql",
+    "system_tables.sql",
+    "performance_tables.sql",
+    "system_tables_data.sql",
 ];
 
 /// The bootstrap statements before those of the system tables, one on each line.
@@ -51,7 +54,7 @@ impl MariaDbServer {
     /// Creates a server in this folder, which must not exist, and starts it. Blocks for about a second.
     pub fn start(folder: &Path, settings: &[(&str, &str)]) -> Result<Self, ServerError> {
         let program = find_program(MariaDb::PROGRAM, "mariadb-server-core", |program| {
-            program.is_file() && share_of(program).join(SYSTEM_TABLES[0]).is_file()
+            program.is_file() && find_system_tables(program).is_some()
         })?;
         let mut server = Self::in_new_folder(folder, MariaDb(program))?;
         server.set(settings);
@@ -88,8 +91,7 @@ impl MariaDbServer {
         let created = fs::create_dir(self.temporary());
         system("create the folder for temporary tables", created)?;
         let mut statements = BEGIN.as_bytes().to_vec();
-        for file in SYSTEM_TABLES {
-            let file = share_of(&self.product.0).join(file);
+        for file in find_system_tables(&self.product.0).into_iter().flatten() {
             let action = format!("read {}", file.display());
             statements.extend(system(action, fs::read(file))?);
         }
@@ -128,10 +130,13 @@ fn accepts_connections(address: &str) -> bool {
     waits.is_ok() && connection.read_exact(&mut [0; 5]).is_ok()
 }
 
-/// The folder with the statements for the system tables.
-fn share_of(program: &Path) -> PathBuf {
-    let root = program.parent().and_then(Path::parent).unwrap_or(Path::new("/"));
-    root.join("share/mysql")
+/// The paths of [`SYSTEM_TABLES`] in the installation of this program.
+fn find_system_tables(program: &Path) -> Option<[PathBuf; 3]> {
+    let root = program.parent()?.parent()?;
+    PREFIXES
+        .map(|prefix| SYSTEM_TABLES.map(|name| root.join(format!("{prefix}{name}"))))
+        .into_iter()
+        .find(|files| files.iter().all(|file| file.is_file()))
 }
 
 #[cfg(test)]

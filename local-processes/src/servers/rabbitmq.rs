@@ -4,14 +4,14 @@ use std::fmt::Write as _;
 use std::fs;
 use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use super::server::{Product, Server, run, system};
 use crate::ServerError;
 
-/// Debian's folder with the scripts. The scripts in PATH run only as the package's own user.
+/// Debian's folder with the scripts.
 const DEBIAN: &str = "/usr/lib/rabbitmq/bin";
 
 /// The server's Erlang node name. Each server has its own `epmd`, so equal names do not collide.
@@ -31,9 +31,9 @@ const CONTROL: [u16; 2] = [4, 14];
 /// `rabbitmq.conf`; with `ssl_options` it listens for TLS, too.
 pub type RabbitMqServer = Server<RabbitMq>;
 
-/// RabbitMQ, from Debian's package.
+/// RabbitMQ, with the folder of its scripts.
 #[derive(Debug)]
-pub struct RabbitMq;
+pub struct RabbitMq(PathBuf);
 
 impl Product for RabbitMq {
     const PROGRAM: &'static str = "rabbitmq-server";
@@ -63,14 +63,7 @@ impl RabbitMqServer {
 
     /// Creates the folder of a server, which must not exist. The server is not started.
     pub fn create(folder: &Path) -> Result<Self, ServerError> {
-        if !Path::new(DEBIAN).join(RabbitMq::PROGRAM).is_file() {
-            return Err(ServerError::NotInstalled {
-                program: RabbitMq::PROGRAM,
-                places: DEBIAN.to_owned(),
-                package: "rabbitmq-server",
-            });
-        }
-        Self::in_new_folder(folder, RabbitMq)
+        Self::in_new_folder(folder, RabbitMq(find_scripts()?))
     }
 
     /// Runs `rabbitmqctl` with these arguments, which takes a second or two.
@@ -120,7 +113,7 @@ impl RabbitMqServer {
 
     /// A script of the server's package, configured for this server only.
     fn command(&self, program: &str) -> Command {
-        let mut command = Command::new(Path::new(DEBIAN).join(program));
+        let mut command = Command::new(self.product.0.join(program));
         command
             .current_dir("/")
             // The home directory has the Erlang cookie that the server and `rabbitmqctl` share.
@@ -148,6 +141,23 @@ impl RabbitMqServer {
         }
         command
     }
+}
+
+/// The first folder in PATH with all scripts, or Debian's. The wrappers that packages put in PATH run only as the package's own user.
+fn find_scripts() -> Result<PathBuf, ServerError> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path)
+        .chain([PathBuf::from(DEBIAN)])
+        .find(|folder| {
+            [RabbitMq::PROGRAM, "rabbitmq-env"]
+                .iter()
+                .all(|name| folder.join(name).is_file())
+        })
+        .ok_or_else(|| ServerError::NotInstalled {
+            program: RabbitMq::PROGRAM,
+            places: format!("PATH or {DEBIAN}"),
+            package: "rabbitmq-server",
+        })
 }
 
 /// Whether a server accepts connections at this address: it answers the protocol's header.
