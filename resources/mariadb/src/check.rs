@@ -86,8 +86,9 @@ pub(crate) async fn check(
     if !version.contains("MariaDB") {
         return Err(ServerError::NotMariaDb { version });
     }
-    let query = "select @@innodb_flush_log_at_trx_commit, @@log_bin, @@sync_binlog, @@binlog_format, @@read_only, \
-                 @@max_connections";
+    // `read_only` is a number before MariaDB 12, and a word since.
+    let query = "select @@innodb_flush_log_at_trx_commit, @@log_bin, @@sync_binlog, @@binlog_format, \
+                 concat(@@read_only) not in ('0', 'OFF'), @@max_connections";
     let settings: Option<(u32, bool, u32, String, bool, usize)> = connection.query_first(query).await?;
     let (flush, has_binlog, sync_binlog, format, is_read_only, max_connections) =
         settings.unwrap_or_default();
