@@ -109,26 +109,30 @@ pub(crate) fn reservations(names: &Names) -> String {
     )
 }
 
-/// Deletes a batch of marks of earlier runs. Keeps the marks of transactions that were unfinished when this run started, because only these
-/// can be committed again.
-pub(crate) fn delete_old_marks(names: &Names, unfinished: &[TransactionId], limit: u64) -> String {
+/// Reads a batch of marks of earlier runs. Leaves out the marks of transactions that were unfinished when this run started, because only
+/// these can be committed again.
+pub(crate) fn old_marks(names: &Names, unfinished: &[TransactionId], limit: u64) -> String {
     let except = match unfinished {
         [] => String::new(),
         unfinished => format!("and transaction not in ({})", list(unfinished)),
     };
     format!(
-        "delete from {TABLE} where participant = '{}' and commits > 0 and started_by <> '{}' {except} limit {limit}",
+        "select transaction from {TABLE} where participant = '{}' and commits > 0 and started_by <> '{}' {except} limit {limit}",
         names.owner(),
         names.incarnation
     )
 }
 
-/// Deletes the marks of these transactions. The list must not be empty.
-pub(crate) fn delete_marks(names: &Names, transactions: &[TransactionId]) -> String {
+/// Deletes the marks of these transactions. Looks up each row by its key, because a scan would wait for the marks of prepared XA branches.
+pub(crate) fn delete_marks(names: &Names, transactions: Vec<String>) -> String {
+    let listed = serde_json::Value::from(transactions).to_string();
     format!(
-        "delete from {TABLE} where participant = '{}' and commits > 0 and transaction in ({})",
-        names.owner(),
-        list(transactions)
+        "delete mark from json_table(convert({} using ascii), '$[*]' \
+         columns (id char(36) character set ascii collate ascii_bin path '$')) listed \
+         straight_join {TABLE} mark force index (primary) on mark.participant = '{}' and mark.transaction = listed.id \
+         where mark.commits > 0",
+        bytes_literal(listed.as_bytes()),
+        names.owner()
     )
 }
 

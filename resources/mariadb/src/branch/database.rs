@@ -349,11 +349,23 @@ impl Database {
     /// earlier runs.
     pub(crate) async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
         let delete_old_marks = |unfinished: Vec<TransactionId>| async move {
-            let delete = table::delete_old_marks(&self.names, &unfinished, BATCH);
-            while self.change(&delete, Params::Empty).await? == BATCH {}
-            Ok(())
+            // Reads without locks first, because a `delete` with this condition would wait for the marks of prepared XA branches.
+            let query = table::old_marks(&self.names, &unfinished, BATCH);
+            loop {
+                let old: Vec<String> = self.read(&query).await?;
+                let is_last = (old.len() as u64) < BATCH;
+                self.delete_marks(old).await?;
+                if is_last {
+                    return Ok(());
+                }
+            }
         };
         self.earlier_runs.clean_up(delete_old_marks).await?;
+        let transactions = transactions.iter().map(ToString::to_string).collect();
+        self.delete_marks(transactions).await
+    }
+
+    async fn delete_marks(&self, transactions: Vec<String>) -> Result<(), ResourceError> {
         if !transactions.is_empty() {
             self.change(&table::delete_marks(&self.names, transactions), Params::Empty)
                 .await?;
