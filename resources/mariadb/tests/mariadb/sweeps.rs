@@ -79,3 +79,22 @@ async fn marks_are_deleted_unless_a_commit_may_be_retried() {
     commit(&manager, 3, undecided).await;
     assert_eq!(world.lamps().await, (17, 3));
 }
+
+#[tokio::test]
+async fn marks_are_deleted_while_an_xa_branch_is_in_doubt() {
+    let world = World::new("marks_in_doubt").await;
+    let sell = || Script::new(&["insert into sold values ('lamp')"]).bytes();
+    let earlier = world.xa().await;
+    commit(&earlier, 1, yes(&earlier, 1, sell()).await).await;
+    let manager = world.xa().await;
+    for number in 2..=6 {
+        commit(&manager, number, yes(&manager, number, sell()).await).await;
+    }
+    let in_doubt = yes(&manager, 7, sell()).await;
+    let finished: Vec<_> = (2..=6).map(transaction).collect();
+    manager.forget(&finished).await.unwrap();
+    commit(&manager, 7, in_doubt).await;
+    // Shorter values are placeholders.
+    let left = "select transaction from unanimo_branches where length(transaction) = 36";
+    assert_eq!(world.rows::<String>(left).await, [transaction(7).to_string()]);
+}
