@@ -243,10 +243,11 @@ impl Store for MariaDbStore {
     }
 
     async fn delete(&mut self, positions: &[i64]) -> Result<(), BoxError> {
-        // Looks up each row by its key, because a scan would wait for the locked rows of open transactions.
+        // Looks up each row by its key, because a scan would wait for the locked rows of open transactions. Without the hint, MariaDB 11
+        // scans a table of a few rows.
         let delete = format!(
             "delete one from json_table('[{}]', '$[*]' columns (deleted bigint path '$')) listed \
-             straight_join unanimo_outbox one on one.position = listed.deleted",
+             straight_join unanimo_outbox one force index (primary) on one.position = listed.deleted",
             list(positions)
         );
         self.outbox.run(&delete).await?;
