@@ -12,6 +12,7 @@ use crate::log;
 on_both_databases![
     a_message_arrives_after_its_commit,
     a_transaction_that_commits_late_is_found,
+    an_open_transaction_delays_no_deletion,
     a_refused_message_stops_only_its_key,
     a_refused_message_can_be_dropped,
     a_backlog_of_a_stopped_key_blocks_no_other_key,
@@ -89,6 +90,19 @@ async fn a_transaction_that_commits_late_is_found(world: TestOutbox) {
         .filter(|text| text.starts_with('a'))
         .collect();
     assert_eq!(last, ["a1", "a4"]);
+}
+
+async fn an_open_transaction_delays_no_deletion(world: TestOutbox) {
+    let broker = RefusingBroker::default();
+    let _relay = world.relay(&broker).await;
+    let mut open = world.connect().await;
+    open.run("begin").await;
+    open.send("a1").await.unwrap();
+    world.commit("b2").await;
+    assert_eq!(broker.texts(1).await, ["b2"]);
+    world.wait_for(WAITING, 0).await;
+    open.run("commit").await;
+    assert_eq!(broker.texts(2).await, ["b2", "a1"]);
 }
 
 async fn a_refused_message_stops_only_its_key(world: TestOutbox) {
