@@ -34,12 +34,18 @@ async fn the_server_certificate_is_verified() {
         ("127.0.0.1", checked, "root.crt", "not valid for name"),
         ("localhost", checked, "strange/ca.crt", "invalid peer certificate"),
         ("localhost", checked, "none.pem", "cannot read certificates"),
-        ("localhost", "", "root.crt", "Access denied"),
     ] {
         let refused = MariaDb::connect_with(options(host, settings, issuers)).await;
         let error = unanimo_core::error_chain(&refused.err().unwrap());
         assert!(error.contains(expected), "{host} {settings}: {error}");
     }
+    let plaintext = MariaDb::connect_with(options("localhost", "", "root.crt")).await;
+    let error = unanimo_core::error_chain(&plaintext.err().unwrap());
+    // The server's text depends on its version.
+    assert!(
+        error.contains("Access denied") || error.contains("insecure transport"),
+        "{error}"
+    );
 
     // A changed CA file needs no restart.
     let changed = file("changed.crt");
