@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
-use crate::database::{Connection as _, Database, Row, with_timeout};
+use crate::database::{Connection, Database, Row, with_timeout};
 use crate::sql::{BoxError, Dialect, Sql as _, Value};
 use crate::statement::Statement;
 
@@ -144,6 +144,17 @@ impl<C> Lease<C> {
 
 fn lock<C>(idle: &Mutex<Vec<C>>) -> MutexGuard<'_, Vec<C>> {
     idle.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Begins a transaction in which each statement sees what the previous owner of a lock has committed, whatever the database's default
+/// isolation level. On MariaDB the session has to begin with [`READ_COMMITTED`].
+pub(crate) async fn begin_read_committed(sql: &mut impl Connection) -> Result<(), BoxError> {
+    sql.begin().await?;
+    if sql.dialect() == Dialect::Postgres {
+        sql.execute("set transaction isolation level read committed", &[])
+            .await?;
+    }
+    Ok(())
 }
 
 /// Runs a few statements with a timeout.

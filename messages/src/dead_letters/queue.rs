@@ -13,7 +13,7 @@ use super::tables::{self, NEVER};
 use crate::database::{Connection, Database};
 use crate::inbox::Inbox;
 use crate::message::Message;
-use crate::pool::{Pool, with_default_timeout};
+use crate::pool::{Pool, begin_read_committed, with_default_timeout};
 use crate::sql::{BoxError, Sql as _, Value};
 
 /// Lease of a claim on a key. The process renews it while it handles the key's messages. After a crash the lease expires, and another
@@ -128,7 +128,7 @@ impl<D: Database> Queue<D> {
             let mut lease = self.pool.take().await?;
             let sql = &mut lease.connection;
             let dialect = sql.dialect();
-            sql.begin().await?;
+            begin_read_committed(sql).await?;
             let is_blocked = !sql.query(tables::LOCK.text(dialect), &key).await?.is_empty();
             if is_blocked {
                 self.add(sql, &ordering_key, delivered).await?;
@@ -166,7 +166,7 @@ impl<D: Database> Queue<D> {
             let mut lease = self.pool.take().await?;
             let sql = &mut lease.connection;
             let dialect = sql.dialect();
-            sql.begin().await?;
+            begin_read_committed(sql).await?;
             let blocked = sql
                 .query(tables::LOCK.text(dialect), &[consumer, key_value])
                 .await?;
@@ -333,7 +333,7 @@ pub(super) async fn remove(
 ) -> Result<Option<i64>, BoxError> {
     let dialect = sql.dialect();
     let key = [Value::Text(consumer), Value::Text(ordering_key)];
-    sql.begin().await?;
+    begin_read_committed(sql).await?;
     let locked = sql.query(tables::LOCK.text(dialect), &key).await?;
     let Some(mut next) = locked.first().map(|row| row.integer(0)) else {
         sql.commit().await?;

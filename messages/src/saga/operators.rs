@@ -13,7 +13,7 @@ use crate::dead_letters::{
     NEVER, command_ordering_key, connections, from_micros, message_ordering_key, retry_ordering_key,
     to_micros,
 };
-use crate::pool::{Pool, with_default_timeout};
+use crate::pool::{Pool, begin_read_committed, with_default_timeout};
 use crate::sql::{BoxError, Sql, Value};
 
 /// The sagas of one kind, for operators.
@@ -168,7 +168,7 @@ impl<D: Database> Sagas<D> {
         let refused = with_default_timeout(async {
             let mut lease = self.pool.take().await?;
             let sql = &mut lease.connection;
-            sql.begin().await?;
+            begin_read_committed(sql).await?;
             let found = tables::lock(sql, &self.saga, id).await?;
             let id = id.to_owned();
             let refused = match found {

@@ -14,7 +14,7 @@ use super::tables;
 use crate::database::{Connection as _, Database};
 use crate::dead_letters::{command_ordering_key, connections, is_blocked};
 use crate::outage::Outage;
-use crate::pool::{Pool, with_default_timeout};
+use crate::pool::{Pool, begin_read_committed, with_default_timeout};
 use crate::sql::{BoxError, Sql as _, Value};
 
 /// Interval at which a process looks for sagas that are due.
@@ -67,7 +67,7 @@ impl<D: Database, S> SagaTimer<D, S> {
             let (saga, now) = (&self.saga.name, now());
             let dialect = sql.dialect();
             let due = [Value::Text(saga), Value::Text(id), Value::Integer(now)];
-            sql.begin().await?;
+            begin_read_committed(sql).await?;
             let rows = sql.query(tables::LOCK_DUE.text(dialect), &due).await?;
             if let Some(record) = rows.first().map(tables::read).transpose()? {
                 let next = [Value::Integer(after(now, LOST_AFTER)), due[0], due[1]];
