@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 
 use crate::database::{Connection, Database};
 use crate::offset::Offset;
-use crate::pool::{Pool, with_default_timeout};
+use crate::pool::{Pool, begin_read_committed, with_default_timeout};
 use crate::sql::{BoxError, Dialect, Sql, Value};
 use crate::statement::Statement;
 
@@ -59,9 +59,13 @@ const POSTGRES_COMPACT: &str =
     "delete from unanimo_inbox_offsets where consumer = $1 and log = $2 and next_offset between 0 and $3";
 
 /// Deletes only one run of adjacent ranges, because a gap may hide the locked row of a dead letter whose branch is in doubt. The limit is
-/// the number of ranges in the run: without it the statement would lock the next row, too.
-const MARIADB_COMPACT: &str = "set statement innodb_lock_wait_timeout = 0 for delete from unanimo_inbox_offsets \
-     where consumer = ? and log = ? and next_offset between ? and ? limit ?";
+/// the number of ranges in the run: without it the statement would lock the next row, too. Without the hints, which a plain `delete` does
+/// not accept, MariaDB 11 scans the table for a long run, and fails at the locked row of any handler.
+const MARIADB_COMPACT: &str = "set statement innodb_lock_wait_timeout = 0 for delete o from \
+     (select consumer, log, next_offset from unanimo_inbox_offsets force index (primary) \
+     where consumer = ? and log = ? and next_offset between ? and ? limit ? for update) run \
+     straight_join unanimo_inbox_offsets o force index (primary) \
+     on o.consumer = run.consumer and o.log = run.log and o.next_offset = run.next_offset";
 
 /// The consumer and the partition of some rows.
 pub(super) type OffsetKey<'a> = [Value<'a>; 2];
@@ -159,7 +163,7 @@ impl<D: Database> OffsetTable for Pool<D> {
         Box::pin(with_default_timeout(async move {
             let mut lease = self.take().await?;
             let sql = &mut lease.connection;
-            sql.begin().await?;
+            begin_read_committed(sql).await?;
             sql.execute(DELETE_ALL.text(sql.dialect()), &key).await?;
             write_checkpoint(sql, key, next).await?;
             sql.commit().await?;

@@ -103,8 +103,10 @@ const FORGET_POSTGRES: &str = "delete from unanimo_sagas where saga = $1 and id 
      select id from unanimo_sagas where saga = $1 and due <= $2 and status in ('finished', 'compensated') \
      order by due limit 1000 for update skip locked))";
 
-const FORGET_MARIADB: &str = "delete from unanimo_sagas where saga = ? and due <= ? and status in ('finished', 'compensated') \
-     order by due limit 1000";
+/// A plain `delete` would wait for the rows of running steps, even if its condition excludes them.
+const FORGET_MARIADB: &str = "delete s from (select saga, id from unanimo_sagas \
+     where saga = ? and due <= ? and status in ('finished', 'compensated') order by due limit 1000 for update skip locked) ended \
+     straight_join unanimo_sagas s force index (primary) on s.saga = ended.saga and s.id = ended.id";
 
 /// A query of sagas `s` and the blocked ordering keys `k` of their commands, with the columns that [`read`] expects, the error and the time
 /// of the next attempt.
