@@ -117,10 +117,13 @@ impl MariaDbDatabase {
     }
 
     pub(crate) async fn connect(&self) -> Result<MariaDbOutbox, BoxError> {
-        Ok(MariaDbOutbox {
+        let mut outbox = MariaDbOutbox {
             connection: self.connector.connect().await?,
             source: self.source.clone(),
-        })
+        };
+        // A server may override the character set of the login.
+        outbox.run("set names utf8mb4").await?;
+        Ok(outbox)
     }
 }
 
@@ -187,14 +190,14 @@ impl Store for MariaDbStore {
                 self.read_again().await?;
             }
         }
-        // The list in the query starts with `''`, which matches no topic.
+        // The list in the query starts with the empty text, which matches no topic. An `sql_mode` may turn `''` into null.
         let topics: String = except
             .iter()
             .map(|topic| format!(", {}", literal(topic)))
             .collect();
         let open = self.gaps.condition();
         let find = format!(
-            "select position, coalesce(octet_length(payload), 0), aggregatetype in (''{topics}) \
+            "select position, coalesce(octet_length(payload), 0), aggregatetype in (_utf8mb4 x''{topics}) \
              or exists (select 1 from unanimo_outbox_refused refused \
              where refused.aggregatetype = one.aggregatetype and refused.aggregateid = one.aggregateid) \
              from unanimo_outbox one where {open} order by position limit {most}"
@@ -449,16 +452,19 @@ impl MariaDbOutbox {
     }
 
     /// The single value of a query.
-    pub(crate) async fn value<T: FromRow + Send + 'static>(&mut self, query: &str) -> Result<T, BoxError> {
-        let value = with_timeout(TIMEOUT, self.connection.query_first(query)).await?;
+    pub(crate) async fn value<T: FromRow>(&mut self, query: &str) -> Result<T, BoxError> {
+        let value = self.rows(query).await?.into_iter().next();
         value.ok_or_else(|| "the database returned no row".into())
     }
 
-    pub(crate) async fn rows<T: FromRow + Send + 'static>(
-        &mut self,
-        query: &str,
-    ) -> Result<Vec<T>, BoxError> {
-        with_timeout(TIMEOUT, self.connection.query(query)).await
+    /// Converts the rows itself, because the driver would panic on an unexpected value.
+    pub(crate) async fn rows<T: FromRow>(&mut self, query: &str) -> Result<Vec<T>, BoxError> {
+        let rows: Vec<mysql_async::Row> = with_timeout(TIMEOUT, self.connection.query(query)).await?;
+        // The driver's error is dropped, because it has the row's payload.
+        let unexpected = |_| "a row has an unexpected type, or text that is not UTF-8".into();
+        rows.into_iter()
+            .map(|row| T::from_row_opt(row).map_err(unexpected))
+            .collect()
     }
 }
 
