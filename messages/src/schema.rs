@@ -35,6 +35,8 @@ pub struct Schema {
     statements: fn(Dialect) -> Vec<&'static str>,
     /// All statements for PostgreSQL, combined into one on first use.
     postgres: OnceLock<String>,
+    /// For each statement for MariaDB that creates a table, a query that succeeds if the table exists.
+    mariadb_probes: OnceLock<Vec<Option<String>>>,
 }
 
 impl Schema {
@@ -43,6 +45,7 @@ impl Schema {
         Self {
             statements,
             postgres: OnceLock::new(),
+            mariadb_probes: OnceLock::new(),
         }
     }
 
@@ -56,7 +59,7 @@ impl Schema {
     ///
     /// # Errors
     ///
-    /// The role may not create them.
+    /// A table is missing, and the role may not create it.
     pub async fn create(&'static self, sql: &mut impl Sql) -> Result<(), BoxError> {
         match sql.dialect() {
             Dialect::Postgres => {
@@ -64,8 +67,18 @@ impl Schema {
                 sql.execute(self.postgres.get_or_init(make), &[]).await?;
             }
             Dialect::MariaDb => {
-                for statement in (self.statements)(Dialect::MariaDb) {
-                    sql.execute(statement, &[]).await?;
+                let statements = (self.statements)(Dialect::MariaDb);
+                let make = || statements.iter().copied().map(probe).collect();
+                let probes = self.mariadb_probes.get_or_init(make);
+                for (statement, probe) in statements.into_iter().zip(probes) {
+                    let Err(error) = sql.execute(statement, &[]).await else {
+                        continue;
+                    };
+                    // The server demands the right to create a table even if the table exists.
+                    match probe {
+                        Some(probe) if sql.execute(probe, &[]).await.is_ok() => {}
+                        _ => return Err(error),
+                    }
                 }
             }
         }
@@ -79,12 +92,25 @@ fn under_lock(statements: Vec<&str>) -> String {
     format!("do $create$ begin\nperform {LOCK};\n{statements}end $create$")
 }
 
-/// Skips `create index` if the index exists, because even then the statement waits for all transactions that have written to the table.
-/// One of them may be a branch in doubt, which waits for the process that is starting.
+/// Skips the creation of a table or an index that exists, because even then `create table` demands the right to create it, and `create
+/// index` waits for all transactions that have written to the table. One of them may be a branch in doubt, which waits for the process
+/// that is starting.
 fn if_missing(statement: &str) -> String {
-    let index = statement.strip_prefix("create index if not exists ");
-    match index.and_then(|rest| rest.split(' ').next()) {
-        Some(index) => format!("if to_regclass('{index}') is null then {statement}; end if;\n"),
+    match created("table", statement).or_else(|| created("index", statement)) {
+        Some(name) => format!(
+            "if to_regclass(quote_ident(current_schema()) || '.{name}') is null then {statement}; end if;\n"
+        ),
         None => format!("{statement};\n"),
     }
+}
+
+/// A query that succeeds if the table of this statement exists.
+fn probe(statement: &str) -> Option<String> {
+    created("table", statement).map(|table| format!("select 1 from {table} limit 0"))
+}
+
+/// The name of the table or index that a statement creates.
+fn created<'a>(kind: &str, statement: &'a str) -> Option<&'a str> {
+    let rest = statement.strip_prefix(&format!("create {kind} if not exists "))?;
+    rest.split(' ').next()
 }
