@@ -380,3 +380,38 @@ async fn a_handler_keeps_running_while_the_renewal_of_its_claim_is_blocked() {
         .await;
     running.abort();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_queued_during_a_removal_keeps_its_key_blocked_at_repeatable_read() {
+    const QUEUE: &str = "insert into unanimo_dead_letters (consumer, lane, mark, id, source, topic, message_key, kind, made_at, payload) \
+                         values ('billing', '0', 'ID', 'ID', 'shop', 'orders', '0', 'OrderPlaced', 0, '')";
+    let world = World::new(Dialect::Postgres, "queued_late").await;
+    world
+        .run("alter database queued_late set default_transaction_isolation = 'repeatable read'")
+        .await;
+    world
+        .run("insert into unanimo_blocked_keys values ('billing', '0', 1, '', 0, 0)")
+        .await;
+    world.run(&QUEUE.replace("ID", "1")).await;
+    let letters = DeadLetters::new(world.database.clone());
+    let first = letters.list(0, 10).await.unwrap()[0].number;
+    // A consumer queues a message in the same way.
+    let mut consumer = world.connect().await;
+    consumer.begin().await.unwrap();
+    consumer
+        .run("select from unanimo_blocked_keys for update")
+        .await
+        .unwrap();
+    consumer.run(&QUEUE.replace("ID", "2")).await.unwrap();
+    let commit = async {
+        let waiting = "select count(*) from pg_stat_activity where wait_event_type = 'Lock' and datname = 'queued_late'";
+        world.wait_for(1, waiting).await;
+        consumer.commit().await
+    };
+    let (discarded, committed) = tokio::join!(letters.discard(first), commit);
+    discarded.unwrap();
+    committed.unwrap();
+    let left = letters.list(0, 10).await.unwrap().into_iter();
+    let ids: Vec<String> = left.map(|letter| letter.message.unwrap().id).collect();
+    assert_eq!(ids, ["2"]);
+}

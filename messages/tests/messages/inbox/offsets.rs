@@ -69,3 +69,22 @@ async fn an_offset_is_committed_with_its_effects_and_blocks_no_other() {
         assert_eq!(world.integers(ROWS).await, [1]);
     }
 }
+
+#[tokio::test]
+async fn a_long_run_of_offsets_is_compacted_beside_an_open_transaction() {
+    for world in World::both("long_run").await {
+        let store = Inbox::new("billing").offsets(world.database.clone());
+        let rows: Vec<String> = (0..1000)
+            .map(|from| format!("('billing', '{LOG}', {}, {from})", from + 1))
+            .collect();
+        let insert = "insert into unanimo_inbox_offsets values";
+        world.run(&format!("{insert} {}", rows.join(", "))).await;
+        let mut open = world.connect().await;
+        open.begin().await.unwrap();
+        open.run(&format!("{insert} ('audit', '{LOG}', 1, 0)"))
+            .await
+            .unwrap();
+        assert!(store.checkpoint(LOG, 1000).await);
+        assert_eq!(world.integers(ROWS).await, [1]);
+    }
+}

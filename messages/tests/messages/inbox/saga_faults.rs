@@ -227,6 +227,13 @@ async fn ended_sagas_are_forgotten_in_batches() {
         let columns = "saga, id, status, step, since, revision, effects, state, due";
         let insert = format!("insert into unanimo_sagas ({columns}) values {ended}");
         shop.world.run(&insert).await;
+        // The locked row of a saga that is being started must not delay the deletion.
+        let mut starting = shop.world.connect().await;
+        starting.begin().await.unwrap();
+        let start = format!(
+            "insert into unanimo_sagas ({columns}) values ('orders', '', 'running', '', 1, 1, '[]', '', 0)"
+        );
+        starting.run(&start).await.unwrap();
         for _ in 0..2 {
             assert!(shop.begin(&saga, "new").await);
             let database = shop.database();

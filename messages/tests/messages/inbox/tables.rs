@@ -1,7 +1,9 @@
-//! Several processes create the tables concurrently.
+//! Creation of the tables: concurrently, and without the right to create them.
 
+use unanimo_core::error_chain;
 use unanimo_messages::{Connection as _, Database as _, Dialect, Outbox, create_consumer_tables};
 
+use super::session::Service;
 use super::world::World;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -33,5 +35,27 @@ async fn concurrent_table_creation_is_serialized() {
         }
         let messages = "select count(*) from unanimo_outbox";
         assert_eq!(world.integers(messages).await, [0]);
+    }
+}
+
+#[tokio::test]
+async fn existing_tables_need_no_right_to_create_them() {
+    for world in World::both("migrated").await {
+        let (grant, administrator) = match world.dialect {
+            Dialect::Postgres => ("revoke create on schema public from public", "//postgres@"),
+            Dialect::MariaDb => (
+                "grant select, insert, update on migrated.* to migrated",
+                "//root@",
+            ),
+        };
+        world.run("create user migrated").await;
+        world.run(grant).await;
+        let service = Service::new(&world.url.replace(administrator, "//migrated@")).await;
+        let mut sql = service.connect().await.unwrap();
+        create_consumer_tables(&mut sql).await.unwrap();
+        let missing = Outbox::create_tables(&mut sql).await.unwrap_err();
+        assert!(error_chain(&*missing).contains("denied"), "{missing:?}");
+        Outbox::create_tables(&mut world.connect().await).await.unwrap();
+        Outbox::create_tables(&mut sql).await.unwrap();
     }
 }

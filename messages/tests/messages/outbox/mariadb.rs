@@ -7,10 +7,12 @@ use local_processes::MariaDbServer;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
-use unanimo_messages::{Database as _, MariaDbConnector, Message, PublishError, Publisher, Relay, Sql as _};
+use unanimo_messages::{
+    Database as _, Event, MariaDbConnector, Message, Outbox, PublishError, Publisher, Relay, Sql as _,
+};
 
 use super::broker::RefusingBroker;
-use super::support::{TestOutbox, wait_for_log};
+use super::support::{TestOutbox, event, wait_for_log};
 use crate::log;
 use crate::servers::{TIMEOUT, connected, folder};
 
@@ -171,4 +173,23 @@ async fn a_stalled_probe_of_a_table_times_out_and_is_retried() {
         .await;
     blocker.run("unlock tables").await;
     assert_eq!(broker.texts(1).await, ["a1"]);
+}
+
+#[tokio::test]
+async fn keys_keep_their_characters_on_a_server_that_forces_latin1() {
+    let settings = &[
+        ("character-set-server", "latin1"),
+        ("character-set-client-handshake", "0"),
+    ];
+    let server = start("latin1", settings).await;
+    let world = TestOutbox::in_database("latin", server.url("")).await;
+    let broker = RefusingBroker::default();
+    let _relay = world.relay(&broker).await;
+    let event = Event {
+        key: "ä木",
+        ..event("a1")
+    };
+    let mut sql = world.connect().await;
+    sql.send_event(&Outbox::new("orders"), event).await.unwrap();
+    assert_eq!(broker.messages(1).await[0].key, "ä木");
 }

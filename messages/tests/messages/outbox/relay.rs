@@ -105,6 +105,24 @@ async fn an_open_transaction_delays_no_deletion(world: TestOutbox) {
     assert_eq!(broker.texts(2).await, ["b2", "a1"]);
 }
 
+#[tokio::test]
+async fn a_serializable_branch_in_doubt_delays_no_other_message() {
+    let mut world = TestOutbox::postgres("serial_default").await;
+    world.url += "%20-cdefault_transaction_isolation%3Dserializable";
+    let (mut branch, mut other) = (world.connect().await, world.connect().await);
+    other.run("create table stock as select 20 as free").await;
+    branch.run("begin; select free from stock").await;
+    branch.send("a1").await.unwrap();
+    other.run("update stock set free = 19").await;
+    branch.run("prepare transaction 'serializable'").await;
+    let broker = RefusingBroker::default();
+    let _relay = world.relay(&broker).await;
+    world.commit("b2").await;
+    assert_eq!(broker.texts(1).await, ["b2"]);
+    branch.run("commit prepared 'serializable'").await;
+    assert_eq!(broker.texts(2).await, ["b2", "a1"]);
+}
+
 async fn a_refused_message_stops_only_its_key(world: TestOutbox) {
     let broker = RefusingBroker::default();
     broker.answer("a1", Answer::Refusal);
