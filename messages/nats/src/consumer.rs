@@ -74,11 +74,12 @@ async fn adjust(
     let is_compatible = config.ack_policy == wanted.ack_policy
         && config.max_waiting == wanted.max_waiting
         && config.filter_subject == wanted.filter_subject
-        && config.max_deliver <= 0;
+        && config.max_deliver <= 0
+        && !config.headers_only;
     if !is_compatible {
         return Err(Failure::Refused(format!(
-            "the consumer {} needs other settings: ack explicit, max-waiting 1, no max-deliver, and the filter {}. Let the subscriber \
-             create it, or choose another name",
+            "the consumer {} needs other settings: ack explicit, max-waiting 1, no max-deliver, no headers-only, and the filter {}. Let \
+             the subscriber create it, or choose another name",
             source.name, source.topic
         )));
     }
@@ -106,11 +107,17 @@ async fn create(
 /// Warns if the stream deletes old messages at a limit.
 fn warn_of_loss(stream: &Stream) {
     let config = &stream.cached_info().config;
-    let has_limit = config.max_messages > 0 || config.max_bytes > 0 || config.max_messages_per_subject > 0;
+    let has_limit = config.max_messages > 0 || config.max_bytes > 0;
     if has_limit && config.discard == DiscardPolicy::Old {
         tracing::warn!(
             stream = config.name,
             "a full stream drops its oldest messages, even unconsumed ones: set its discard policy to new"
+        );
+    }
+    if config.max_messages_per_subject > 0 && !config.discard_new_per_subject {
+        tracing::warn!(
+            stream = config.name,
+            "a full subject drops its oldest messages, even unconsumed ones: set the stream's discard_new_per_subject"
         );
     }
 }

@@ -40,6 +40,14 @@ impl NatsPublisher {
         let called = connection.run(&format!("Publish to \"{topic}\""), call).await;
         // A missing permission or stream concerns the whole topic, so the message is not at fault.
         match called.map_err(Failure::into_retryable)? {
+            // A replicated stream of NATS 2.10 remembers the id of a message that it has rejected, and reports its retry as a duplicate.
+            Ok(ack) if ack.sequence == 0 => {
+                let reason = format!(
+                    "the stream of {topic} has not stored the message, probably because it was full, and rejects it until its \
+                     duplicate_window has passed"
+                );
+                Err(PublishError::Unavailable { reason })
+            }
             Ok(_) => Ok(()),
             Err(error) if error.kind() == PublishErrorKind::StreamNotFound => {
                 let stream = stream_of(connection, topic)
@@ -68,7 +76,7 @@ impl NatsPublisher {
                 Failure::Refused("its headers are larger than 64 KiB: shorten its key".to_owned())
             }
             (_, Some(ErrorCode::STREAM_STORE_FAILED)) => Failure::Unavailable(format!(
-                "the stream of {topic} is full ({error}): consume its messages, or raise its limits"
+                "the stream of {topic} is full ({error}): purge consumed messages, or raise its limits"
             )),
             (PublishErrorKind::TimedOut, _) => Failure::Unavailable(format!(
                 "publish to NATS timed out after {:?}: check the server's log and its disk",

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::mem::replace;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -119,6 +120,8 @@ impl Reader {
         if !self.begin_lease(&connection, consumer.cached_info()).await? {
             return Ok(PullOutcome::Vacant);
         }
+        // The server replies to neither of these, so their callers cannot notice a missing permission.
+        let mut failed = pin!(connection.until_failure(&["$JS.API.CONSUMER.MSG.NEXT", "$JS.ACK"]));
         let mut messages = request(&connection, &consumer).await?;
         let (mut order, mut last_received) = (Order::default(), Instant::now());
         loop {
@@ -126,7 +129,10 @@ impl Reader {
             let message = tokio::select! {
                 biased;
                 message = messages.next() => message,
-                () = connection.wait_until_lost() => None,
+                failure = &mut failed => match failure {
+                    Failure::Refused(_) => return Err(failure),
+                    Failure::Unavailable(_) => None,
+                },
                 () = sleep_until(last_received + HEARTBEAT * 2) => {
                     // Dropped before the new request, because the server accepts only one at a time. Dropping the stream ends its
                     // request.

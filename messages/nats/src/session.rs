@@ -97,10 +97,23 @@ impl Connection {
 
     /// Runs a call until it is answered, the connection is lost, or the server forbids the action.
     pub(crate) async fn run<T>(&self, action: &str, call: impl Future<Output = T>) -> Result<T, Failure> {
+        let actions = [action];
+        let failed = self.until_failure(&actions);
+        tokio::select! {
+            biased;
+            done = call => Ok(done),
+            failure = failed => Err(failure),
+        }
+    }
+
+    /// Waits until the connection is lost, or the server forbids one of these actions after this call.
+    pub(crate) fn until_failure(&self, actions: &[&str]) -> impl Future<Output = Failure> {
         let mut state = self.state.clone();
         let earlier = state.borrow().refusals;
-        let failed = async {
-            let is_refused = |state: &State| state.refusals != earlier && state.forbidden.contains(action);
+        async move {
+            let is_refused = |state: &State| {
+                state.refusals != earlier && actions.iter().any(|action| state.forbidden.contains(action))
+            };
             let failed = state.wait_for(|state| state.is_lost || is_refused(state)).await;
             match failed {
                 Ok(state) if !state.is_lost => Failure::Refused(format!(
@@ -109,11 +122,6 @@ impl Connection {
                 )),
                 _ => Failure::Unavailable("the connection to NATS is lost".to_owned()),
             }
-        };
-        tokio::select! {
-            biased;
-            done = call => Ok(done),
-            failure = failed => Err(failure),
         }
     }
 
@@ -132,12 +140,6 @@ impl Connection {
         };
         let sent = self.run("$JS.ACK", sent).await?;
         sent.map_err(|error| Failure::Unavailable(format!("cannot acknowledge a message at NATS: {error}")))
-    }
-
-    /// Waits until the connection is lost.
-    pub(crate) async fn wait_until_lost(&self) {
-        // An error means that the client has ended, and with it the connection.
-        let _ = self.state.clone().wait_for(|state| state.is_lost).await;
     }
 }
 
