@@ -1,15 +1,17 @@
 //! Failures and their error messages.
 
-use async_nats::jetstream::consumer::pull;
+use async_nats::ConnectOptions;
+use async_nats::jetstream::consumer::{AckPolicy, pull};
 use async_nats::jetstream::stream::{Config, DiscardPolicy};
+use futures::StreamExt as _;
 use local_processes::NatsServer;
 use unanimo_messages::{Message, Subscriber as _};
 use unanimo_messages_nats::{NatsOptions, NatsPublisher, NatsSubscriber, Start};
 
 use crate::log;
 use crate::outcomes::{assert_failure, publish, refusal, subscription_refusal};
-use crate::server::{SERVER, create_stream, options};
-use crate::support::{fresh_folder, message, number, receive};
+use crate::server::{SERVER, create_stream, create_stream_as, options};
+use crate::support::{TIMEOUT, fresh_folder, message, number, receive};
 
 async fn refused_subscription(options: NatsOptions, topic: &str, name: &str) -> (bool, String) {
     subscription_refusal(NatsSubscriber::new(options, topic, name)).await
@@ -70,6 +72,56 @@ async fn a_full_stream_takes_messages_when_it_has_room() {
     );
     stream.purge().await.unwrap();
     publish(&publisher, &next).await;
+}
+
+/// A client replies as a replicated stream of NATS 2.10 does to the retry of a message that it has rejected.
+#[tokio::test]
+async fn a_duplicate_without_a_sequence_number_is_not_confirmed() {
+    let url = SERVER.url();
+    let stream = ConnectOptions::new()
+        .connection_timeout(TIMEOUT)
+        .connect(&url)
+        .await
+        .unwrap();
+    let mut requests = stream.subscribe("unstored").await.unwrap();
+    // The server has the subscription when it echoes a message.
+    stream.publish("unstored", "".into()).await.unwrap();
+    requests.next().await.unwrap();
+    let reply = async {
+        let inbox = requests.next().await.unwrap().reply.unwrap();
+        let ack = r#"{"stream":"unstored","seq":0,"duplicate":true}"#;
+        stream.publish(inbox, ack.into()).await.unwrap();
+    };
+    let (publisher, message) = (NatsPublisher::new(options(&url)), message("unstored", "a", 1));
+    let (refused, ()) = tokio::join!(refusal(&publisher, &message), reply);
+    assert_failure(refused, (false, "has not stored the message"));
+}
+
+#[tokio::test]
+async fn a_subscriber_that_may_not_pull_or_acknowledge_is_reported() {
+    let users = r#"{ users: [
+        { user: admin, password: x },
+        { user: pull, password: x, permissions: { publish: { deny: "$JS.API.CONSUMER.MSG.NEXT.>" } } },
+        { user: ack, password: x, permissions: { publish: { deny: "$JS.ACK.>" } } }
+    ] }"#;
+    let server = NatsServer::start(&fresh_folder(), &[("authorization", users)]).unwrap();
+    let url = |user: &str| format!("nats://{user}:x@{}", server.address());
+    let admin = ConnectOptions::with_user_and_password("admin".to_owned(), "x".to_owned());
+    create_stream_as(admin, &server.url(), "orders", Config::default()).await;
+    publish(
+        &NatsPublisher::new(options(&url("admin"))),
+        &message("orders", "a", 1),
+    )
+    .await;
+    let refused = refused_subscription(options(&url("pull")), "orders", "billing").await;
+    assert_failure(refused, (true, "$JS.API.CONSUMER.MSG.NEXT"));
+
+    let mut subscriber = NatsSubscriber::new(options(&url("ack")), "orders", "billing");
+    let delivery = receive(&mut subscriber).await;
+    // The server's refusal may arrive after the call has returned.
+    let _ = subscriber.acknowledge(vec![delivery.receipt]).await;
+    let refused = subscription_refusal(subscriber).await;
+    assert_failure(refused, (true, "$JS.ACK"));
 }
 
 #[tokio::test]
@@ -143,6 +195,19 @@ async fn a_subscription_that_would_lose_or_repeat_messages_is_refused() {
         refused_subscription(options.clone(), topic, "shared").await,
         (true, "max-waiting 1"),
     );
+    let headers = pull::Config {
+        durable_name: Some("headers".to_owned()),
+        ack_policy: AckPolicy::Explicit,
+        max_waiting: 1,
+        filter_subject: topic.to_owned(),
+        headers_only: true,
+        ..pull::Config::default()
+    };
+    stream.create_consumer(headers).await.unwrap();
+    assert_failure(
+        refused_subscription(options.clone(), topic, "headers").await,
+        (true, "no headers-only"),
+    );
 
     options.start = Some(Start::Next);
     let mut subscriber = NatsSubscriber::new(options.clone(), topic, "billing");
@@ -192,5 +257,29 @@ async fn a_stream_that_drops_messages_is_reported() {
         publish(&NatsPublisher::new(options(&url)), &message(topic, "a", 1)).await;
         assert_eq!(number(&receive(&mut subscriber).await), 1);
         assert_eq!(log::lines(&["set its discard policy to new", topic]), warnings);
+    }
+}
+
+#[tokio::test]
+async fn a_subject_that_drops_messages_is_reported() {
+    log::start();
+    let url = SERVER.url();
+    for (topic, discard_new_per_subject, warnings) in
+        [("per_subject_old", false, 1), ("per_subject_new", true, 0)]
+    {
+        let limited = Config {
+            max_messages_per_subject: 10,
+            discard: DiscardPolicy::New,
+            discard_new_per_subject,
+            ..Config::default()
+        };
+        create_stream(&url, topic, limited).await;
+        let mut subscriber = NatsSubscriber::new(options(&url), topic, "billing");
+        publish(&NatsPublisher::new(options(&url)), &message(topic, "a", 1)).await;
+        assert_eq!(number(&receive(&mut subscriber).await), 1);
+        assert_eq!(
+            log::lines(&["set the stream's discard_new_per_subject", topic]),
+            warnings
+        );
     }
 }

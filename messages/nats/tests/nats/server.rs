@@ -33,7 +33,11 @@ pub(crate) fn redelivering(url: &str) -> NatsOptions {
 
 /// Creates a stream with a single subject, which is also its name.
 pub(crate) async fn create_stream(url: &str, topic: &str, config: Config) -> Stream {
-    let connecting = ConnectOptions::new().connection_timeout(TIMEOUT).connect(url);
+    create_stream_as(ConnectOptions::new(), url, topic, config).await
+}
+
+pub(crate) async fn create_stream_as(user: ConnectOptions, url: &str, topic: &str, config: Config) -> Stream {
+    let connecting = user.connection_timeout(TIMEOUT).connect(url);
     let client = connecting.await.unwrap();
     let config = Config {
         name: topic.to_owned(),
