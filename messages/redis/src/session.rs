@@ -100,8 +100,9 @@ impl Connection {
 
     pub(crate) async fn run(&self, command: &Cmd) -> Result<Value, RedisError> {
         let done = command.query_async(&mut self.commands.clone()).await;
+        // After a failover the former primary keeps its connections open, and only a new connection can reach the new one.
         if let Err(error) = &done
-            && (error.is_timeout() || error.is_unrecoverable_error())
+            && (error.is_timeout() || error.is_unrecoverable_error() || error.code() == Some("READONLY"))
         {
             self.is_lost.store(true, Ordering::Relaxed);
         }
