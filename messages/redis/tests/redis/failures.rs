@@ -1,6 +1,9 @@
 //! Failures and their error messages.
 
+use std::net::TcpListener;
+
 use local_processes::RedisServer;
+use redis::from_redis_value;
 use unanimo_messages::{Message, Subscriber as _};
 use unanimo_messages_redis::{RedisOptions, RedisPublisher, RedisSubscriber, Start};
 
@@ -58,6 +61,27 @@ async fn publishing_resumes_after_an_out_of_memory_error() {
     assert_failure(refusal(&publisher, &message).await, (false, "raise maxmemory"));
     run(&server.url(), "CONFIG SET maxmemory 0").await.unwrap();
     publish(&publisher, &message).await;
+}
+
+#[tokio::test]
+async fn a_publisher_reconnects_when_its_server_becomes_a_replica() {
+    let server = RedisServer::start(&fresh_folder(), &[]).unwrap();
+    let (url, message) = (server.url(), message("orders", "a", 1));
+    let publisher = RedisPublisher::new(options(&url));
+    publish(&publisher, &message).await;
+    let primary = TcpListener::bind("127.0.0.1:0").unwrap();
+    let demote = format!("REPLICAOF 127.0.0.1 {}", primary.local_addr().unwrap().port());
+    run(&url, &demote).await.unwrap();
+    assert_failure(refusal(&publisher, &message).await, (false, "replica"));
+    run(&url, "REPLICAOF NO ONE").await.unwrap();
+    // Ids increase with each connection.
+    let new_id = async || from_redis_value::<u64>(run(&url, "CLIENT ID").await.unwrap()).unwrap();
+    let before = new_id().await;
+    publish(&publisher, &message).await;
+    assert!(
+        new_id().await > before + 1,
+        "the publisher has not connected again"
+    );
 }
 
 #[tokio::test]
