@@ -10,6 +10,12 @@ const NAME_BYTES: usize = 64;
 /// Number of names for the locks of a participant's connections.
 pub(crate) const LOCKS: u32 = 1000;
 
+/// A table whose column `number` counts from 1 to [`LOCKS`]. A sequence table would need a privilege for the whole database.
+pub(crate) fn lock_numbers() -> String {
+    let zeros = format!("concat('[', repeat('0,', {}), '0]')", LOCKS - 1);
+    format!("json_table({zeros}, '$[*]' columns (number for ordinality)) numbers")
+}
+
 /// The only byte of a reservation's redo, because all other data is stored in the server.
 const RESERVED: u8 = 1;
 /// First byte of the redo of an XA branch.

@@ -127,7 +127,7 @@ pub(crate) fn old_marks(names: &Names, unfinished: &[TransactionId], limit: u64)
 pub(crate) fn delete_marks(names: &Names, transactions: Vec<String>) -> String {
     let listed = serde_json::Value::from(transactions).to_string();
     format!(
-        "delete mark from json_table(convert({} using ascii), '$[*]' \
+        "set statement sql_safe_updates = 0 for delete mark from json_table(convert({} using ascii), '$[*]' \
          columns (id char(36) character set ascii collate ascii_bin path '$')) listed \
          straight_join {TABLE} mark force index (primary) on mark.participant = '{}' and mark.transaction = listed.id \
          where mark.commits > 0",

@@ -11,7 +11,7 @@ use super::closing::{CLOSE_TIMEOUT, SECOND_STEP, list_open};
 use crate::connections::connection::Target;
 use crate::connections::deadline::{TIMEOUT, unavailable, with_timeout};
 use crate::connections::failure::code;
-use crate::names::{LOCKS, Names};
+use crate::names::{Names, lock_numbers};
 
 /// There is no connection with this id.
 const NO_CONNECTION: u16 = 1094;
@@ -24,10 +24,10 @@ pub(super) async fn end_connections(
 ) -> Result<(), ResourceError> {
     let mut connection = target.connect().await.map_err(unavailable)?;
     // Finds the connections by their locks, because the server releases a lock only after the rollback.
-    let names = format!("concat('{}', seq)", names.locks());
+    let names = format!("concat('{}', number - 1)", names.locks());
     let list = format!(
-        "select distinct is_used_lock({names}) from seq_0_to_{} where is_used_lock({names}) is not null",
-        LOCKS - 1
+        "select distinct is_used_lock({names}) from {} where is_used_lock({names}) is not null",
+        lock_numbers()
     );
     // A connection that is committing ends only after its fsync.
     let deadline = Instant::now() + TIMEOUT;

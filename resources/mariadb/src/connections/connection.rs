@@ -17,6 +17,9 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Idle time before the first TCP keepalive probe, which detects a dead server.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
+/// Restores two defaults that a server may have changed: a commit begins no new transaction, and a query returns all its rows.
+const DEFAULTS: &str = "set completion_type = no_chain, sql_select_limit = 18446744073709551615";
+
 /// Minimum size of each connection's cache of prepared statements.
 const CACHED_STATEMENTS: usize = 8;
 
@@ -92,8 +95,14 @@ impl Target {
             // The driver caches the certificates with its TLS settings. A new copy of the settings has an empty cache.
             opts = opts.ssl_opts(self.opts.ssl_opts().cloned());
         }
-        let connected = timeout(TIMEOUT, Conn::new(opts)).await;
-        Ok(connected.map_err(|_| ConnectionError::TimedOut)??)
+        let connecting = async {
+            let mut connection = Conn::new(opts).await?;
+            connection.query_drop(DEFAULTS).await?;
+            Ok(connection)
+        };
+        timeout(TIMEOUT, connecting)
+            .await
+            .map_err(|_| ConnectionError::TimedOut)?
     }
 
     /// Opens a connection, and runs the statement that sets its session's variables.

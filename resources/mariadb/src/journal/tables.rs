@@ -6,7 +6,7 @@ use unanimo_core::{Generation, RequestHash};
 use unanimo_participant::TransactionId;
 
 use super::LivenessLock;
-use crate::names::Names;
+use crate::names::{Names, lock_numbers};
 use crate::table::bytes_literal;
 
 /// A row for each participant. `position` is the highest position when the generation began.
@@ -40,7 +40,7 @@ const PROMISES: &str = "create table if not exists unanimo_promises (
     record longblob,
     operation longblob,
     primary key (transaction, participant),
-    key position (position),
+    key `position` (position),
     key waiting (participant, waiting_since)
 ) engine = InnoDB";
 
@@ -225,12 +225,15 @@ pub(crate) fn branch_holder(names: &Names, transaction: TransactionId) -> String
 
 /// Reads the session and the address of the living process with this connection.
 pub(crate) fn process_of(names: &Names, connection: u32) -> String {
-    let (liveness, work) = (holder(names, "session"), holder(names, "left(session, 9), seq"));
+    let (liveness, work) = (
+        holder(names, "session"),
+        holder(names, "left(session, 9), number - 1"),
+    );
     format!(
-        "select session, address from unanimo_processes join seq_0_to_{} on {work} = {connection} \
+        "select session, address from unanimo_processes join {} on {work} = {connection} \
          left join information_schema.processlist on id = {liveness} \
          where {} and {liveness} is not null and coalesce(time_ms < {LIVENESS_TIMEOUT_MS}, true)",
-        crate::names::LOCKS - 1,
+        lock_numbers(),
         of_participant(names)
     )
 }
