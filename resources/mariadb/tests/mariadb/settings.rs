@@ -155,10 +155,38 @@ async fn missing_privileges_are_reported_with_the_grant() {
         panic!("{error}");
     };
     world.run(sql).await;
-    connected(|| MariaDb::connect_with(options.clone())).await;
+    world.reserving_with(options.clone()).await;
     options.url.truncate(options.url.len() - "no_rights".len());
     let error = refused(options).await.to_string();
     assert!(error.contains("names no database"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unusual_session_defaults_of_the_server_do_no_harm() {
+    let server = start_server(&[]);
+    let world = World::at(&server.url(""), "unusual").await;
+    let mut observer = world.connect().await;
+    let unusual = "set global completion_type = chain, global sql_safe_updates = 1, global sql_select_limit = 1, \
+                   global sql_mode = ansi";
+    observer.query_drop(unusual).await.unwrap();
+    let mut shared = world.options();
+    shared.shares_journal = true;
+    connected(|| MariaDb::connect_with(shared.clone())).await;
+    let earlier = world.reserving().await;
+    let promises = [
+        yes(&earlier, 1, take_lamp()).await,
+        yes(&earlier, 2, take_lamp()).await,
+    ];
+    let manager = world.reserving().await;
+    assert_eq!(manager.prepared().await.unwrap().len(), 2);
+    for (number, redo) in (1..).zip(promises) {
+        commit(&manager, number, redo).await;
+    }
+    manager.forget(&[1, 2].map(transaction)).await.unwrap();
+    let marks = observer
+        .query_first("select count(*) from unanimo_branches")
+        .await;
+    assert_eq!(marks.unwrap(), Some(0));
 }
 
 #[tokio::test]
