@@ -9,6 +9,8 @@ use crate::{dead_letters, inbox};
 /// creates the table at the same time.
 pub(crate) const LOCK: &str = "pg_advisory_xact_lock(8388019482736612)";
 
+const CREATE_TABLE: &str = "create table if not exists ";
+
 static CONSUMER: Schema = Schema::new(|dialect| {
     inbox::create(dialect)
         .chain(dead_letters::create(dialect))
@@ -35,7 +37,7 @@ pub struct Schema {
     statements: fn(Dialect) -> Vec<&'static str>,
     /// All statements for PostgreSQL, combined into one on first use.
     postgres: OnceLock<String>,
-    /// For each statement for MariaDB that creates a table, a query that succeeds if the table exists.
+    /// The [`probe`] of each statement for MariaDB.
     mariadb_probes: OnceLock<Vec<Option<String>>>,
 }
 
@@ -55,7 +57,7 @@ impl Schema {
         statements.map(|one| format!("{one};\n")).collect()
     }
 
-    /// Creates the tables that are missing. On MariaDB this commits an open transaction.
+    /// Creates the tables that are missing, on PostgreSQL from the whole `search_path`. On MariaDB this commits an open transaction.
     ///
     /// # Errors
     ///
@@ -71,15 +73,14 @@ impl Schema {
                 let make = || statements.iter().copied().map(probe).collect();
                 let probes = self.mariadb_probes.get_or_init(make);
                 for (statement, probe) in statements.into_iter().zip(probes) {
-                    let Err(error) = sql.execute(statement, &[]).await else {
+                    if let Some(probe) = probe
+                        && sql.execute(probe, &[]).await? > 0
+                    {
                         continue;
-                    };
-                    // The server demands the right to create a table even if the table exists.
-                    match probe {
-                        Some(probe) if sql.execute(probe, &[]).await.is_ok() => {}
-                        _ => return Err(error),
                     }
+                    sql.execute(statement, &[]).await?;
                 }
+                sql.execute("commit", &[]).await?;
             }
         }
         Ok(())
@@ -96,21 +97,25 @@ fn under_lock(statements: Vec<&str>) -> String {
 /// index` waits for all transactions that have written to the table. One of them may be a branch in doubt, which waits for the process
 /// that is starting.
 fn if_missing(statement: &str) -> String {
-    match created("table", statement).or_else(|| created("index", statement)) {
-        Some(name) => format!(
-            "if to_regclass(quote_ident(current_schema()) || '.{name}') is null then {statement}; end if;\n"
-        ),
+    match name_after(CREATE_TABLE, statement).or_else(|| name_after("create index if not exists ", statement))
+    {
+        Some(name) => format!("if to_regclass('{name}') is null then {statement}; end if;\n"),
         None => format!("{statement};\n"),
     }
 }
 
-/// A query that succeeds if the table of this statement exists.
+/// A query for MariaDB that counts a row if the statement has run before. As in [`if_missing`], running it again would demand a right,
+/// or, if it inserts the first rows of a table, wait for their locks.
 fn probe(statement: &str) -> Option<String> {
-    created("table", statement).map(|table| format!("select 1 from {table} limit 0"))
+    let rows = match name_after(CREATE_TABLE, statement) {
+        Some(table) => {
+            format!("information_schema.tables where table_schema = database() and table_name = '{table}'")
+        }
+        None => name_after("insert ignore into ", statement)?.to_owned(),
+    };
+    Some(format!("select 1 into @unanimo_found from {rows} limit 1"))
 }
 
-/// The name of the table or index that a statement creates.
-fn created<'a>(kind: &str, statement: &'a str) -> Option<&'a str> {
-    let rest = statement.strip_prefix(&format!("create {kind} if not exists "))?;
-    rest.split(' ').next()
+fn name_after<'a>(prefix: &str, statement: &'a str) -> Option<&'a str> {
+    statement.strip_prefix(prefix)?.split(' ').next()
 }
