@@ -61,7 +61,7 @@ const POSTGRES_COMPACT: &str =
 /// Deletes only one run of adjacent ranges, because a gap may hide the locked row of a dead letter whose branch is in doubt. The limit is
 /// the number of ranges in the run: without it the statement would lock the next row, too. Without the hints, which a plain `delete` does
 /// not accept, MariaDB 11 scans the table for a long run, and fails at the locked row of any handler.
-const MARIADB_COMPACT: &str = "set statement innodb_lock_wait_timeout = 0 for delete o from \
+const MARIADB_COMPACT: &str = "set statement innodb_lock_wait_timeout = 0, sql_safe_updates = 0 for delete o from \
      (select consumer, log, next_offset from unanimo_inbox_offsets force index (primary) \
      where consumer = ? and log = ? and next_offset between ? and ? limit ? for update) run \
      straight_join unanimo_inbox_offsets o force index (primary) \
@@ -110,14 +110,15 @@ impl<D: Database> OffsetTable for Pool<D> {
         Box::pin(with_default_timeout(async move {
             let mut lease = self.take().await?;
             let sql = &mut lease.connection;
+            begin_read_committed(sql).await?;
             let found = sql.query(READ_CHECKPOINT.text(sql.dialect()), &key).await?;
             let mut next = found.first().map(|row| row.integer(0));
             if let Some(next) = &mut next {
                 *next = first_uncovered(*next, &read_ranges(sql, key, *next).await?);
-                // A range may be visible before it is durable. This write on the same connection returns only when the range is durable,
-                // too.
+                // A range may be visible before it is durable. The commit of this write returns only when the range is durable, too.
                 write_checkpoint(sql, key, *next).await?;
             }
+            sql.commit().await?;
             lease.give_back();
             Ok(next)
         }))
@@ -138,9 +139,10 @@ impl<D: Database> OffsetTable for Pool<D> {
             let sql = &mut lease.connection;
             match sql.dialect() {
                 Dialect::Postgres => {
-                    _ = sql
-                        .execute(POSTGRES_COMPACT, &[consumer, log, Value::Integer(next)])
-                        .await?
+                    begin_read_committed(sql).await?;
+                    sql.execute(POSTGRES_COMPACT, &[consumer, log, Value::Integer(next)])
+                        .await?;
+                    sql.commit().await?;
                 }
                 Dialect::MariaDb => {
                     let mut ranges = read_ranges(sql, key, 0).await?;

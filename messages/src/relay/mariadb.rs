@@ -121,8 +121,8 @@ impl MariaDbDatabase {
             connection: self.connector.connect().await?,
             source: self.source.clone(),
         };
-        // A server may override the character set of the login.
-        outbox.run("set names utf8mb4").await?;
+        // A server may override the character set of the login, and refuse deletions by a join.
+        outbox.run("set names utf8mb4, sql_safe_updates = 0").await?;
         Ok(outbox)
     }
 }

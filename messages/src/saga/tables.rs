@@ -104,7 +104,7 @@ const FORGET_POSTGRES: &str = "delete from unanimo_sagas where saga = $1 and id 
      order by due limit 1000 for update skip locked))";
 
 /// A plain `delete` would wait for the rows of running steps, even if its condition excludes them.
-const FORGET_MARIADB: &str = "delete s from (select saga, id from unanimo_sagas \
+const FORGET_MARIADB: &str = "set statement sql_safe_updates = 0 for delete s from (select saga, id from unanimo_sagas \
      where saga = ? and due <= ? and status in ('finished', 'compensated') order by due limit 1000 for update skip locked) ended \
      straight_join unanimo_sagas s force index (primary) on s.saga = ended.saga and s.id = ended.id";
 
