@@ -1,6 +1,6 @@
 //! Offsets that are stored with the effects of their messages.
 
-use unanimo_messages::{Connection as _, Inbox, Mark, Message, OffsetStore};
+use unanimo_messages::{Connection as _, Dialect, Inbox, Mark, Message, OffsetStore};
 
 use super::session::Session;
 use super::world::{World, message};
@@ -87,4 +87,23 @@ async fn a_long_run_of_offsets_is_compacted_beside_an_open_transaction() {
         assert!(store.checkpoint(LOG, 1000).await);
         assert_eq!(world.integers(ROWS).await, [1]);
     }
+}
+
+#[tokio::test]
+async fn a_partition_resumes_beside_a_serializable_branch_in_doubt() {
+    let world = World::new(Dialect::Postgres, "serial_offsets").await;
+    world.expect_keys(0..1).await;
+    world
+        .run("alter database serial_offsets set default_transaction_isolation = serializable")
+        .await;
+    let inbox = Inbox::new("billing");
+    let store = inbox.offsets(world.database.clone());
+    store.reset(LOG, 5).await.unwrap();
+    let mut branch = mark(&world, (&inbox, &store), 1, (5, 5)).await;
+    branch.run("select from effects").await.unwrap();
+    world.run("update effects set handled = 1").await;
+    branch.run("prepare transaction 'serial_offsets'").await.unwrap();
+    assert_eq!(store.resume_at(LOG).await.unwrap(), Some(5));
+    world.run("commit prepared 'serial_offsets'").await;
+    assert_eq!(store.resume_at(LOG).await.unwrap(), Some(6));
 }

@@ -59,3 +59,16 @@ async fn existing_tables_need_no_right_to_create_them() {
         Outbox::create_tables(&mut sql).await.unwrap();
     }
 }
+
+/// Empty tables in the first schema would hide the marks.
+#[tokio::test]
+async fn tables_in_a_later_schema_of_the_search_path_are_kept() {
+    let world = World::new(Dialect::Postgres, "later_schema").await;
+    let mut sql = world.connect().await;
+    sql.run("create schema app; set search_path = app, public")
+        .await
+        .unwrap();
+    create_consumer_tables(&mut sql).await.unwrap();
+    let created = "select count(*) from pg_tables where schemaname = 'app'";
+    assert_eq!(world.integers(created).await, [0]);
+}

@@ -176,6 +176,19 @@ async fn a_stalled_probe_of_a_table_times_out_and_is_retried() {
 }
 
 #[tokio::test]
+async fn a_relay_ignores_the_limits_that_a_server_sets_for_sessions() {
+    let server = start("limits", &[]).await;
+    let world = TestOutbox::in_database("limited", server.url("")).await;
+    world.commit("a1 a2 a3 a4 a5").await;
+    let limits = "set global sql_safe_updates = 1, global sql_select_limit = 2";
+    world.connect().await.run(limits).await;
+    let broker = RefusingBroker::default();
+    let _relay = world.relay(&broker).await;
+    assert_eq!(broker.texts(5).await, ["a1", "a2", "a3", "a4", "a5"]);
+    world.wait_for("select count(*) from unanimo_outbox", 0).await;
+}
+
+#[tokio::test]
 async fn keys_keep_their_characters_on_a_server_that_forces_latin1() {
     let settings = &[
         ("character-set-server", "latin1"),

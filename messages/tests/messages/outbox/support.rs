@@ -76,11 +76,15 @@ impl TestOutbox {
     async fn create(name: &str, url: String) -> Self {
         let name = name.to_owned();
         let world = Self { name, url };
-        match world.connect().await {
+        world.create_tables().await;
+        world
+    }
+
+    pub(crate) async fn create_tables(&self) {
+        match self.connect().await {
             Connection::Postgres(mut sql) => Outbox::create_tables(&mut sql).await.unwrap(),
             Connection::MariaDb(mut sql) => Outbox::create_tables(&mut sql).await.unwrap(),
         }
-        world
     }
 
     pub(crate) async fn connect(&self) -> Connection {

@@ -9,7 +9,10 @@ use super::broker::RefusingBroker;
 use super::support::{TestOutbox, event, on_both_databases, postgres};
 use crate::servers::TIMEOUT;
 
-on_both_databases![invalid_messages_are_refused_client_side];
+on_both_databases![
+    a_process_starts_while_a_transaction_has_messages,
+    invalid_messages_are_refused_client_side
+];
 
 /// The columns of an outbox table in the manual of Debezium's event router: name, type, length, and whether it may be null. The
 /// payload is JSON there by default, and of any type with `BinaryDataConverter`.
@@ -99,17 +102,12 @@ async fn a_backlog_is_read_past_positions_that_have_no_messages() {
 }
 
 /// The open transaction may be a branch in doubt, which waits for the process that starts.
-#[tokio::test]
-async fn a_process_starts_while_a_transaction_has_messages() {
-    let world = TestOutbox::postgres("starts").await;
+async fn a_process_starts_while_a_transaction_has_messages(world: TestOutbox) {
     let mut sender = world.connect().await;
     sender.run("begin").await;
     sender.send("a1").await.unwrap();
-    let mut starting = postgres(&world.url).await;
-    let created = timeout(TIMEOUT, Outbox::create_tables(&mut starting)).await;
-    created
-        .expect("create_tables must not block on an open transaction")
-        .unwrap();
+    let created = timeout(TIMEOUT, world.create_tables()).await;
+    created.expect("create_tables must not block on an open transaction");
 }
 
 async fn invalid_messages_are_refused_client_side(world: TestOutbox) {
