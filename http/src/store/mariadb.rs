@@ -75,7 +75,7 @@ const REMOVE_UNANSWERED: &str = "begin not atomic \
 
 /// Deletes responses that are old by the clocks of both service and server, and their keys. MariaDB subtracts intervals from local time,
 /// which is wrong by an hour across a change to or from daylight saving time.
-const REMOVE: &str = "set statement time_zone = '+00:00' for \
+const REMOVE: &str = "set statement time_zone = '+00:00', sql_safe_updates = 0 for \
      delete response, claim from (\
          select received, id_high, id_low from unanimo_http_responses \
          where received <= ? and created < current_timestamp(6) - interval ? second order by received limit 1000 \
