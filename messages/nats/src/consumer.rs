@@ -10,7 +10,11 @@ use crate::session::Connection;
 use crate::source::Source;
 
 /// Finds the consumer, or creates it.
-pub(crate) async fn find(connection: &Connection, source: &Source) -> Result<PullConsumer, Failure> {
+pub(crate) async fn find(
+    connection: &Connection,
+    source: &Source,
+    has_subscribed: bool,
+) -> Result<PullConsumer, Failure> {
     let (topic, name) = (&source.topic, &source.name);
     check_subject(topic)?;
     let stream = stream_of(connection, topic).await?;
@@ -28,7 +32,12 @@ pub(crate) async fn find(connection: &Connection, source: &Source) -> Result<Pul
     {
         Some(ConsumerInfoErrorKind::NotFound) => {
             let has_messages = stream.cached_info().state.messages > 0;
-            let start = Start::choose(source.options.start, has_messages, topic, name)?;
+            let choose = if has_subscribed {
+                Start::choose_again
+            } else {
+                Start::choose
+            };
+            let start = choose(source.options.start, has_messages, topic, name)?;
             warn_of_loss(&stream);
             create(connection, &stream, new_config(source, start)).await
         }

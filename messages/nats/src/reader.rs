@@ -48,6 +48,8 @@ pub(crate) struct Reader {
     /// Whether no process was reading at the last check.
     was_vacant: bool,
     stands_by: bool,
+    /// Whether this process has used the subscription.
+    has_subscribed: bool,
 }
 
 /// Why this process does not read.
@@ -68,6 +70,7 @@ impl Reader {
             epoch: 0,
             was_vacant: false,
             stands_by: false,
+            has_subscribed: false,
         }
     }
 
@@ -116,7 +119,8 @@ impl Reader {
     /// Requests and delivers messages while this process is the reader.
     async fn pull(&mut self) -> Result<PullOutcome, Failure> {
         let connection = self.source.connection().await?;
-        let consumer = consumer::find(&connection, &self.source).await?;
+        let consumer = consumer::find(&connection, &self.source, self.has_subscribed).await?;
+        self.has_subscribed = true;
         if !self.begin_lease(&connection, consumer.cached_info()).await? {
             return Ok(PullOutcome::Vacant);
         }

@@ -24,6 +24,8 @@ pub(crate) struct Reader {
     source: Arc<Source>,
     deliveries: DeliverySender<RedisReceipt>,
     stands_by: bool,
+    /// Whether this process has used the subscription.
+    has_subscribed: bool,
 }
 
 impl Reader {
@@ -32,6 +34,7 @@ impl Reader {
             source,
             deliveries,
             stands_by: false,
+            has_subscribed: false,
         }
     }
 
@@ -61,7 +64,8 @@ impl Reader {
         let fail = |error: RedisError| failure(&error, topic);
         // A separate connection, because a blocking read delays all other commands on its connection.
         let connection = Connection::open(&source.options).await?;
-        find_group(&connection, &source).await?;
+        find_group(&connection, &source, self.has_subscribed).await?;
+        self.has_subscribed = true;
         consumer.delete_dead_consumers(&connection).await.map_err(fail)?;
         // Once per connection, because `XINFO STREAM` copies two whole messages.
         let lost = consumer.count_lost(&connection).await.map_err(fail)?;
@@ -151,7 +155,7 @@ impl Reader {
 }
 
 /// Finds the consumer group, or creates it.
-async fn find_group(connection: &Connection, source: &Source) -> Result<(), Failure> {
+async fn find_group(connection: &Connection, source: &Source, has_subscribed: bool) -> Result<(), Failure> {
     let (topic, name) = (&source.topic, &source.name);
     let fail = |error: RedisError| failure(&error, topic);
     match connection.run(redis::cmd("XPENDING").arg(topic).arg(name)).await {
@@ -163,7 +167,12 @@ async fn find_group(connection: &Connection, source: &Source) -> Result<(), Fail
         .run(redis::cmd("XLEN").arg(topic))
         .await
         .map_err(fail)?;
-    let start = Start::choose(source.options.start, length != Value::Int(0), topic, name)?;
+    let choose = if has_subscribed {
+        Start::choose_again
+    } else {
+        Start::choose
+    };
+    let start = choose(source.options.start, length != Value::Int(0), topic, name)?;
     let mut command = redis::cmd("XGROUP");
     command.arg("CREATE").arg(topic).arg(name);
     command.arg(match start {

@@ -34,4 +34,24 @@ impl Start {
             ))),
         }
     }
+
+    /// Like [`choose`](Self::choose), for a subscription that the broker has lost while this process used it.
+    ///
+    /// # Errors
+    ///
+    /// The topic has messages, and the service has not chosen [`First`](Self::First).
+    pub fn choose_again(
+        chosen: Option<Self>,
+        has_messages: bool,
+        topic: &str,
+        name: &str,
+    ) -> Result<Self, Failure> {
+        match Self::choose(chosen, has_messages, topic, name)? {
+            Self::First => Ok(Self::First),
+            Self::Next => Err(Failure::Refused(format!(
+                "the broker has lost the subscription {name} of {topic}, and a new one would skip the stored messages. Recreate it at \
+                 the broker, or restart with the option `start` at the earliest message"
+            ))),
+        }
+    }
 }
