@@ -5,13 +5,14 @@ use async_nats::jetstream::consumer::{AckPolicy, pull};
 use async_nats::jetstream::stream::{Config, DiscardPolicy};
 use futures::StreamExt as _;
 use local_processes::NatsServer;
+use tokio::time::timeout;
 use unanimo_messages::{Message, Subscriber as _};
 use unanimo_messages_nats::{NatsOptions, NatsPublisher, NatsSubscriber, Start};
 
 use crate::log;
 use crate::outcomes::{assert_failure, publish, refusal, subscription_refusal};
 use crate::server::{SERVER, create_stream, create_stream_as, options};
-use crate::support::{TIMEOUT, fresh_folder, message, number, receive};
+use crate::support::{TIMEOUT, fresh_folder, message, next_delivery, number, receive};
 
 async fn refused_subscription(options: NatsOptions, topic: &str, name: &str) -> (bool, String) {
     subscription_refusal(NatsSubscriber::new(options, topic, name)).await
@@ -216,7 +217,20 @@ async fn a_subscription_that_would_lose_or_repeat_messages_is_refused() {
         tokio::task::yield_now().await;
     }
     publish(&publisher, &message(topic, "a", 2)).await;
-    assert_eq!(number(&receive(&mut subscriber).await), 2);
+    let delivery = receive(&mut subscriber).await;
+    assert_eq!(number(&delivery), 2);
+
+    // A second start at the next message could skip unread ones.
+    stream.delete_consumer("billing").await.unwrap();
+    let lost = async {
+        loop {
+            let error = next_delivery(&mut subscriber).await.unwrap_err().to_string();
+            if error.contains("has lost the subscription") {
+                break;
+            }
+        }
+    };
+    timeout(TIMEOUT, lost).await.unwrap();
 }
 
 #[tokio::test]

@@ -4,13 +4,14 @@ use std::net::TcpListener;
 
 use local_processes::RedisServer;
 use redis::from_redis_value;
+use tokio::time::timeout;
 use unanimo_messages::{Message, Subscriber as _};
 use unanimo_messages_redis::{RedisOptions, RedisPublisher, RedisSubscriber, Start};
 
 use crate::log;
 use crate::outcomes::{assert_failure, publish, publish_until, refusal, subscription_refusal};
 use crate::server::{SERVER, options, redelivering, run};
-use crate::support::{fresh_folder, message, number, receive};
+use crate::support::{TIMEOUT, fresh_folder, message, next_delivery, number, receive};
 
 async fn refused_subscription(options: RedisOptions, topic: &str) -> (bool, String) {
     subscription_refusal(RedisSubscriber::new(options, topic, "billing")).await
@@ -107,7 +108,20 @@ async fn a_new_group_on_a_nonempty_stream_needs_a_start_option() {
         tokio::task::yield_now().await;
     }
     publish(&publisher, &message(topic, "a", 2)).await;
-    assert_eq!(number(&receive(&mut subscriber).await), 2);
+    let delivery = receive(&mut subscriber).await;
+    assert_eq!(number(&delivery), 2);
+
+    // A second start at the next message could skip unread ones.
+    run(&url, "XGROUP DESTROY guarded audit").await.unwrap();
+    let lost = async {
+        loop {
+            let error = next_delivery(&mut subscriber).await.unwrap_err().to_string();
+            if error.contains("has lost the subscription") {
+                break;
+            }
+        }
+    };
+    timeout(TIMEOUT, lost).await.unwrap();
 }
 
 #[tokio::test]
