@@ -37,7 +37,9 @@ pub struct Schema {
     statements: fn(Dialect) -> Vec<&'static str>,
     /// All statements for PostgreSQL, combined into one on first use.
     postgres: OnceLock<String>,
-    /// The [`probe`] of each statement for MariaDB.
+    /// A statement for MariaDB that inserts rows, and its [probe](Self::probe).
+    seed: Option<(&'static str, &'static str)>,
+    /// The [probe](Self::probe) of each statement for MariaDB.
     mariadb_probes: OnceLock<Vec<Option<String>>>,
 }
 
@@ -47,8 +49,15 @@ impl Schema {
         Self {
             statements,
             postgres: OnceLock::new(),
+            seed: None,
             mariadb_probes: OnceLock::new(),
         }
+    }
+
+    /// Skips a statement for MariaDB that inserts rows if `probe` counts a row. The statement would wait for the locks of existing rows.
+    pub(crate) const fn with_seed(mut self, statement: &'static str, probe: &'static str) -> Self {
+        self.seed = Some((statement, probe));
+        self
     }
 
     /// The statements as SQL for a migration.
@@ -70,7 +79,7 @@ impl Schema {
             }
             Dialect::MariaDb => {
                 let statements = (self.statements)(Dialect::MariaDb);
-                let make = || statements.iter().copied().map(probe).collect();
+                let make = || statements.iter().map(|statement| self.probe(statement)).collect();
                 let probes = self.mariadb_probes.get_or_init(make);
                 for (statement, probe) in statements.into_iter().zip(probes) {
                     if let Some(probe) = probe
@@ -80,10 +89,22 @@ impl Schema {
                     }
                     sql.execute(statement, &[]).await?;
                 }
-                sql.execute("commit", &[]).await?;
+                sql.execute("commit and no chain no release", &[]).await?;
             }
         }
         Ok(())
+    }
+
+    /// A query for MariaDB that counts a row if the statement is needless. As on PostgreSQL, `create table` demands the right to create
+    /// a table even if it exists.
+    fn probe(&self, statement: &str) -> Option<String> {
+        if let Some((_, probe)) = self.seed.filter(|(seed, _)| *seed == statement) {
+            return Some(probe.to_owned());
+        }
+        let table = name_after(CREATE_TABLE, statement)?;
+        Some(format!(
+            "select 1 into @unanimo_found from information_schema.tables where table_schema = database() and table_name = '{table}' limit 1"
+        ))
     }
 }
 
@@ -102,18 +123,6 @@ fn if_missing(statement: &str) -> String {
         Some(name) => format!("if to_regclass('{name}') is null then {statement}; end if;\n"),
         None => format!("{statement};\n"),
     }
-}
-
-/// A query for MariaDB that counts a row if the statement has run before. As in [`if_missing`], running it again would demand a right,
-/// or, if it inserts the first rows of a table, wait for their locks.
-fn probe(statement: &str) -> Option<String> {
-    let rows = match name_after(CREATE_TABLE, statement) {
-        Some(table) => {
-            format!("information_schema.tables where table_schema = database() and table_name = '{table}'")
-        }
-        None => name_after("insert ignore into ", statement)?.to_owned(),
-    };
-    Some(format!("select 1 into @unanimo_found from {rows} limit 1"))
 }
 
 fn name_after<'a>(prefix: &str, statement: &'a str) -> Option<&'a str> {

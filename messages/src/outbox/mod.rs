@@ -7,7 +7,7 @@ use unanimo_core::error_chain;
 use unanimo_trace::Span;
 use uuid::Uuid;
 
-use crate::outbox::tables::tables;
+use crate::outbox::tables::{MARIADB_HAS_SLOTS, MARIADB_SLOTS, tables};
 use crate::schema::Schema;
 use crate::sql::{BoxError, Dialect, Sql, Value};
 
@@ -34,7 +34,8 @@ const MARIADB: &str = "insert into unanimo_outbox (id, aggregatetype, aggregatei
 const MARIADB_BRANCH: &str =
     "update unanimo_outbox_turns set turns = turns + 1 where slot = crc32(concat(?, ' ', ?)) & 4095";
 
-static TABLES: Schema = Schema::new(|dialect| Outbox::migration(dialect).collect());
+static TABLES: Schema =
+    Schema::new(|dialect| Outbox::migration(dialect).collect()).with_seed(MARIADB_SLOTS, MARIADB_HAS_SLOTS);
 
 /// Sends messages to one topic, in the SQL transactions of the service.
 ///
