@@ -110,6 +110,19 @@ async fn a_process_starts_while_a_transaction_has_messages(world: TestOutbox) {
     created.expect("create_tables must not block on an open transaction");
 }
 
+#[tokio::test]
+async fn missing_slots_are_restored() {
+    let world = TestOutbox::mariadb("slots").await;
+    let mut sql = world.connect().await;
+    sql.run("update unanimo_outbox_turns set slot = 4096 where slot = 7")
+        .await;
+    world.create_tables().await;
+    assert_eq!(
+        sql.number("select count(*) from unanimo_outbox_turns").await,
+        4097
+    );
+}
+
 async fn invalid_messages_are_refused_client_side(world: TestOutbox) {
     let mut sql = world.connect().await;
     sql.run("begin").await;
