@@ -230,7 +230,7 @@ pub(crate) fn process_of(names: &Names, connection: u32) -> String {
         holder(names, "left(session, 9), number - 1"),
     );
     format!(
-        "select session, address from unanimo_processes join {} on {work} = {connection} \
+        "select session, address from unanimo_processes straight_join {} on {work} = {connection} \
          left join information_schema.processlist on id = {liveness} \
          where {} and {liveness} is not null and coalesce(time_ms < {LIVENESS_TIMEOUT_MS}, true)",
         lock_numbers(),
