@@ -74,7 +74,9 @@ impl RabbitMqServer {
     /// Writes the definitions of queues to disk, which takes a second or two. RabbitMQ 3.10 may lose queues declared in the last seconds
     /// when it is killed.
     pub fn sync_definitions(&self) -> Result<(), ServerError> {
-        self.control(&["eval", "ok = mnesia:sync_log()."])
+        // RabbitMQ 4.2 does not run Mnesia.
+        let sync = "case mnesia:system_info(is_running) of yes -> ok = mnesia:sync_log(); no -> ok end.";
+        self.control(&["eval", sync])
     }
 
     /// The port for TLS on 127.0.0.1.
