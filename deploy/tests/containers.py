@@ -117,7 +117,7 @@ class Container(Node):
         super().__init__(layers, host, hosts)
         self.user, self.environment = user, self.environment | environment
         if read_only:
-            sh(f"mount -o remount,ro {layers.root}")
+            sh(f"mount -o remount,bind,ro {layers.root}")
 
     def inside(self, words, folder="/"):
         uid, gid = self.user.split(":")
