@@ -43,6 +43,22 @@ async fn a_connection_is_reused_after_a_vote_request_times_out() {
     assert!(reply.vote_granted, "{reply}");
 }
 
+/// Requests a vote, with a new client for each attempt, until a node answers.
+async fn retry_vote(caller: &mut Caller, attempt_timeout: Duration) {
+    let request = VoteRequest::<TypeConfig>::new(Vote::new(1, 1), None);
+    let option = RPCOption::new(attempt_timeout);
+    let answered = async {
+        while caller
+            .client()
+            .await
+            .vote(request.clone(), option.clone())
+            .await
+            .is_err()
+        {}
+    };
+    timeout(DEADLINE, answered).await.unwrap();
+}
+
 /// As with a stale host name, only the first connection leads to the wrong node.
 #[tokio::test]
 async fn a_connection_to_the_wrong_node_is_replaced_after_a_second() {
@@ -60,18 +76,7 @@ async fn a_connection_to_the_wrong_node_is_replaced_after_a_second() {
     });
     let mut caller = Caller::new(address).await;
     let started = Instant::now();
-    let elected = async {
-        let request = VoteRequest::<TypeConfig>::new(Vote::new(1, 1), None);
-        let option = RPCOption::new(DEADLINE);
-        while caller
-            .client()
-            .await
-            .vote(request.clone(), option.clone())
-            .await
-            .is_err()
-        {}
-    };
-    timeout(DEADLINE, elected).await.unwrap();
+    retry_vote(&mut caller, DEADLINE).await;
     assert!(started.elapsed() >= Duration::from_secs(1));
 }
 
@@ -114,18 +119,7 @@ async fn a_dead_connection_is_replaced_for_heartbeats_and_votes() {
         firewall.fail_over();
     }
     drop(peer);
-    let elected = async {
-        let request = VoteRequest::<TypeConfig>::new(Vote::new(1, 1), None);
-        let option = RPCOption::new(interval);
-        while caller
-            .client()
-            .await
-            .vote(request.clone(), option.clone())
-            .await
-            .is_err()
-        {}
-    };
-    timeout(DEADLINE, elected).await.unwrap();
+    retry_vote(&mut caller, interval).await;
 }
 
 /// Log messages name the address.
