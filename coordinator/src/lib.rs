@@ -19,6 +19,7 @@ mod config;
 mod driver;
 mod ids;
 mod metrics;
+mod misdirection;
 #[cfg(feature = "mutants")]
 #[doc(hidden)]
 pub mod mutants;

@@ -61,7 +61,6 @@ pub(crate) use failure::Cause;
 pub(crate) use membership::error::MembershipError;
 pub(crate) use membership::member_state::MemberState;
 pub(crate) use network::leader_watch::is_connection_refused;
-pub(crate) use network::peer::{RECONNECT_INTERVAL, is_misdirected};
 pub(crate) use network::service::RaftService;
 pub(crate) use replica::{Replica, SNAPSHOT_TIMEOUT};
 pub(crate) use table::expiry::ClosedPage;

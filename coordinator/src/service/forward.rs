@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::time::Instant;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
@@ -17,7 +16,8 @@ use super::GrpcResult;
 use super::access::set_caller;
 use super::origin::{FORWARDED, ORIGIN};
 use super::status::no_leader;
-use crate::raft::{Leader, NodeId, RECONNECT_INTERVAL, Replica, is_misdirected};
+use crate::misdirection::{ConnectionAge, is_misdirected};
+use crate::raft::{Leader, NodeId, Replica};
 
 /// gRPC rounds timeouts on the wire.
 const ROUNDING: Duration = Duration::from_millis(2);
@@ -33,7 +33,7 @@ struct LeaderConnection {
     client: LeaderClient,
     /// The value of [`Connector::renewals`] at its creation: a renewed certificate needs a new connection.
     renewals: u64,
-    created: Instant,
+    age: ConnectionAge,
 }
 
 /// Forwards calls to the leader, over one connection to each node. Cheap to clone.
@@ -135,7 +135,7 @@ impl Forwarder {
     /// Drops a connection that leads to another node, so that the host name is resolved again. Pending calls keep their connection.
     fn drop_misdirected(&self, address: &str, error: &Status) {
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_old = |connection: &LeaderConnection| connection.created.elapsed() >= RECONNECT_INTERVAL;
+        let is_old = |connection: &LeaderConnection| connection.age.allows_reconnect();
         if channels.get(address).is_some_and(is_old) {
             channels.remove(address);
             tracing::warn!(
@@ -164,7 +164,7 @@ impl Forwarder {
         let connection = LeaderConnection {
             client: client.clone(),
             renewals,
-            created: Instant::now(),
+            age: ConnectionAge::start(),
         };
         channels.insert(address.to_owned(), connection);
         Ok(client)
@@ -186,7 +186,7 @@ fn request_with_deadline<Q>(deadline: Option<Deadline>, message: Q) -> Result<Re
 
 #[cfg(test)]
 mod tests {
-    use tokio::time::advance;
+    use tokio::time::{Instant, advance};
 
     use super::*;
 

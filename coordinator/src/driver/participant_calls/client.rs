@@ -25,7 +25,8 @@ use super::health::{FaultyReply, HealthRegistry, HealthReport, ParticipantHealth
 use super::messages::{MemberCall, Messages};
 use crate::driver::transaction_usage::TransactionUsage;
 use crate::metrics::{self, IgnoredReply, Reply};
-use crate::raft::{RECONNECT_INTERVAL, Replica, is_misdirected};
+use crate::misdirection::is_misdirected;
+use crate::raft::Replica;
 
 /// Maximum length of the reason for a No.
 const REASON_CHARACTERS: usize = 256;
@@ -396,7 +397,7 @@ impl Participants {
 
     /// Replaces a connection that leads to another service, so that the host name is resolved again.
     fn replace_misdirected(&self, participant: &ParticipantId, connection: &Arc<ParticipantConnection>) {
-        if connection.age() >= RECONNECT_INTERVAL {
+        if connection.age().allows_reconnect() {
             self.replace(participant, connection);
         }
     }

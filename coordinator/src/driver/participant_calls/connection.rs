@@ -5,7 +5,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _, stream};
-use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
@@ -22,6 +21,7 @@ use super::failing_address::{FailingAddress, can_fail_over};
 use super::health::ParticipantHealth;
 use super::liveness::{Liveness, OpenCall, connection_is_dead};
 use crate::metrics::Reply;
+use crate::misdirection::ConnectionAge;
 
 /// Timeout of one call. A resource manager may take longer to vote, because the retried call waits for the same vote.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,7 +34,7 @@ pub(super) struct ParticipantConnection {
     liveness: Liveness,
     /// The connector's [renewals](unanimo_proto::transport::Connector::renewals) when this connection was made.
     renewals: u64,
-    created: Instant,
+    age: ConnectionAge,
 }
 
 impl ParticipantConnection {
@@ -72,7 +72,7 @@ impl ParticipantConnection {
             health,
             liveness,
             renewals,
-            created: Instant::now(),
+            age: ConnectionAge::start(),
         }
     }
 
@@ -84,8 +84,8 @@ impl ParticipantConnection {
         &self.health
     }
 
-    pub(super) fn age(&self) -> Duration {
-        self.created.elapsed()
+    pub(super) fn age(&self) -> &ConnectionAge {
+        &self.age
     }
 
     /// Whether the connection has to be replaced.

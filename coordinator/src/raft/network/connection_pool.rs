@@ -12,6 +12,8 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use unanimo_proto::internal::raft_client::RaftClient;
 
+use crate::misdirection::ConnectionAge;
+
 /// Maximum number of idle connections per node. openraft has four clients for a node at a time: for entries, heartbeats, votes and
 /// snapshots.
 const IDLE_PER_NODE: usize = 4;
@@ -22,7 +24,7 @@ pub(super) struct Connection {
     /// Consecutive timeouts.
     pub(in crate::raft) timeouts: u32,
     pub(super) state: ConnectionState,
-    pub(super) created: Instant,
+    pub(super) age: ConnectionAge,
 }
 
 pub(super) enum ConnectionState {

@@ -9,34 +9,21 @@ use std::time::Duration;
 
 use openraft::errors::{NetworkError, RPCError, Timeout, Unreachable};
 use openraft::network::RPCTypes;
-use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 use unanimo_core::with_causes;
 use unanimo_proto::internal::raft_client::RaftClient;
 use unanimo_proto::transport::MAX_MESSAGE_BYTES;
-use unanimo_proto::{ErrorReason, reason_of};
 
 use super::connection_pool::{Connection, ConnectionState};
 use super::outbound::Network;
+use crate::misdirection::{ConnectionAge, is_misdirected};
 use crate::raft::adapter::type_config::TypeConfig;
 use crate::raft::types::NodeId;
 
 pub(super) type RpcError = RPCError<TypeConfig>;
 
 const TIMEOUTS_PER_CONNECTION: u32 = 3;
-
-/// The age from which a [misdirected](is_misdirected) connection is replaced. Limits the rate of reconnects while an address stays wrong.
-pub(crate) const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Whether the call has reached another process than it was meant for. A host name is resolved only for a new connection, so this
-/// connection stays wrong after a stale name is corrected.
-pub(crate) fn is_misdirected(error: &Status) -> bool {
-    matches!(
-        reason_of(error),
-        Some(ErrorReason::WrongTarget | ErrorReason::WrongCluster)
-    )
-}
 
 /// A client of one node. openraft uses one each for entries, heartbeats, votes and snapshots, so that they do not delay each other.
 pub(in crate::raft) struct RaftPeer {
@@ -100,7 +87,7 @@ impl RaftPeer {
             client,
             timeouts: 0,
             state: ConnectionState::Connecting,
-            created: Instant::now(),
+            age: ConnectionAge::start(),
         })
     }
 
@@ -145,7 +132,7 @@ impl RaftPeer {
     }
 
     pub(super) fn note_error(&mut self, status: &Status) -> RpcError {
-        let is_old = |connection: &Connection| connection.created.elapsed() >= RECONNECT_INTERVAL;
+        let is_old = |connection: &Connection| connection.age.allows_reconnect();
         self.note_failure(is_misdirected(status) && self.connection.as_ref().is_some_and(is_old));
         rpc_error(status)
     }

@@ -1,0 +1,33 @@
+//! Connections that lead to the wrong process, and when to replace them.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tonic::Status;
+use unanimo_proto::{ErrorReason, reason_of};
+
+/// The age from which a misdirected connection is replaced. Limits the rate of reconnects while an address stays wrong.
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Whether the call has reached another process than it was meant for. A host name is resolved only for a new connection, so this
+/// connection stays wrong after a stale name is corrected.
+pub(crate) fn is_misdirected(error: &Status) -> bool {
+    matches!(
+        reason_of(error),
+        Some(ErrorReason::WrongTarget | ErrorReason::WrongCluster)
+    )
+}
+
+/// The time since a connection was made.
+pub(crate) struct ConnectionAge(Instant);
+
+impl ConnectionAge {
+    pub(crate) fn start() -> Self {
+        Self(Instant::now())
+    }
+
+    /// Whether the connection is old enough to be replaced if it is [misdirected](is_misdirected).
+    pub(crate) fn allows_reconnect(&self) -> bool {
+        self.0.elapsed() >= RECONNECT_INTERVAL
+    }
+}
