@@ -11,6 +11,7 @@ use clap::Subcommand;
 use nix::unistd::{AccessFlags, access};
 use unanimo_core::Address;
 
+use crate::config::data_folder::WRITABLE_ENTRIES;
 use crate::config::{
     ConfigError, Draft, TlsConfig, credentials_of_node, describe_settings, settings_without_file,
 };
@@ -112,7 +113,7 @@ fn check_writable(folder: &Path) -> Option<String> {
         return Some(format!("{shown} is a file; name a folder"));
     }
     // A run as root may have left entries that the user of the node cannot write to.
-    let entries = ["table.lock", "table", "log", "snapshots"].map(|name| folder.join(name));
+    let entries = WRITABLE_ENTRIES.map(|name| folder.join(name));
     let entries = entries.iter().filter(|entry| entry.exists());
     let entries = entries.map(|entry| (entry.as_path(), AccessFlags::W_OK));
     let mut needed = iter::once((path, AccessFlags::W_OK | AccessFlags::X_OK)).chain(entries);

@@ -3,6 +3,7 @@
 //! Reading continues after a problem, so that an operator sees all of them: `file` skips values of the wrong type, `environment` replaces
 //! values, and `draft` checks the result.
 
+pub(crate) mod data_folder;
 mod draft;
 mod environment;
 mod file;

@@ -8,6 +8,7 @@ use unanimo_proto::transport::{Clock, Connector, Credentials, SystemClock};
 use unanimo_table::{PackedTable, SledOptions, SledTable, Table, TableError, WriteBackTable};
 
 use super::RunError;
+use crate::config::data_folder::{LOG, SNAPSHOTS, TABLE};
 use crate::config::{Config, connections};
 use crate::ids::{IdSource, RandomIds};
 use crate::raft::{DiskExecutor, ReplicaParts, StartError};
@@ -46,7 +47,7 @@ impl Parts {
         let (credentials, connector) = connections(config)?;
         let folder = open(&config.data)?;
         // First, because the table's lock keeps a second process out of the whole folder.
-        let opened = SledTable::open(config.data.join("table"), SledOptions::new("packed decision"))?;
+        let opened = SledTable::open(config.data.join(TABLE), SledOptions::new("packed decision"))?;
         let beneath = Arc::new(opened.table);
         // Applying an entry changes memory only, because the log is applied again after a crash. Transactions arrive in the order of
         // their ids, so packing them saves writes. Idempotency keys have no order, so each rewrites a block.
@@ -67,9 +68,9 @@ impl Parts {
         }
         Ok(Self {
             folder,
-            log: open(&config.data.join("log"))?,
+            log: open(&config.data.join(LOG))?,
             log_options: config.raft.journal_options(),
-            snapshots: open(&config.data.join("snapshots"))?,
+            snapshots: open(&config.data.join(SNAPSHOTS))?,
             table,
             rebuilt,
             connector,

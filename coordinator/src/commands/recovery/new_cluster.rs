@@ -19,6 +19,7 @@ use super::folder_owner::{FolderOwner, LOST_AND_FOUND};
 use super::{BackupError, backup_file, report};
 use crate::cluster::mark_formed;
 use crate::commands::Operator;
+use crate::config::data_folder::{LOG, SNAPSHOTS, TABLE};
 use crate::config::{Config, ConfigError, Draft, NodeCertificateError, connections, unusable_certificate};
 use crate::ids::{IdSource as _, RandomIds};
 use crate::raft::{BackupContents, FirstNode, Survivor, SurvivorParts};
@@ -58,7 +59,7 @@ pub(super) async fn recover(from: &Path, config: &Path, accepts_loss: bool) -> R
         return Err(BackupError::SameFolder { folder });
     }
     // Opening the log would create it.
-    if !survivor.data.join("log").is_dir() {
+    if !survivor.data.join(LOG).is_dir() {
         let folder = survivor.data;
         return Err(BackupError::NoData { folder });
     }
@@ -67,15 +68,15 @@ pub(super) async fn recover(from: &Path, config: &Path, accepts_loss: bool) -> R
     let _lock = open(&survivor.data)?;
     let folder = NewFolder::open(&config.data)?;
     let scratch = Scratch(folder.path.join(SCRATCH));
-    let table = SledTable::open(scratch.0.join("table"), SledOptions::new("recovery"))?;
+    let table = SledTable::open(scratch.0.join(TABLE), SledOptions::new("recovery"))?;
     let parts = SurvivorParts {
         cluster: survivor.cluster.clone(),
         node: survivor.node,
-        log: Arc::new(open(&survivor.data.join("log"))?),
+        log: Arc::new(open(&survivor.data.join(LOG))?),
         journal: survivor.raft.journal_options(),
-        snapshots: Arc::new(open(&survivor.data.join("snapshots"))?),
+        snapshots: Arc::new(open(&survivor.data.join(SNAPSHOTS))?),
         new_table: Arc::new(table.table),
-        new_snapshots: Arc::new(open(&scratch.0.join("snapshots"))?),
+        new_snapshots: Arc::new(open(&scratch.0.join(SNAPSHOTS))?),
     };
     let Survivor { backup, committed } = Survivor::read(parts).await?;
     let contents = BackupContents::read(Arc::clone(&backup)).map_err(|source| BackupError::Unusable {
@@ -231,8 +232,8 @@ impl NewFolder {
             path: self.path.clone(),
             source,
         })?;
-        let log: Arc<dyn Disk> = Arc::new(open(&self.path.join("log"))?);
-        let snapshots = Arc::new(open(&self.path.join("snapshots"))?);
+        let log: Arc<dyn Disk> = Arc::new(open(&self.path.join(LOG))?);
+        let snapshots = Arc::new(open(&self.path.join(SNAPSHOTS))?);
         let written = first.write(backup, (log, config.raft.journal_options()), snapshots);
         Ok(written.await?)
     }
