@@ -6,6 +6,8 @@
 #[allow(dead_code)]
 #[path = "../../proto/tests/proto/authority.rs"]
 mod authority;
+#[path = "../../coordinator/tests/coordinator/load_balancer.rs"]
+mod load_balancer;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::convert::Infallible;
@@ -17,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use authority::{Authority, Validity};
 use futures::FutureExt as _;
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::Runtime;
 use tokio::sync::{Barrier, watch};
 use tonic::body::Body;
@@ -233,25 +235,9 @@ impl tower::Service<http::Request<Body>> for Health {
     }
 }
 
-/// A client behind a TCP load balancer, and the balancer's count of connections. The first connection leads to `first`. Later ones lead to
-/// `later`, or are closed.
-async fn balanced_client(first: String, later: Option<String>) -> (Client, watch::Receiver<usize>) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    let (count, accepted) = watch::channel(0);
-    tokio::spawn(async move {
-        let mut first = Some(first);
-        loop {
-            let (mut incoming, _) = listener.accept().await.unwrap();
-            count.send_modify(|count| *count += 1);
-            if let Some(target) = first.take().or_else(|| later.clone()) {
-                let mut outgoing = TcpStream::connect(target).await.unwrap();
-                tokio::spawn(
-                    async move { tokio::io::copy_bidirectional(&mut incoming, &mut outgoing).await },
-                );
-            }
-        }
-    });
+/// A client behind a [load balancer](load_balancer::start), and the balancer's count of connections.
+async fn balanced_client(first: &str, later: Option<&str>) -> (Client, watch::Receiver<usize>) {
+    let (address, accepted) = load_balancer::start(first, later).await;
     let mut options = ClientOptions::new("test".parse().unwrap(), [address]);
     options.attempt_timeout = TIMEOUT;
     // On a busy machine a late ping must not end the first connection.
@@ -1054,7 +1040,7 @@ async fn a_client_behind_a_load_balancer_leaves_a_node_without_a_leader_and_its_
     let refusals = std::iter::repeat_with(no_leader).take(MANY);
     let (_cut_off, first) = ScriptedCoordinator::start(held.chain(refusals)).await;
     let (leader, later) = ScriptedCoordinator::start([Answer::Decide(Decision::Commit)]).await;
-    let (client, _) = balanced_client(first, Some(later)).await;
+    let (client, _) = balanced_client(&first, Some(&later)).await;
     let fail_over = async {
         barrier.wait().await;
         assert_eq!(submit(&client, TIMEOUT).await.1.unwrap(), Decision::Commit);
@@ -1068,7 +1054,7 @@ async fn a_client_behind_a_load_balancer_leaves_a_node_without_a_leader_and_its_
 #[tokio::test]
 async fn a_load_balancer_without_a_ready_node_gets_one_connection_a_second_and_refusals_stay_definite() {
     let (node, first) = ScriptedCoordinator::start(std::iter::repeat_with(no_leader).take(MANY)).await;
-    let (client, mut accepted) = balanced_client(first, None).await;
+    let (client, mut accepted) = balanced_client(&first, None).await;
     let begun = Instant::now();
     let refuse_later = async {
         let reconnected = tokio::time::timeout(TIMEOUT, accepted.wait_for(|count| *count >= 3));

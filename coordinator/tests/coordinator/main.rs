@@ -31,6 +31,7 @@ mod initiator;
 mod inquiry;
 mod interactive;
 mod leader_change;
+mod load_balancer;
 mod membership;
 mod metrics;
 mod mutants;

@@ -5,9 +5,8 @@ use std::time::Duration;
 use crate::cluster::{
     TestCluster, TestParticipant, new_transaction, registration, submit_request, until_known,
 };
+use crate::load_balancer;
 use futures::future::join_all;
-use tokio::io::copy_bidirectional;
-use tokio::net::{TcpListener, TcpStream};
 use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 use unanimo_coordinator::Operator;
@@ -210,21 +209,6 @@ async fn a_leader_without_a_quorum_reports_no_unknown_participant() {
     assert_eq!(reason_of(&refused), Some(ErrorReason::NoLeader), "{refused}");
 }
 
-/// An address that acts like a stale host name: the first connection leads to `first`, all others to `later`.
-async fn stale_name(first: &str, later: &str) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    let (mut target, later) = (first.to_owned(), later.to_owned());
-    tokio::spawn(async move {
-        while let Ok((mut near, _)) = listener.accept().await {
-            let mut far = TcpStream::connect(&target).await.unwrap();
-            tokio::spawn(async move { copy_bidirectional(&mut near, &mut far).await });
-            target.clone_from(&later);
-        }
-    });
-    address
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_that_leads_to_another_service_is_replaced() {
     let cluster = TestCluster::start(1).await;
@@ -242,7 +226,8 @@ async fn a_connection_that_leads_to_another_service_is_replaced() {
             other.poses_as = Some("other".to_owned());
         });
         let member = TestParticipant::start_unregistered(name).await;
-        let request = registration(name, &stale_name(other.address(), member.address()).await);
+        let (stale_name, _) = load_balancer::start(other.address(), Some(member.address())).await;
+        let request = registration(name, &stale_name);
         until_known(async || client.clone().register(request.clone()).await)
             .await
             .unwrap();
