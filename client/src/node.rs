@@ -1,6 +1,5 @@
 //! Connections to one coordinator node.
 
-use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -8,11 +7,11 @@ use std::time::Duration;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use tokio::runtime::{self, Handle};
 use tokio::time::{Instant, timeout};
-use tonic::body::Body;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
-use tonic::{Code, Request, Status};
-use tower::Service as _;
+use tonic::{Request, Status};
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_client::HealthClient;
 use unanimo_proto::exchange::{InitiatorCall, Initiators, StreamClient};
 use unanimo_proto::identity::IdentityHeader;
 use unanimo_proto::transport::{BadAddress, Connector, MAX_MESSAGE_BYTES};
@@ -153,8 +152,10 @@ impl Node {
         };
         let node = Arc::clone(self);
         tokio::spawn(async move {
-            let checked = timeout(REPLACEMENT_TIMEOUT, answers_health_check(channel.clone())).await;
-            if !matches!(checked, Ok(true)) {
+            // Every role may call the health service, and the call starts nothing.
+            let mut health = HealthClient::new(channel.clone());
+            let checked = timeout(REPLACEMENT_TIMEOUT, health.check(HealthCheckRequest::default())).await;
+            if !matches!(checked, Ok(Ok(_))) {
                 tracing::debug!(
                     coordinator = node.address(),
                     "new connection failed; keeping the old one"
@@ -254,27 +255,6 @@ impl Connection {
             }
         })
     }
-}
-
-/// Whether a server answers a gRPC health check without an error. Every role may make this call, and it starts nothing.
-async fn answers_health_check(mut channel: Channel) -> bool {
-    // The frame of an empty message: a flag and a length of four bytes.
-    let empty = Body::new("\0".repeat(5));
-    let request = http::Request::post("/grpc.health.v1.Health/Check")
-        .version(http::Version::HTTP_2)
-        .header("content-type", "application/grpc")
-        .header("te", "trailers")
-        .body(empty);
-    let Ok(request) = request else {
-        return false;
-    };
-    if poll_fn(|context| channel.poll_ready(context)).await.is_err() {
-        return false;
-    }
-    channel.call(request).await.is_ok_and(|response| {
-        let status = Status::from_header_map(response.headers());
-        response.status().is_success() && status.is_none_or(|status| status.code() == Code::Ok)
-    })
 }
 
 /// Propagates the deadline and the current trace in the request, so that the server stops when the caller does.

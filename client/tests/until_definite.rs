@@ -11,10 +11,9 @@ mod load_balancer;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::convert::Infallible;
-use std::future::{Ready, ready};
+use std::future::ready;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use authority::{Authority, Validity};
@@ -22,10 +21,9 @@ use futures::FutureExt as _;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::Runtime;
 use tokio::sync::{Barrier, watch};
-use tonic::body::Body;
-use tonic::server::NamedService;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
+use tonic_health::server::health_reporter;
 use tower::{Layer as _, Service as _, service_fn};
 use unanimo_client::{
     AbortReason, CallError, Client, ClientError, ClientOptions, CommitError, Credentials, Decision,
@@ -86,9 +84,10 @@ impl ScriptedCoordinator {
     async fn serve(&self, credentials: Option<Credentials>) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
+        let (_, health) = health_reporter();
         let server = Server::builder()
             .add_service(CoordinatorServer::new(self.clone()))
-            .add_service(Health);
+            .add_service(health);
         let incoming = Acceptor::new(listener).incoming_with(credentials);
         tokio::spawn(server.serve_with_incoming(incoming));
         address
@@ -210,28 +209,6 @@ impl Coordinator for ScriptedCoordinator {
         _: Request<Streaming<v1::InitiatorCalls>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
         Err(Status::unimplemented("no streams"))
-    }
-}
-
-/// Answers health checks without an error.
-#[derive(Clone)]
-struct Health;
-
-impl NamedService for Health {
-    const NAME: &'static str = "grpc.health.v1.Health";
-}
-
-impl tower::Service<http::Request<Body>> for Health {
-    type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = Ready<Result<Self::Response, Infallible>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, _: http::Request<Body>) -> Self::Future {
-        ready(Ok(Status::ok("").into_http()))
     }
 }
 
