@@ -213,10 +213,14 @@ impl Coordinator for ScriptedCoordinator {
 }
 
 /// A client behind a [load balancer](load_balancer::start), and the balancer's count of connections.
-async fn balanced_client(first: &str, later: Option<&str>) -> (Client, watch::Receiver<usize>) {
+async fn balanced_client(
+    first: &str,
+    later: Option<&str>,
+    attempt_timeout: Duration,
+) -> (Client, watch::Receiver<usize>) {
     let (address, accepted) = load_balancer::start(first, later).await;
     let mut options = ClientOptions::new("test".parse().unwrap(), [address]);
-    options.attempt_timeout = TIMEOUT;
+    options.attempt_timeout = attempt_timeout;
     // On a busy machine a late ping must not end the first connection.
     let keepalive = Keepalive {
         connect_timeout: TIMEOUT,
@@ -1017,7 +1021,7 @@ async fn a_client_behind_a_load_balancer_leaves_a_node_without_a_leader_and_its_
     let refusals = std::iter::repeat_with(no_leader).take(MANY);
     let (_cut_off, first) = ScriptedCoordinator::start(held.chain(refusals)).await;
     let (leader, later) = ScriptedCoordinator::start([Answer::Decide(Decision::Commit)]).await;
-    let (client, _) = balanced_client(&first, Some(&later)).await;
+    let (client, _) = balanced_client(&first, Some(&later), TIMEOUT).await;
     let fail_over = async {
         barrier.wait().await;
         assert_eq!(submit(&client, TIMEOUT).await.1.unwrap(), Decision::Commit);
@@ -1029,9 +1033,36 @@ async fn a_client_behind_a_load_balancer_leaves_a_node_without_a_leader_and_its_
 }
 
 #[tokio::test]
+async fn a_client_behind_a_load_balancer_leaves_a_node_of_another_cluster() {
+    let refuse = || Answer::Fail(refusal(ErrorReason::WrongCluster, "this is another one"));
+    let (_foreign, first) = ScriptedCoordinator::start(std::iter::repeat_with(refuse).take(MANY)).await;
+    let (_leader, later) = ScriptedCoordinator::start([Answer::Decide(Decision::Commit)]).await;
+    let (client, _) = balanced_client(&first, Some(&later), TIMEOUT).await;
+    let (reason, _) = why_refused(submit(&client, TIMEOUT).await);
+    assert_eq!(reason, ErrorReason::WrongCluster);
+    // The refusal is final, so only a later call can use the new connection.
+    let committed = async {
+        while submit(&client, TIMEOUT).await.1.is_err() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, committed).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_client_behind_a_load_balancer_leaves_a_node_whose_calls_time_out() {
+    let (_silent, first) = ScriptedCoordinator::start([]).await;
+    // On a busy machine an answer may arrive after the timeout of its attempt.
+    let commits = std::iter::repeat_with(|| Answer::Decide(Decision::Commit)).take(MANY);
+    let (_leader, later) = ScriptedCoordinator::start(commits).await;
+    let (client, _) = balanced_client(&first, Some(&later), SHORT_TIMEOUT).await;
+    assert_eq!(submit(&client, TIMEOUT).await.1.unwrap(), Decision::Commit);
+}
+
+#[tokio::test]
 async fn a_load_balancer_without_a_ready_node_gets_one_connection_a_second_and_refusals_stay_definite() {
     let (node, first) = ScriptedCoordinator::start(std::iter::repeat_with(no_leader).take(MANY)).await;
-    let (client, mut accepted) = balanced_client(&first, None).await;
+    let (client, mut accepted) = balanced_client(&first, None, TIMEOUT).await;
     let begun = Instant::now();
     let refuse_later = async {
         let reconnected = tokio::time::timeout(TIMEOUT, accepted.wait_for(|count| *count >= 3));
