@@ -208,7 +208,7 @@ mod tests {
             (at(500_000), at(100_000), SECOND, at(500_000)),
             // A new leader has seen no time pass.
             (at(500_000), at(900_000), Duration::ZERO, at(500_000)),
-            // After a long pause the time advances by one longest step.
+            // After a long pause the time advances by the maximum step.
             (at(500_000), at(900_000), SECOND * 20, at(520_000)),
             (at(500_000), at(900_000), DAY, at(520_000)),
         ];

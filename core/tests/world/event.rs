@@ -153,7 +153,7 @@ pub(crate) enum Event {
     },
     CoordinatorCrashed(NodeRun),
     CoordinatorStarted(NodeRun),
-    /// A remark of the world.
+    /// A free-form line for the transcript.
     Remark(String),
 }
 
@@ -169,7 +169,11 @@ impl Event {
             }
             Self::Lost(envelope) => format!("network loses {}", envelope.line(names)),
             Self::Undeliverable(envelope, why) => {
-                format!("{} does not hear {}: {why}", envelope.to, envelope.content(names))
+                format!(
+                    "{} does not receive {}: {why}",
+                    envelope.to,
+                    envelope.content(names)
+                )
             }
             Self::TransactionMoved {
                 at,
@@ -267,7 +271,7 @@ impl Event {
             Self::ParticipantCrashed { at, kept, lost } => {
                 let mut line = format!("{at} crashes");
                 if !kept.is_empty() {
-                    line += &format!(", its disk has got {}", record_lines(kept));
+                    line += &format!(", keeping unsynced {}", record_lines(kept));
                 }
                 if !lost.is_empty() {
                     line += &format!(", losing {}", record_lines(lost));
