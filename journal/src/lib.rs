@@ -66,21 +66,21 @@ pub use sequence::Sequence;
 pub use write::running_writer::{DiskExecutor, RunningWriter};
 pub use write::writer::{Step, Writer};
 
-/// The name of [`JournalFailure`] in 0.1.0.
+/// Alias of [`JournalFailure`], for backward compatibility.
 #[deprecated(note = "use `JournalFailure`")]
 pub type Failed = JournalFailure;
 
-/// The name of [`ReplayHint`] in 0.1.0.
+/// Alias of [`ReplayHint`], for backward compatibility.
 #[deprecated(note = "use `ReplayHint`")]
 pub type Known<'a> = ReplayHint<'a>;
 
-/// The name of [`DeferredCheck`] in 0.1.0.
+/// Alias of [`DeferredCheck`], for backward compatibility.
 #[deprecated(note = "use `DeferredCheck`")]
 pub type Unread = DeferredCheck;
 
-// The name in 0.1.0. A re-export, because a program cannot import variants through a type alias.
+// Alias for backward compatibility. A re-export, because a program cannot import variants through a type alias.
 #[doc(hidden)]
 pub use write::running_writer::DiskExecutor as Writing;
 
-/// The name of [`UnsyncedLoss`] in 0.1.0.
+/// Alias of [`UnsyncedLoss`], for backward compatibility.
 pub use UnsyncedLoss as Lose;
