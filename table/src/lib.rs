@@ -98,6 +98,6 @@ pub use table::{Entry, Table};
 pub use write_back::WriteBackTable;
 pub use write_back::background_writer::{BackgroundWriter, WriteBackStep};
 
-/// The name of [`OpenedTable`] in 0.1.0.
+/// Alias of [`OpenedTable`], for backward compatibility.
 #[deprecated(note = "use `OpenedTable`")]
 pub type Opened = OpenedTable;
