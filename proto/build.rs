@@ -44,7 +44,7 @@ fn keep_lists_of_message_encoded(message: &mut DescriptorProto) {
         if field.type_name.as_deref() == Some(LIST) {
             field.type_name = None;
             field.set_type(Type::Bytes);
-            // Keeps field presence, which a message has without this flag.
+            // A `bytes` field needs this flag to keep the field presence that a message field has by default.
             field.proto3_optional = Some(true);
         }
     }

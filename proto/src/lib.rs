@@ -38,7 +38,7 @@ pub use participant_version::{add_version, forward_version, version_in};
 pub use reflection::with_reflection;
 pub use settled::{is_settled_by_operator, settled_by_operator};
 
-/// The name of [`RegisterMessage`] in 0.1.0.
+/// Alias of [`RegisterMessage`], for backward compatibility.
 pub use RegisterMessage as Registering;
 
 /// The public messages and services, package `unanimo.v1`.

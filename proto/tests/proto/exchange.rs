@@ -513,7 +513,7 @@ async fn a_call_that_is_dropped_while_it_is_queued_is_not_sent() {
     let client: StreamClient<Participants> = StreamClient::new(move |calls| {
         let (server, has_room) = (server.clone(), has_room.lock().unwrap().take().unwrap());
         async move {
-            // The connection is full until there is room.
+            // Simulates backpressure: the server reads no call until the test signals `has_room`.
             has_room.await.unwrap();
             let messages = Arc::clone(&server.messages);
             let calls = calls.map(move |calls: v1::ParticipantCalls| {

@@ -105,8 +105,8 @@ impl TlsConnector {
 }
 
 impl Credentials {
-    /// A channel for the application's own calls to a participant's service, which has to prove its name. For interactive
-    /// transactions.
+    /// A channel for the application's own calls to a participant's service, in interactive transactions. The server's certificate
+    /// must name that participant.
     ///
     /// Its connection keeps the certificates that it was made with, and ends in the middle of calls when one of them expires or its
     /// authority is removed. So make another channel once a day, and whenever [`reloads`](Self::reloads) has risen; running calls continue
