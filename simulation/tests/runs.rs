@@ -1,6 +1,6 @@
 //! Runs of drawn schedules and of scripts, and the command.
 
-#![allow(clippy::unwrap_used)] // In a test a panic is the report.
+#![allow(clippy::unwrap_used)] // A test reports its failure by a panic.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};

@@ -171,6 +171,7 @@ impl fmt::Display for Line<'_> {
                 record,
                 forced,
             } => {
+                // "records" is a forced write, "notes" an unforced write.
                 let verb = if *forced { "records" } else { "notes" };
                 write!(f, "{} {verb} @{position} {}", p(at), record_line(record, names))
             }

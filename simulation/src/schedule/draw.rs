@@ -265,7 +265,7 @@ fn draw_faults(seed: u64, knobs: &Knobs, works: &[Work]) -> Vec<Fault> {
         {
             (*from, *to) = draw_cut((*from, *to), (*at_ms, *for_ms), knobs, works, &mut chance);
         }
-        // A participant can only fall back to a disk that was copied earlier.
+        // A stale backup can be restored only if the disk was copied earlier.
         if let Some(Fault {
             fault_kind: FaultKind::FallBack { node, .. },
             ..

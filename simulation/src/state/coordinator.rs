@@ -44,12 +44,12 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    /// Runs that vote or decide.
+    /// Runs in the voting or deciding phase.
     fn voting(&self) -> u64 {
         self.runs.values().filter(|run| run.answer.is_none()).count() as u64
     }
 
-    /// Runs that only deliver.
+    /// Runs that only deliver a recorded decision.
     pub(crate) fn completing(&self) -> u64 {
         self.runs.len() as u64 - self.voting()
     }
