@@ -165,14 +165,17 @@ async fn first_offsets(
         ends.push((*partition, first, next));
     }
     let has_messages = ends.iter().any(|(_, first, next)| first < next);
-    let choose = match source.has_subscribed.load(Ordering::Relaxed) {
-        true => Start::choose_again,
-        false => Start::choose,
-    };
+    let has_subscribed = source.has_subscribed.load(Ordering::Relaxed);
     let start = match has_stored(consumer, stored, partitions).await? {
         // Kafka has removed the offsets of the group. Each member seeks to the stored ones before it delivers a message.
         true => Start::First,
-        false => choose(source.options.start, has_messages, topic, &source.group)?,
+        false => Start::choose(
+            source.options.start,
+            has_subscribed,
+            has_messages,
+            topic,
+            &source.group,
+        )?,
     };
     let offsets = ends.into_iter().map(|(partition, first, next)| match start {
         Start::First => (partition, first),

@@ -32,12 +32,7 @@ pub(crate) async fn find(
     {
         Some(ConsumerInfoErrorKind::NotFound) => {
             let has_messages = stream.cached_info().state.messages > 0;
-            let choose = if has_subscribed {
-                Start::choose_again
-            } else {
-                Start::choose
-            };
-            let start = choose(source.options.start, has_messages, topic, name)?;
+            let start = Start::choose(source.options.start, has_subscribed, has_messages, topic, name)?;
             warn_of_loss(&stream);
             create(connection, &stream, new_config(source, start)).await
         }

@@ -167,12 +167,8 @@ async fn find_group(connection: &Connection, source: &Source, has_subscribed: bo
         .run(redis::cmd("XLEN").arg(topic))
         .await
         .map_err(fail)?;
-    let choose = if has_subscribed {
-        Start::choose_again
-    } else {
-        Start::choose
-    };
-    let start = choose(source.options.start, length != Value::Int(0), topic, name)?;
+    let has_messages = length != Value::Int(0);
+    let start = Start::choose(source.options.start, has_subscribed, has_messages, topic, name)?;
     let mut command = redis::cmd("XGROUP");
     command.arg("CREATE").arg(topic).arg(name);
     command.arg(match start {

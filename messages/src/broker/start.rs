@@ -16,41 +16,28 @@ impl Start {
     /// broker may have lost an earlier subscription, and starting at the first message would repeat the effects of messages that are
     /// older than the inbox's window.
     ///
+    /// `has_subscribed` means that this process has used the subscription, so the broker has lost it.
+    ///
     /// # Errors
     ///
-    /// The topic has messages, and the service has not chosen.
+    /// The topic has messages, and the service has not chosen, or has chosen [`Next`](Self::Next) and the subscription is lost.
     pub fn choose(
         chosen: Option<Self>,
+        has_subscribed: bool,
         has_messages: bool,
         topic: &str,
         name: &str,
     ) -> Result<Self, Failure> {
         match chosen {
             _ if !has_messages => Ok(Self::First),
+            Some(Self::Next) if has_subscribed => Err(Failure::Refused(format!(
+                "the broker has lost the subscription {name} of {topic}, and a new one would skip the stored messages. Recreate it at \
+                 the broker, or restart with the option `start` at the earliest message"
+            ))),
             Some(start) => Ok(start),
             None => Err(Failure::Refused(format!(
                 "the broker has messages of {topic}, but no subscription {name}. Set the option `start` to begin with the \
                  earliest message or with the next published one"
-            ))),
-        }
-    }
-
-    /// Like [`choose`](Self::choose), for a subscription that the broker has lost while this process used it.
-    ///
-    /// # Errors
-    ///
-    /// The topic has messages, and the service has not chosen [`First`](Self::First).
-    pub fn choose_again(
-        chosen: Option<Self>,
-        has_messages: bool,
-        topic: &str,
-        name: &str,
-    ) -> Result<Self, Failure> {
-        match Self::choose(chosen, has_messages, topic, name)? {
-            Self::First => Ok(Self::First),
-            Self::Next => Err(Failure::Refused(format!(
-                "the broker has lost the subscription {name} of {topic}, and a new one would skip the stored messages. Recreate it at \
-                 the broker, or restart with the option `start` at the earliest message"
             ))),
         }
     }
