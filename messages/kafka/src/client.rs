@@ -15,15 +15,20 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout of a request.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Connects to one of the servers. The client caches the id and the partitions of a topic for `metadata_age`.
-pub(crate) async fn connect(options: &KafkaOptions, metadata_age: Duration) -> Result<Kafka, Failure> {
+/// Connects to one of the servers. The client caches the id and the partitions of a topic for `metadata_age`, by default five minutes.
+pub(crate) async fn connect(
+    options: &KafkaOptions,
+    metadata_age: Option<Duration>,
+) -> Result<Kafka, Failure> {
     let servers = &options.servers;
     let security = security(options).await?;
     let mut builder = Kafka::builder(servers)
         .client_id("unanimo")
-        .metadata_max_age(metadata_age)
         .connect_timeout(CONNECT_TIMEOUT)
         .request_timeout(REQUEST_TIMEOUT);
+    if let Some(age) = metadata_age {
+        builder = builder.metadata_max_age(age);
+    }
     if let Some(security) = security {
         builder = builder.security(security);
     }

@@ -7,15 +7,15 @@ use std::time::Duration;
 use krafka::consumer::{
     AutoOffsetReset, Consumer, ConsumerRebalanceListener, IsolationLevel, TopicPartition,
 };
-use krafka::{CloseOptions, ConsumerRecord, KrafkaError, TopicInfo};
+use krafka::{CloseOptions, ConsumerRecord, KrafkaError};
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 use unanimo_messages::Offset;
 use unanimo_messages::broker::Failure;
 
 use crate::client::connect;
-use crate::failure::{check_topic, connect_failure, is_lost, is_rebalance, topic_failure};
-use crate::offsets::{assigned, check_subscription, commit_offsets, metadata, partitions, reset_offsets};
+use crate::failure::{check_topic, connect_failure, is_lost, is_rebalance, no_topic, topic_failure};
+use crate::offsets::{assigned, check_subscription, commit_offsets, metadata, reset_offsets};
 use crate::progress::{Position, Progress};
 use crate::source::Source;
 use crate::stored_offsets::StoredOffsets;
@@ -38,8 +38,10 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Member<'a> {
     source: &'a Source,
     consumer: Arc<Consumer>,
-    /// The topic's metadata from before the member joined.
-    joined_topic: TopicInfo,
+    /// The topic's id before the member joined.
+    topic_id: [u8; 16],
+    /// The topic's partitions before the member joined.
+    partitions: Vec<i32>,
     pub(crate) progress: Arc<Progress>,
     /// None if the offsets are only in Kafka.
     stored: Option<Arc<StoredOffsets>>,
@@ -98,7 +100,7 @@ impl<'a> Member<'a> {
             stored: stored.clone(),
             consumer: OnceLock::new(),
         });
-        let consumer = connect(options, CHECK_EVERY)
+        let consumer = connect(options, Some(CHECK_EVERY))
             .await?
             .consumer(&source.group)
             .enable_auto_commit(false)
@@ -113,26 +115,20 @@ impl<'a> Member<'a> {
             .build();
         let consumer = consumer.await;
         let consumer = consumer.map_err(|error| connect_failure(&error, &options.servers))?;
-        let joined_topic = match metadata(&consumer, topic).await {
-            Ok(found) => found,
-            Err(failure) => {
-                // The client warns about a consumer that is dropped without being closed.
-                let _ = consumer
-                    .close_with(CloseOptions::new().timeout(CLOSE_TIMEOUT))
-                    .await;
-                return Err(failure);
-            }
-        };
-        let member = Self {
+        let mut member = Self {
             source,
             consumer: Arc::new(consumer),
-            joined_topic,
+            topic_id: [0; 16],
+            partitions: Vec::new(),
             progress,
             stored,
             start: Mutex::default(),
         };
         // The cell is set only here.
         let _ = handover.consumer.set(Arc::downgrade(&member.consumer));
+        let found = metadata(&member.consumer, topic).await?;
+        member.topic_id = found.topic_id;
+        member.partitions = found.partitions.into_keys().collect();
         let start = check_subscription(&member.consumer, source, member.stored.as_deref()).await?;
         *member.start() = start;
         let joined = member.consumer.subscribe([topic]).await;
@@ -169,19 +165,19 @@ impl<'a> Member<'a> {
     /// Fails if the cached metadata shows a recreated topic or new partitions, so that the reader joins again. The client itself would
     /// keep its positions and its assignment.
     async fn check_metadata(&self) -> Result<(), Failure> {
-        let (topic, joined) = (&self.source.topic, &self.joined_topic);
+        let topic = &self.source.topic;
         let cached = self.consumer.fetch_metadata(None).await;
         let cached = cached.map_err(|error| topic_failure(&error, topic))?;
         let Some(current) = cached.topics.iter().find(|cached| cached.name == *topic) else {
             return Ok(());
         };
         // Zeros stand for a reply without an id.
-        let ids = [joined.topic_id, current.topic_id];
+        let ids = [self.topic_id, current.topic_id];
         let change = if ids[0] != ids[1] && !ids.contains(&[0; 16]) {
             // The final commit must not apply the old topic's offsets to the new one.
-            self.progress.forget(joined.partitions.keys().copied());
+            self.progress.forget(self.partitions.iter().copied());
             "was recreated"
-        } else if current.partition_count() > joined.partition_count() {
+        } else if current.partition_count() > self.partitions.len() {
             "has new partitions"
         } else {
             return Ok(());
@@ -276,16 +272,23 @@ impl<'a> Member<'a> {
     /// Refreshes the metadata, and probes the group's coordinator and the leader of one partition, chosen round-robin.
     async fn check_connections(&self, turn: usize) -> Result<(), Failure> {
         let topic = &self.source.topic;
-        let all: Vec<i32> = match self.consumer.fetch_metadata(Some(topic)).await {
+        match self.consumer.fetch_metadata(Some(topic)).await {
+            Ok(found) if found.topics.iter().all(|found| found.partitions.is_empty()) => {
+                return Err(no_topic(topic));
+            }
+            Err(error) if !is_lost(&error) => return Err(topic_failure(&error, topic)),
             // The refresh goes to any broker, which this member may not need.
-            Err(error) if is_lost(&error) => self.joined_topic.partitions.keys().copied().collect(),
-            _ => partitions(&self.consumer, topic).await?,
-        };
+            _ => {}
+        }
         let assigned = assigned(&self.consumer, topic).await;
         // A member without partitions may be joining, which lasts until dead members have expired. Until then Kafka answers no other
         // request on the connection to the group's coordinator, and the client would close this connection after the request's timeout.
         let may_be_joining = assigned.is_empty();
-        let partitions = if may_be_joining { all } else { assigned };
+        let partitions = if may_be_joining {
+            &self.partitions
+        } else {
+            &assigned
+        };
         let partition = partitions.get(turn % partitions.len().max(1));
         let partition = partition.copied().unwrap_or_default();
         let asked = async {

@@ -29,7 +29,7 @@ pub(crate) async fn metadata(consumer: &Consumer, topic: &str) -> Result<TopicIn
 }
 
 /// The partitions of a topic.
-pub(crate) async fn partitions(consumer: &Consumer, topic: &str) -> Result<Vec<i32>, Failure> {
+async fn partitions(consumer: &Consumer, topic: &str) -> Result<Vec<i32>, Failure> {
     Ok(metadata(consumer, topic).await?.partitions.into_keys().collect())
 }
 

@@ -21,9 +21,6 @@ const BATCH: usize = 16 * 1024;
 /// Timeout for the look-up of a topic.
 const MAX_BLOCK: Duration = Duration::from_secs(5);
 
-/// The client's default. Its producer refreshes only after an error, so it may not notice added partitions.
-const METADATA_AGE: Duration = Duration::from_secs(5 * 60);
-
 /// Maximum timeout, because a longer one would overflow the client's clock.
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -63,7 +60,7 @@ impl Session for Connection {
 
 impl Connection {
     async fn open(options: &KafkaOptions) -> Result<Self, Failure> {
-        let producer = connect(options, METADATA_AGE)
+        let producer = connect(options, None)
             .await?
             .producer()
             // The idempotent producer: if the client retries a message because the reply was lost, the broker stores the message once.
