@@ -4,7 +4,7 @@
 //! expected events. `UPDATE_TRANSCRIPTS=1` rewrites the events; check them against the rules before you commit them.
 //!
 //! How to read the events: `c1 → p1 Prepare t1 yes` is sent, `p1 ← c1 Prepare t1 yes` is delivered, `p1 t1: Unknown ⇒ Preparing` is a
-//! state change, `records` is a forced write, `notes` is an unforced write, and `table holds` is the commit point.
+//! state change, `force-writes` waits for the next `syncs`, and `table holds` is the commit point.
 //! A second request under the id of `t1` is `t1'`, and an abort without a known request is `t1?`.
 
 #![allow(clippy::unwrap_used)]

@@ -243,7 +243,7 @@ pub(crate) enum Event<'a> {
         key: Option<Key>,
         conclusion: &'a Conclusion,
     },
-    AtRest,
+    Quiescent,
     /// At the end: the balance of an account, and the balance that the committed transactions imply.
     Settled {
         at: u8,

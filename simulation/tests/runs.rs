@@ -98,7 +98,7 @@ fn regression_scripts_pass() {
         let text = std::fs::read_to_string(&path).unwrap();
         let (broken, transcript) = replay(&text).unwrap();
         assert_eq!(broken, None, "{}\n{transcript}", path.display());
-        assert!(transcript.ends_with("everything is at rest\n") || transcript.contains("expected"));
+        assert!(transcript.ends_with("the system is quiescent\n") || transcript.contains("expected"));
     }
 }
 

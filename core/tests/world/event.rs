@@ -259,7 +259,7 @@ impl Event {
                 violation,
             } => format!("{at} {} refuses it, ALARM: {violation}", tx(transaction)),
             Self::Written { at, record, lazily } => {
-                let how = if *lazily { "notes" } else { "records" };
+                let how = if *lazily { "writes" } else { "force-writes" };
                 format!("{at} {how} {}", record_line(record))
             }
             Self::Synced { at, records } => format!("{at} syncs {}", record_lines(records)),

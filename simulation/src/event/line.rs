@@ -34,7 +34,7 @@ impl fmt::Display for Line<'_> {
             Event::FaultInjected(fault_kind) => write!(f, "*** {fault_kind}"),
             Event::FaultEnded(node) => write!(f, "*** fault ended: {node}"),
             Event::FaultsStopped => f.write_str("*** the faults stop"),
-            Event::AtRest => f.write_str("*** everything is at rest"),
+            Event::Quiescent => f.write_str("*** the system is quiescent"),
             Event::Crashed { node, left, lost } => match left {
                 Some(left) => {
                     write!(
@@ -171,8 +171,7 @@ impl fmt::Display for Line<'_> {
                 record,
                 forced,
             } => {
-                // "records" is a forced write, "notes" an unforced write.
-                let verb = if *forced { "records" } else { "notes" };
+                let verb = if *forced { "force-writes" } else { "writes" };
                 write!(f, "{} {verb} @{position} {}", p(at), record_line(record, names))
             }
             Event::Synced { at, upto } => write!(f, "{} syncs up to @{upto}", p(at)),

@@ -40,7 +40,7 @@ impl World {
 
     pub(super) fn poll_healing(&mut self) {
         let Some(what) = self.unfinished().or_else(|| self.start_next_final_step()) else {
-            self.watch.record_event(&Event::AtRest);
+            self.watch.record_event(&Event::Quiescent);
             self.settle();
             self.is_over = true;
             return;
