@@ -40,7 +40,7 @@ pub use summary::Summary;
 pub use system::disk::{DataFolderError, folder_on_disk};
 pub use vault::{ServingError, VaultConfig, serve as serve_bank};
 
-/// The name of [`PaymentMode`] in 0.1.0.
+/// Alias of [`PaymentMode`], for backward compatibility with 0.1.0.
 pub use PaymentMode as Way;
 
 /// The messages and services of `proto/bench.proto`.

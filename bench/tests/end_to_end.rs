@@ -19,7 +19,7 @@ fn folder() -> tempfile::TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
 }
 
-/// The figures of a way to pay, measured for five seconds. None if the run failed.
+/// The figures of a payment mode, measured for five seconds. None if the run failed.
 fn measure(data: &Path, way: &str, tls: Option<&str>) -> Option<serde_json::Value> {
     let arguments = ["--only", way, "--in-flight", "1", "--seconds", "5", "--json"];
     let arguments: Vec<&str> = arguments.into_iter().chain(tls).collect();
