@@ -19,7 +19,7 @@ pub(crate) struct Violation {
     pub(crate) what: String,
 }
 
-/// The notes of one run. A clone is another handle.
+/// The trace, counters and violations of one run. A clone is another handle.
 #[derive(Clone)]
 pub(crate) struct Notes {
     shared: Arc<Mutex<NotesState>>,
