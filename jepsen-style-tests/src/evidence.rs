@@ -63,8 +63,8 @@ pub struct Evidence {
     /// Replies to late, repeated and misdirected messages.
     #[serde(default)]
     pub late: Vec<LateAnswers>,
-    /// Other errors of the collection, for diagnosis only: a late election or a table that a fault has damaged may cost no evidence.
-    /// Each checker reports the evidence that it lacks.
+    /// Other errors of the collection, for diagnosis only: the evidence may be complete despite a late election or a table that a
+    /// fault has damaged. Each checker reports the evidence that it lacks.
     pub missing: Vec<String>,
 }
 

@@ -28,7 +28,7 @@ pub fn run(asked: &SimulatedMutants) -> io::Result<ExitStatus> {
     command(asked).status()
 }
 
-/// The released name of [`run`].
+/// Alias of [`run`], for backward compatibility.
 pub use run as hunt;
 
 fn command(asked: &SimulatedMutants) -> Command {

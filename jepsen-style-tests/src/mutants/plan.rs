@@ -33,7 +33,7 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
         Mutant::M11 => vec![bank("power-loss-all"), raft("raft::tests::crash")],
         Mutant::M12 => vec![register("partition-leader")],
         Mutant::M13 => vec![bank("kill-participant")],
-        // Takes a day to show, so only tests that advance a simulated clock find it.
+        // The bug takes effect only after a day, so only tests that advance a simulated clock find it.
         Mutant::M14 => vec![coordinator("retention::")],
         Mutant::M15 => vec![bank("kill-leader,kill-participant")],
         // Harmful only if a participant has lost its promise, and such a participant cannot register.

@@ -26,7 +26,7 @@ pub(crate) struct BindingReplies {
     pub(crate) committed: BTreeSet<Tx>,
     /// When the decision of a prepared branch arrived first (Unix milliseconds). Only stores with a database record it here.
     pub(crate) decision_times: BTreeMap<Tx, u64>,
-    /// The journal records of a store without a data folder, in order. Both processes note them, so they repeat.
+    /// The journal records of a store without a data folder, in order. Both processes log them, so there are duplicates.
     pub(crate) records: Vec<Record>,
     /// The numbers of that journal's generations.
     pub(crate) starts: Vec<u32>,

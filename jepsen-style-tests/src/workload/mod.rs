@@ -21,10 +21,10 @@ use crate::history::{Answer, Call, Step};
 pub use executor::{Executor, ExecutorError};
 pub use request::{ClientCrash, ClientRequest, Request};
 
-/// The name of [`ClientRequest`] in 0.1.0.
+/// Alias of [`ClientRequest`], for backward compatibility with 0.1.0.
 pub use ClientRequest as Ask;
 
-/// The name of [`ClientCrash`] in 0.1.0.
+/// Alias of [`ClientCrash`], for backward compatibility with 0.1.0.
 pub use ClientCrash as Leaves;
 
 /// A kind of load.
