@@ -15,7 +15,7 @@ use crate::watched::{Gate, Point};
 use crate::world::World;
 use crate::{Operations, Service, Storage};
 
-/// Attempts to send a message before the service counts as stuck. Each crash of a run costs one.
+/// Attempts to send a message before the service counts as stuck. Each crash in a run uses up one attempt.
 const ATTEMPTS: usize = 50;
 
 /// Number of operations that run concurrently with a commit: more than a service has connections.
