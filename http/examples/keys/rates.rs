@@ -62,7 +62,7 @@ pub(crate) async fn measure(shop: &Shop, turns: usize, duration: Duration) -> Tr
         holds &= ratio >= promised;
         text += &format!(
             "\n{clients:>4} clients: {with:.0} requests a second, {without:.0} without keys: {ratio:.2} ({low:.2}-{high:.2}), \
-             promised {promised}"
+             target {promised}"
         );
         figures.push(json!({
             "clients": clients,
