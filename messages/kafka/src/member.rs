@@ -27,6 +27,15 @@ const CHECK_EVERY: Duration = Duration::from_secs(5);
 /// heartbeat.
 const MAX_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 
+/// Maximum bytes of a fetch from one broker. A larger batch is fetched alone.
+const FETCH_BYTES: i32 = 1024 * 1024;
+
+/// Maximum records that the client buffers: enough for the fetches from several brokers. It discards the rest, and fetches them again.
+const BUFFERED_RECORDS: i32 = 10_000;
+
+/// Maximum time that a broker without messages holds a fetch. The client waits for all brokers, so an idle one delays the others.
+const FETCH_WAIT: Duration = Duration::from_millis(100);
+
 /// Timeout of the last commit before a partition goes to another member. If the commit fails, acknowledged messages are redelivered
 /// to that member.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -110,6 +119,9 @@ impl<'a> Member<'a> {
             .heartbeat_interval((options.redeliver_after / 5).min(MAX_HEARTBEAT_INTERVAL))
             // A poll of several messages could exceed `prefetch`. The client buffers further messages.
             .max_poll_records(1)
+            .fetch_max_bytes(FETCH_BYTES)
+            .max_buffered_records(BUFFERED_RECORDS)
+            .fetch_max_wait(FETCH_WAIT)
             .metrics_push(false)
             .rebalance_listener(Arc::clone(&handover))
             .build();
