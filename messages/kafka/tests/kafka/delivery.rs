@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use futures::future::join_all;
 use krafka::consumer::AutoOffsetReset;
-use krafka::testing::FakeBroker;
+use krafka::testing::{ApiKey, FakeBroker};
 use krafka::{Kafka, Record};
 use tokio::time::{sleep, timeout};
 use unanimo_messages::Subscriber as _;
@@ -250,4 +251,24 @@ async fn the_committed_offset_is_past_the_marker_of_a_transaction() {
         }
     });
     committed.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_backlog_is_fetched_once() {
+    let (broker, mut options) = test_broker().await;
+    // The subscriber does not fetch while the test holds a receipt.
+    options.prefetch = 1;
+    let publisher = KafkaPublisher::new(options.clone());
+    // More than the client's default buffer of 500 records.
+    let backlog: Vec<_> = (0..600).map(|n| message("orders", "a", n)).collect();
+    join_all(backlog.iter().map(|message| publish(&publisher, message))).await;
+
+    let mut subscriber = subscribe(options, "orders");
+    let mut delivery = receive(&mut subscriber).await;
+    let fetches = broker.request_count(ApiKey::Fetch);
+    for _ in 1..backlog.len() {
+        subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
+        delivery = receive(&mut subscriber).await;
+    }
+    assert_eq!(broker.request_count(ApiKey::Fetch), fetches);
 }
