@@ -245,15 +245,9 @@ impl<'a> Member<'a> {
         polled
     }
 
-    /// Commits the acknowledged offsets, if there are new ones. All polled records must be recorded in `progress` first.
+    /// Commits the acknowledged offsets, if there are new ones.
     pub(crate) async fn commit(&self) -> Result<(), Failure> {
         self.check_metadata().await?;
-        // The client's positions are past the markers of transactions, which would count as lag, and as lost messages when they expire.
-        for (partition, lag) in self.consumer.lag().await {
-            if let Some(position) = lag.position {
-                self.progress.advance(partition.partition(), position);
-            }
-        }
         let topic = &self.source.topic;
         match commit(&self.consumer, topic, &self.progress, self.stored.as_deref()).await {
             Err(error) if !is_rebalance(&error) => Err(topic_failure(&error, topic)),

@@ -21,7 +21,7 @@ pub(crate) struct Progress {
 struct Partition {
     /// Offsets of delivered messages that are not acknowledged.
     open: BTreeSet<i64>,
-    /// The offset after the last delivered message, and after the transaction markers that follow it.
+    /// The offset after the last delivered message.
     next: i64,
     committed: i64,
 }
@@ -64,13 +64,6 @@ impl Progress {
             hold: self.held.hold((partition, offset), (), bytes)?,
             progress: Arc::clone(self),
         })
-    }
-
-    /// Records that a partition has no undelivered message before `position`.
-    pub(crate) fn advance(&self, partition: i32, position: i64) {
-        if let Some(known) = self.partitions().get_mut(&partition) {
-            known.next = known.next.max(position);
-        }
     }
 
     /// Removes partitions that were reassigned, or whose next message was deleted. The next delivery creates their state again.

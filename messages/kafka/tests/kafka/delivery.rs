@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures::future::join_all;
+use krafka::Record;
 use krafka::consumer::AutoOffsetReset;
 use krafka::testing::{ApiKey, FakeBroker};
-use krafka::{Kafka, Record};
 use tokio::time::{sleep, timeout};
 use unanimo_messages::Subscriber as _;
 use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, KafkaSubscriber, Start};
@@ -221,41 +221,12 @@ async fn nothing_confirmed_is_lost_or_out_of_order_when_connections_are_cut() {
     .await;
 }
 
-/// A test broker whose topic `orders` has one partition.
-async fn test_broker() -> (FakeBroker, KafkaOptions) {
+#[tokio::test]
+async fn a_backlog_is_fetched_once() {
     let broker = FakeBroker::start().await.unwrap();
     broker.create_topic("orders", 1);
     let mut options = KafkaOptions::new(broker.bootstrap_servers());
     options.start = Some(Start::First);
-    (broker, options)
-}
-
-#[tokio::test]
-async fn the_committed_offset_is_past_the_marker_of_a_transaction() {
-    let (broker, options) = test_broker().await;
-    let kafka = Kafka::builder(broker.bootstrap_servers())
-        .connect()
-        .await
-        .unwrap();
-    let producer = kafka.producer().build_transactional("shop").await.unwrap();
-    producer.begin().unwrap();
-    let _ = producer.send(Record::new("orders", "0")).await.unwrap();
-    producer.commit().await.unwrap();
-
-    let mut subscriber = subscribe(options, "orders");
-    let delivery = receive(&mut subscriber).await;
-    subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
-    let committed = timeout(TIMEOUT, async {
-        while broker.committed_offset("orders", "orders", 0) != Some(2) {
-            sleep(Duration::from_millis(20)).await;
-        }
-    });
-    committed.await.unwrap();
-}
-
-#[tokio::test]
-async fn a_backlog_is_fetched_once() {
-    let (broker, mut options) = test_broker().await;
     // The subscriber does not fetch while the test holds a receipt.
     options.prefetch = 1;
     let publisher = KafkaPublisher::new(options.clone());
