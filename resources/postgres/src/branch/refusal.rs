@@ -19,7 +19,8 @@ pub(crate) async fn refuse<D: Driver>(
 ) -> Result<Preparation, ResourceError> {
     match refused {
         Failure::Refused(reason) | Failure::Lost(reason) => {
-            roll_back(session, call).await?;
+            session.rollback().await?;
+            call.finish(None);
             Ok(no(reason))
         }
         Failure::Unavailable(error) => Err(ResourceError::unavailable(error)),
@@ -45,10 +46,7 @@ pub(crate) async fn refuse_unrecorded<D: Driver>(
     mut session: Session<D>,
     call: Call<'_, D>,
 ) -> Result<Promise, ResourceError> {
-    let rolled_back = timeout(TIMEOUT, D::run(session.connection(), "rollback")).await;
-    rolled_back
-        .map_err(ResourceError::unavailable)?
-        .map_err(ResourceError::unavailable)?;
+    session.run_rollback().await?;
     call.finish(None);
     Ok(Promise::No { reason })
 }
@@ -59,16 +57,6 @@ pub(crate) async fn end_reading<D: Driver>(
 ) -> Result<Result<(), Failure>, ResourceError> {
     let ended = timeout(TIMEOUT, session.end_reading()).await;
     ended.map_err(ResourceError::unavailable)
-}
-
-/// Rolls back, and ends the call. After an error the server may still have locks.
-async fn roll_back<D: Driver>(session: Session<D>, call: Call<'_, D>) -> Result<(), ResourceError> {
-    let rolled_back = timeout(TIMEOUT, session.rollback()).await;
-    rolled_back
-        .map_err(ResourceError::unavailable)?
-        .map_err(ResourceError::unavailable)?;
-    call.finish(None);
-    Ok(())
 }
 
 pub(crate) fn no(reason: String) -> Preparation {

@@ -1,8 +1,9 @@
 //! The SQL transaction of a branch, from its first operation to its vote.
 
+use tokio::time::timeout;
 use tokio_postgres::error::SqlState;
 use unanimo_core::RequestHash;
-use unanimo_participant::TransactionId;
+use unanimo_participant::{ResourceError, TransactionId};
 
 use super::settings::{Scope, SessionSettings};
 use crate::connections::driver::{Answer, BoxError, Cause, Driver};
@@ -11,6 +12,7 @@ use crate::connections::pool::Lease;
 use crate::journal::tables;
 use crate::marks::{self, SETTING};
 use crate::names::{Incarnation, Names, identifier, literal};
+use crate::server::TIMEOUT;
 
 const ENDED: &str = "the operation ended its SQL transaction itself (COMMIT or ROLLBACK; committed changes are not rolled \
                      back), or changed application_name";
@@ -110,7 +112,8 @@ impl<D: Driver> Session<D> {
         match answer {
             Ok(()) => Ok(Some(self)),
             Err(error) if is_held::<D>(&error) => {
-                self.rollback().await.map_err(Failure::of::<D>)?;
+                let rolled_back = self.rollback().await;
+                rolled_back.map_err(|error| Failure::Unavailable(error.into()))?;
                 Ok(None)
             }
             Err(error) => Err(explain_error::<D>(error)),
@@ -212,10 +215,17 @@ impl<D: Driver> Session<D> {
         }
     }
 
-    /// Rolls back, and returns the connection to the pool.
-    pub(crate) async fn rollback(mut self) -> Result<(), BoxError> {
+    /// Rolls back within [`TIMEOUT`]. After an error the server may still have locks.
+    pub(super) async fn run_rollback(&mut self) -> Result<(), ResourceError> {
         // Outside of a transaction this is only a warning.
-        D::run(&mut self.lease.connection, "rollback").await?;
+        let rolled_back = timeout(TIMEOUT, D::run(&mut self.lease.connection, "rollback")).await;
+        let rolled_back = rolled_back.map_err(ResourceError::unavailable)?;
+        rolled_back.map(drop).map_err(ResourceError::unavailable)
+    }
+
+    /// Like [`run_rollback`](Self::run_rollback), and returns the connection to the pool.
+    pub(crate) async fn rollback(mut self) -> Result<(), ResourceError> {
+        self.run_rollback().await?;
         // The settings will be set again, because the operation may have changed them.
         self.lease.application = None;
         self.lease.give_back();

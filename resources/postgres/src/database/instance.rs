@@ -292,7 +292,7 @@ impl<D: Driver> Database<D> {
             return false;
         };
         let call = self.branches.call(transaction, session.application.clone());
-        let is_rolled_back = matches!(timeout(TIMEOUT, session.rollback()).await, Ok(Ok(())));
+        let is_rolled_back = session.rollback().await.is_ok();
         if is_rolled_back {
             call.finish(None);
         }

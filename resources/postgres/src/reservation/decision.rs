@@ -55,7 +55,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         let (is_applied, operation) = match locked.as_slice() {
             [is_applied, operation] => (is_applied == "t", operation),
             _ => {
-                roll_back(session).await?;
+                session.rollback().await?;
                 return Ok(false);
             }
         };
@@ -73,14 +73,14 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             if let Err(failure) = applied {
                 // Rolls back immediately, because the next attempt needs the rows. If this fails, the connection is closed, and the
                 // server rolls back.
-                let _ = roll_back(session).await;
+                let _ = session.rollback().await;
                 return Err(failure.into());
             }
         }
         let mark = match end {
             End::Confirm => table::confirm(names, transaction),
             End::Cancel if is_applied => {
-                roll_back(session).await?;
+                session.rollback().await?;
                 return Err(ResourceError::promise_lost(
                     "it is committed and cannot be cancelled",
                 ));
@@ -122,13 +122,6 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
 /// The failure for a stored operation that cannot be parsed. It is not final: a later version of the service may parse the operation.
 pub(super) fn unreadable(error: BoxError) -> Failure {
     Failure::Refused(format!("cannot read the reserved operation: {error}"))
-}
-
-pub(super) async fn roll_back<D: Driver>(session: Session<D>) -> Result<(), ResourceError> {
-    let rolled_back = timeout(TIMEOUT, session.rollback()).await;
-    rolled_back
-        .map_err(ResourceError::unavailable)?
-        .map_err(ResourceError::unavailable)
 }
 
 /// Runs this library's statements in the SQL transaction of a service's method.

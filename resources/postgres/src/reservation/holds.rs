@@ -13,7 +13,7 @@ use unanimo_core::{BUSY, Hold, HoldId, IdError, Vote};
 use unanimo_participant::database::{HoldExpiry, HoldSearch};
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
-use super::decision::{End, roll_back, run, unreadable};
+use super::decision::{End, run, unreadable};
 use super::{BATCH, Reservation, Reservations, hold_table};
 use crate::branch::session::Session;
 use crate::connections::connection::column;
@@ -119,7 +119,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
             Err(Failure::Refused(reason) | Failure::Lost(reason)) => Vote::no(reason),
             Err(Failure::Unavailable(error)) => return Err(ResourceError::unavailable(error)),
         };
-        roll_back(session).await?;
+        session.rollback().await?;
         Ok(vote)
     }
 }
@@ -267,7 +267,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             }
             Err(failure) => {
                 // If the rollback fails, the connection is closed, and the server rolls back.
-                let _ = roll_back(session).await;
+                let _ = session.rollback().await;
                 Ok(Err(failure))
             }
         }
