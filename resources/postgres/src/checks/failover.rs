@@ -77,9 +77,9 @@ impl<D: Driver> FailoverCheck<D> {
         self.commits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Checks the server's data if its source has changed. Called before an operation uses a connection that may lead to a different
-    /// server.
-    pub(crate) async fn check_timeline(&self, connection: &mut D::Connection) -> Result<(), ResourceError> {
+    /// Refuses a standby, and checks the server's data if its source has changed. Called before the service uses a connection that may
+    /// lead to a different server.
+    pub(crate) async fn check_data(&self, connection: &mut D::Connection) -> Result<(), ResourceError> {
         let columns = D::run(connection, &read_source(self.marks().0)).await;
         let columns = columns.map_err(ResourceError::unavailable)?;
         let [timeline, is_standby, copy] = columns.as_slice() else {

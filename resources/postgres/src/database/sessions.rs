@@ -151,7 +151,7 @@ impl<D: Driver> Sessions<D> {
             if let Some(failover) = &self.failover
                 && (lease.is_new || lease.is_pooled)
             {
-                let checked = timeout_at(deadline, failover.check_timeline(&mut lease.connection)).await;
+                let checked = timeout_at(deadline, failover.check_data(&mut lease.connection)).await;
                 match checked.map_err(|_| self.too_slow())? {
                     // The server may have closed this connection since the service started. The next attempt opens a new connection, which
                     // shows whether the server is available.
