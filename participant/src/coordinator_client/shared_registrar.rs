@@ -172,11 +172,7 @@ impl SharedRegistrar {
         let participant = &self.options.name;
         let state = match self.shared.journal.attend(&self.options.address).await {
             Ok(state) => state,
-            Err(ResourceError::Failed { source }) => {
-                let source = source.into();
-                self.lifecycle.stop(StopReason::ResourceManagerFailed { source });
-                return None;
-            }
+            Err(ResourceError::Failed { source }) => return self.supervisor.fail_stop(source),
             Err(error) => {
                 if !self.is_failing.swap(true, Ordering::Relaxed) {
                     tracing::warn!(%participant, %error, "the journal in the database is unavailable; retrying");

@@ -11,3 +11,5 @@ pub use expired_holds::HoldSearch;
 pub use handlers::{Handlers, Ticket, is_ticket};
 pub use hold_expiry::HoldExpiry;
 pub use wrong_setting::{WrongSetting, join_settings};
+
+pub use crate::resource_manager::panic_text;

@@ -22,3 +22,4 @@ pub(crate) use shared_calls::SharedCalls;
 pub use stuck::{NotSetAside, SettleError, StuckBranch, StuckCall};
 pub(crate) use stuck::{Release, StuckBranches};
 pub(crate) use supervisor::CallSupervisor;
+pub use supervisor::panic_text;

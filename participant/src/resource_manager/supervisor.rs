@@ -156,7 +156,7 @@ impl CallSupervisor {
     }
 
     /// Stops the participant, because the state of the resource manager's disk is unknown (R10).
-    pub(super) fn fail_stop<T>(&self, failure: BoxError) -> Option<T> {
+    pub(crate) fn fail_stop<T>(&self, failure: BoxError) -> Option<T> {
         let source = failure.into();
         self.lifecycle.stop(StopReason::ResourceManagerFailed { source });
         None
@@ -196,7 +196,9 @@ impl CallSupervisor {
     }
 }
 
-fn panic_text(panic: &(dyn Any + Send)) -> &str {
+/// The message of a caught panic.
+#[must_use]
+pub fn panic_text(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<&str>().copied();
     text.or_else(|| panic.downcast_ref::<String>().map(String::as_str))
         .unwrap_or("without a message")

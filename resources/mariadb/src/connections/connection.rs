@@ -11,6 +11,7 @@ use mysql_async::{Conn, Opts, OptsBuilder, SslOpts};
 use thiserror::Error;
 use tokio::time::timeout;
 use unanimo_core::{error_chain, normalize_pem, trim_secret};
+use unanimo_participant::database::panic_text;
 
 use crate::names::{LOCKS, Names};
 
@@ -139,12 +140,10 @@ impl Target {
 async fn open(opts: OptsBuilder) -> Result<Conn, mysql_async::Error> {
     let opened = AssertUnwindSafe(Conn::new(opts)).catch_unwind().await;
     opened.unwrap_or_else(|panic| {
-        let reason = panic.downcast_ref::<&str>().copied();
-        let reason = reason.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
         let message = format!(
             "the driver failed in the handshake ({}). If the account is identified via ed25519 or parsec, use \
              mysql_native_password, or build with mysql_async's feature client_ed25519 or client_parsec",
-            reason.unwrap_or("no reason given")
+            panic_text(panic.as_ref())
         );
         Err(mysql_async::Error::Other(message.into()))
     })
