@@ -119,6 +119,10 @@ impl<D: Driver> FailoverCheck<D> {
     /// Returns an error if commits are missing, or if the number of lost `promises` is not zero.
     async fn compare(&self, promises: usize) -> Result<(), ResourceError> {
         let committed: Vec<TransactionId> = self.commits().iter().copied().collect();
+        // A hold may precede the participant's start, which creates the table of the marks.
+        if promises == 0 && committed.is_empty() {
+            return Ok(());
+        }
         let (table, has_ended) = self.marks();
         let missing = marks::find_missing(&self.server.names, table, has_ended, &committed);
         let missing = self.server.rows(&missing).await?;

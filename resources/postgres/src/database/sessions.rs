@@ -187,12 +187,13 @@ impl<D: Driver> Sessions<D> {
         &self,
         transaction: TransactionId,
     ) -> Result<Session<D>, ResourceError> {
-        self.begin_on(&self.decisions, transaction).await
+        self.begin_on(&self.decisions, transaction, None).await
     }
 
     /// Begins the SQL transaction that makes or releases a hold.
     pub(crate) async fn begin_hold(&self, stand_in: TransactionId) -> Result<Session<D>, ResourceError> {
-        self.begin_on(&self.holds, stand_in).await
+        self.begin_on(&self.holds, stand_in, self.failover.as_deref())
+            .await
     }
 
     /// Begins an SQL transaction that ends with an ordinary commit, on a connection of this pool.
@@ -200,6 +201,7 @@ impl<D: Driver> Sessions<D> {
         &self,
         pool: &Pool<D>,
         transaction: TransactionId,
+        failover: Option<&FailoverCheck<D>>,
     ) -> Result<Session<D>, ResourceError> {
         loop {
             let mut lease = match pool.take(TIMEOUT).await {
@@ -211,6 +213,16 @@ impl<D: Driver> Sessions<D> {
                 Err(NoConnection::Failed(error)) => return Err(ResourceError::unavailable(error)),
             };
             let was_idle = lease.was_idle;
+            if let Some(failover) = failover
+                && (lease.is_new || lease.is_pooled)
+            {
+                let checked = timeout(TIMEOUT, failover.check_data(&mut lease.connection)).await;
+                match checked.map_err(ResourceError::unavailable)? {
+                    // The connection may have been closed while it was idle.
+                    Err(ResourceError::Unavailable { .. }) if was_idle => continue,
+                    checked => checked?,
+                }
+            }
             let sets_timeout = lease.is_new && !lease.is_pooled;
             let beginning = async {
                 if sets_timeout {
