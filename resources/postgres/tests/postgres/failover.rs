@@ -8,9 +8,11 @@ use unanimo_client::Decision;
 use unanimo_participant::StopReason;
 
 use crate::cluster::Shop;
+use crate::holds::{HOUR, id};
 use crate::journal::{seat, why_stopped};
 use crate::processes::{Process, submit, wait_for_lock};
-use crate::support::{Script, TIMEOUT, World, connect, fresh_folder};
+use crate::reservations::take_lamp;
+use crate::support::{Script, TIMEOUT, World, commit, connect, fresh_folder, yes};
 
 struct Servers {
     primary: PostgresServer,
@@ -198,4 +200,20 @@ async fn a_process_with_a_folder_refuses_an_old_dump() {
     refused.abort();
     world.wait_until("select count(*) = 3 from seats").await;
     process.kill();
+}
+
+#[tokio::test]
+async fn a_hold_is_refused_on_an_old_dump() {
+    let world = World::with_stock("hold_dump").await;
+    let manager = world.reserving().await;
+    let holds = manager.holds().await.unwrap();
+    let redo = yes(&manager, 1, take_lamp()).await;
+    commit(&manager, 1, redo).await;
+    let restore = "create table dump (like unanimo_reservations including all); drop table unanimo_reservations; \
+                   alter table dump rename to unanimo_reservations";
+    world.client.batch_execute(restore).await.unwrap();
+    // The first hold opens a new connection.
+    let error = holds.hold(&id("cart"), take_lamp(), HOUR).await.unwrap_err();
+    assert!(error.to_string().contains("lacks 1 commits"), "{error}");
+    assert_eq!(world.lamps().await, (19, 1));
 }
