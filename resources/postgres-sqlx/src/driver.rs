@@ -6,7 +6,7 @@ use sqlx::{ConnectOptions as _, Connection as _, Executor as _, PgConnection, Ro
 use tokio::time::timeout;
 use unanimo_postgres::tokio_postgres::Config;
 use unanimo_postgres::tokio_postgres::config::TargetSessionAttrs;
-use unanimo_postgres::{BoxError, Cause, Driver, TlsError, Trust, urls};
+use unanimo_postgres::{BoxError, Cause, Driver, TlsError, Trust, read_root_pem, urls};
 
 use crate::version::{parse, simple_query};
 
@@ -25,8 +25,10 @@ impl Driver for Sqlx {
 
     async fn connect(&self, config: &Config, _: bool) -> Result<PgConnection, BoxError> {
         let mut failure: BoxError = "the connection string names no host".into();
+        // If sqlx read the file itself, it would skip a certificate after a byte order mark.
+        let roots = read_root_pem(self.trust.as_ref()).await?;
         for url in urls(config, self.trust.as_ref()) {
-            match connect_to(&url, config).await {
+            match connect_to(&url, roots.clone(), config).await {
                 Ok(connection) => return Ok(connection),
                 Err(error) => failure = error,
             }
@@ -68,8 +70,11 @@ impl Driver for Sqlx {
 }
 
 /// Connects to a single host.
-async fn connect_to(url: &str, config: &Config) -> Result<PgConnection, BoxError> {
-    let options = parse(url)?;
+async fn connect_to(url: &str, roots: Option<Vec<u8>>, config: &Config) -> Result<PgConnection, BoxError> {
+    let mut options = parse(url)?;
+    if let Some(roots) = roots {
+        options = options.ssl_root_cert_from_pem(roots);
+    }
     let mut connection = match config.get_connect_timeout() {
         Some(within) => {
             let connected = timeout(*within, options.connect()).await;

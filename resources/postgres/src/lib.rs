@@ -68,6 +68,8 @@ pub use connections::sql::{Sql, TokioPostgres};
 pub use connections::target::ConnectionError;
 pub use connections::tls::TlsError;
 #[doc(hidden)]
+pub use connections::tls::read_root_pem;
+#[doc(hidden)]
 pub use connector::Connector;
 pub use manager::{ConnectError, Postgres, PostgresManager};
 pub use options::PostgresOptions;

@@ -2,7 +2,7 @@
 
 use std::error::Error as StdError;
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
@@ -104,25 +104,48 @@ fn connector(trust: &Trust) -> Result<MakeRustlsConnect, TlsError> {
     Ok(MakeRustlsConnect::new(config))
 }
 
+/// The normalized content of the CA file in `trust`, if it names one, for drivers that have their own TLS.
+///
+/// # Errors
+///
+/// The file cannot be read, or has no valid certificate.
+pub async fn read_root_pem(
+    trust: Option<&Trust>,
+) -> Result<Option<Vec<u8>>, Box<dyn StdError + Send + Sync>> {
+    let Some(Trust::Issuer(Roots::File(file)) | Trust::IssuerAndName(Roots::File(file))) = trust else {
+        return Ok(None);
+    };
+    let file = file.clone();
+    // Parses the content here, because sqlx would print all of a malformed file in its error, including a private key.
+    let read = move || add_root_file(&mut RootCertStore::empty(), &file);
+    Ok(Some(tokio::task::spawn_blocking(read).await??))
+}
+
+/// Adds the certificates of a CA file to an empty store, and returns the file's normalized content.
+fn add_root_file(store: &mut RootCertStore, file: &Path) -> Result<Vec<u8>, TlsError> {
+    let unusable = |reason: String| TlsError::RootFile {
+        file: file.to_owned(),
+        reason,
+    };
+    let content = std::fs::read(file).map_err(|error| unusable(error.to_string()))?;
+    let content = normalize_pem(&content);
+    for certificate in CertificateDer::pem_slice_iter(&content) {
+        let certificate = certificate.map_err(|error| unusable(error.to_string()))?;
+        store
+            .add(certificate)
+            .map_err(|error| unusable(error.to_string()))?;
+    }
+    if store.is_empty() {
+        return Err(unusable("it has no certificate".to_owned()));
+    }
+    Ok(content)
+}
+
 fn verifier(roots: &Roots, provider: &Arc<CryptoProvider>) -> Result<Arc<WebPkiServerVerifier>, TlsError> {
     let mut store = RootCertStore::empty();
     match roots {
         Roots::File(file) => {
-            let unusable = |reason: String| TlsError::RootFile {
-                file: file.clone(),
-                reason,
-            };
-            let content = std::fs::read(file).map_err(|error| unusable(error.to_string()))?;
-            let content = normalize_pem(&content);
-            for certificate in CertificateDer::pem_slice_iter(&content) {
-                let certificate = certificate.map_err(|error| unusable(error.to_string()))?;
-                store
-                    .add(certificate)
-                    .map_err(|error| unusable(error.to_string()))?;
-            }
-            if store.is_empty() {
-                return Err(unusable("it has no certificate".to_owned()));
-            }
+            add_root_file(&mut store, file)?;
         }
         Roots::System => {
             let found = rustls_native_certs::load_native_certs();
