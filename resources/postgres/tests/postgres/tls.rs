@@ -88,6 +88,7 @@ async fn server_certificates_are_verified() {
     let file = |name| Roots::File(folder.join(name));
     for (host, trust, is_trusted) in [
         ("localhost", Trust::IssuerAndName(file("root.crt")), true),
+        ("localhost", Trust::IssuerAndName(file("bom.crt")), true),
         ("localhost", Trust::Issuer(file("root.crt")), true),
         ("127.0.0.1", Trust::Anyone, true),
         ("127.0.0.1", Trust::IssuerAndName(file("root.crt")), false),
