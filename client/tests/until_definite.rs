@@ -47,7 +47,7 @@ const MANY: usize = 3000;
 /// The reaction of the coordinator to one call.
 enum Answer {
     Decide(Decision),
-    /// Meets the test at the barrier when a submit arrives, and again before it commits.
+    /// Waits at the barrier when a submit arrives, and again before it commits.
     CommitAfter(Arc<Barrier>),
     Fail(Status),
     Hang,
@@ -702,8 +702,8 @@ async fn a_forgotten_interactive_transaction_may_have_committed() {
     let error = forgotten.commit(TIMEOUT).await.unwrap_err();
     assert!(matches!(error, CommitError::Expired { .. }), "{error}");
     assert!(!error.is_definite() && error.to_string().contains(&id), "{error}");
-    // A refused commit aborts the transaction, so that its holds are released. An abort of the forgotten transaction would have
-    // arrived earlier.
+    // A refused commit aborts the transaction, so that its holds are released. Any abort of the expired transaction would
+    // arrive before this one.
     let refused = joined(&client).await;
     let id = refused.transaction().to_string();
     let error = refused.commit(TIMEOUT).await.unwrap_err();
