@@ -59,7 +59,7 @@ impl LiveLimits {
     }
 }
 
-/// Follows a configuration file.
+/// Polls a configuration file for changes.
 struct Watcher {
     limits: Weak<RwLock<LimitsConfig>>,
     file: PathBuf,

@@ -32,8 +32,8 @@ impl Drop for PendingRegistration<'_> {
 }
 
 impl Driver {
-    /// Records the addresses of a participant and the reach of its journal (R11). `origin`, the host that sent the registration, replaces
-    /// an unspecified host.
+    /// Records the addresses of a participant and the end position of its journal (R11). `origin`, the host that sent the registration,
+    /// replaces an unspecified host.
     pub(crate) async fn register(
         &self,
         registering: RegisterMessage,

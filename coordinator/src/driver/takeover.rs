@@ -143,7 +143,7 @@ impl Sweep {
             };
         }
         for (transaction, record) in page {
-            // Starts one delivery more than the limit: above it, deliveries to unreachable members are left to the sweep and make room.
+            // Exceeds the limit by one delivery: only above it are deliveries to unreachable members left to the sweep, which makes room.
             if shared.usage.is_over_completing_limit() {
                 return CHECK_INTERVAL;
             }

@@ -114,7 +114,7 @@ pub(crate) enum Role {
     Leader,
     Follower,
     Candidate,
-    /// Follows without a vote: not a voter yet, or removed.
+    /// A non-voting follower: not a voter yet, or removed.
     Learner,
     Stopped,
 }

@@ -16,7 +16,7 @@ async fn a_participant_with_a_stale_journal_is_refused() {
         assert_eq!(reason_of(&error), Some(ErrorReason::Outdated), "{error}");
         assert!(error.message().contains("old copy"), "{error}");
     }
-    // A vote also shows how far the participant's journal reaches: to position 7.
+    // A vote also reports the participant's journal position, here 7.
     let b = TestParticipant::start(&cluster, "b").await;
     assert_eq!(
         cluster

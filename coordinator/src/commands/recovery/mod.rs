@@ -42,7 +42,7 @@ pub enum RecoveryCommand {
         /// The configuration file of the first node, with an id that the lost cluster never had.
         #[arg(long)]
         config: PathBuf,
-        /// Create the cluster although decisions may be missing. Without this flag the command only reports how far the data reaches.
+        /// Create the cluster although decisions may be missing. Without this flag the command only reports where the node's log ends.
         #[arg(long)]
         accept_loss: bool,
     },

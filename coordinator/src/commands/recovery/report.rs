@@ -42,7 +42,7 @@ pub(super) fn describe(file: &Path, contents: &BackupContents) -> String {
     text
 }
 
-/// How far the data of a survivor reaches, and what may be missing.
+/// Where the log of a survivor ends, and what may be missing.
 pub(super) fn survivor(contents: &BackupContents, node: NodeId, committed: u64) -> String {
     let BackupContents { index, term, .. } = contents;
     let last = contents

@@ -41,7 +41,7 @@ pub(crate) enum TransactionState {
     /// Members have yet to acknowledge the decision.
     Completing(Decision),
     Ended(Decision),
-    /// Participants have promised and inquire, and the transaction is neither decided nor active here.
+    /// Prepared participants are inquiring, and the transaction is neither decided nor active here.
     InDoubt,
     /// The transaction is closed without a record (R7), so it is never decided.
     Expired,

@@ -46,7 +46,7 @@ enum TaskEvent {
     VotesOverdue,
     /// This node is no longer the leader, or does not know whether the decision was recorded.
     Lost,
-    /// The transaction was closed before it was decided. Members that promised inquire, and get an Abort.
+    /// The transaction was closed before it was decided. Prepared members inquire, and get an Abort.
     Expired {
         watermark: TransactionId,
     },

@@ -36,7 +36,7 @@ impl RaftPeer {
         option: RPCOption,
         pre_vote: bool,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        // A pre-vote is for a vote that the node does not hold yet.
+        // A pre-vote names a future term, so it cannot match this node's current vote.
         if !pre_vote {
             self.network.check_vote(&request.vote).map_err(not_sent)?;
         }

@@ -66,7 +66,7 @@ async fn a_deposed_leader_sends_nothing_under_its_old_vote() {
     assert!(sent.await.is_err());
     assert_eq!(*other.received.lock().unwrap(), sent_before);
 
-    // A pre-vote is for a future vote.
+    // A pre-vote names a future term.
     peer.pre_vote(VoteRequest::new(Vote::new(3, 1), None), option)
         .await
         .unwrap();

@@ -120,7 +120,7 @@ impl TestParticipant {
         Self::serve(name, address, None).await
     }
 
-    /// Starts an unregistered participant that also speaks TLS.
+    /// Starts an unregistered participant that also accepts TLS.
     pub(crate) async fn with_certificate(name: &str, credentials: Credentials) -> Self {
         Self::serve(name, "127.0.0.1:0", Some(credentials)).await
     }
