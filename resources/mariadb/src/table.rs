@@ -125,12 +125,22 @@ pub(crate) fn old_marks(names: &Names, unfinished: &[TransactionId], limit: u64)
 
 /// Deletes the marks of these transactions. Looks up each row by its key, because a scan would wait for the marks of prepared XA branches.
 pub(crate) fn delete_marks(names: &Names, transactions: Vec<String>) -> String {
+    delete_by_key(names, TABLE, transactions, "commits > 0")
+}
+
+/// Deletes the rows of these transactions that satisfy `condition`, and locks no rows of other transactions.
+pub(crate) fn delete_by_key(
+    names: &Names,
+    table: &str,
+    transactions: Vec<String>,
+    condition: &str,
+) -> String {
     let listed = serde_json::Value::from(transactions).to_string();
     format!(
         "set statement sql_safe_updates = 0 for delete mark from json_table(convert({} using ascii), '$[*]' \
          columns (id char(36) character set ascii collate ascii_bin path '$')) listed \
-         straight_join {TABLE} mark force index (primary) on mark.participant = '{}' and mark.transaction = listed.id \
-         where mark.commits > 0",
+         straight_join {table} mark force index (primary) on mark.participant = '{}' and mark.transaction = listed.id \
+         where {condition}",
         bytes_literal(listed.as_bytes()),
         names.owner()
     )

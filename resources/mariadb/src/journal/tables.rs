@@ -7,7 +7,7 @@ use unanimo_participant::TransactionId;
 
 use super::LivenessLock;
 use crate::names::{Names, lock_numbers};
-use crate::table::bytes_literal;
+use crate::table::{bytes_literal, delete_by_key};
 
 /// A row for each participant. `position` is the highest position when the generation began.
 const PARTICIPANTS: &str = "create table if not exists unanimo_participants (
@@ -280,12 +280,18 @@ pub(crate) fn close(names: &Names, below: TransactionId) -> String {
     )
 }
 
-/// Deletes up to `limit` rows of closed transactions, but not promises in doubt or the position of the last sync.
-pub(crate) fn delete_closed(names: &Names, below: TransactionId, limit: u64) -> String {
+/// Reads up to `limit` closed transactions, but not promises in doubt or the position of the last sync.
+pub(crate) fn select_closed(names: &Names, below: TransactionId, limit: u64) -> String {
     format!(
-        "delete from unanimo_promises where transaction > '' and transaction < '{below}' and {} and waiting_since is null limit {limit}",
+        "select transaction from unanimo_promises \
+         where transaction > '' and transaction < '{below}' and {} and waiting_since is null limit {limit}",
         of_participant(names)
     )
+}
+
+/// Deletes the rows that [`select_closed`] has read. A `delete` with its condition would wait for the locked rows of running decisions.
+pub(crate) fn delete_closed(names: &Names, transactions: Vec<String>) -> String {
+    delete_by_key(names, "unanimo_promises", transactions, "waiting_since is null")
 }
 
 fn row_filter(names: &Names, transaction: TransactionId) -> String {

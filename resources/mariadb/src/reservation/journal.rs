@@ -155,9 +155,18 @@ impl SharedJournal for ReservationJournal {
                 .await?;
             // Stores a higher position first, because the rows to delete may have the highest one.
             self.sync().await?;
-            let delete = tables::delete_closed(self.database.names(), below, BATCH);
-            while self.database.change(&delete, Params::Empty).await? == BATCH {}
-            Ok(())
+            let query = tables::select_closed(self.database.names(), below, BATCH);
+            loop {
+                let closed: Vec<String> = self.database.read(&query).await?;
+                let is_last = (closed.len() as u64) < BATCH;
+                if !closed.is_empty() {
+                    let delete = tables::delete_closed(self.database.names(), closed);
+                    self.database.change(&delete, Params::Empty).await?;
+                }
+                if is_last {
+                    return Ok(());
+                }
+            }
         })
     }
 }
