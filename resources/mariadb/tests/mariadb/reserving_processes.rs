@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use local_processes::MariaDbServer;
+use mysql_async::prelude::Queryable as _;
 use tokio::time::{Instant, sleep};
 use unanimo_core::{Generation, RequestHash};
 use unanimo_mariadb::{ConnectError, MariaDb, MariaDbOptions, Reservations};
@@ -166,6 +167,30 @@ async fn a_manual_commit_is_visible_to_every_process() {
     first.journal.settle(transaction(1), REQUEST).await.unwrap();
     assert_eq!(second.find(1).await, Lookup::Committed { request: REQUEST });
     second.manager.commit(transaction(1), Bytes::new()).await.unwrap();
+}
+
+#[tokio::test]
+async fn closing_does_not_wait_for_a_running_decision() {
+    let world = World::new("closing_locked").await;
+    let process = ReservingProcess::start(&world, "127.0.0.1:1").await;
+    for number in 1..3 {
+        assert!(matches!(process.promise(number).await, Promise::Yes(_)));
+    }
+    process
+        .manager
+        .commit(transaction(1), Bytes::new())
+        .await
+        .unwrap();
+    // A decision locks the row of its promise while the service's method runs.
+    let in_doubt = transaction(2).to_string();
+    let lock = format!(
+        "start transaction; select 1 from unanimo_promises where transaction = '{in_doubt}' for update"
+    );
+    let mut deciding = world.connect().await;
+    deciding.query_drop(lock).await.unwrap();
+    process.journal.close_below(transaction(3)).await.unwrap();
+    let left = "select transaction from unanimo_promises where transaction <> ''";
+    assert_eq!(world.rows::<String>(left).await, [in_doubt]);
 }
 
 /// With snapshot isolation, the default since MariaDB 11.6.2.
