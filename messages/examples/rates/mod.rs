@@ -1,6 +1,6 @@
-//! Measures a relay on a private PostgreSQL server, first polling and then following the log: the cost of messages for their writers, the
-//! delay from the commit to the broker's confirmation, the rate and the memory with which a backlog is sent, and the queries of an idle
-//! relay.
+//! Measures a relay on a private PostgreSQL server, first with polling and then with logical replication (`follow_log`): the cost of
+//! messages for their writers, the delay from the commit to the broker's confirmation, the rate and the memory with which a backlog is
+//! sent, and the queries of an idle relay.
 
 mod quartiles;
 mod writers;
@@ -113,8 +113,8 @@ async fn measure_source<P: Publisher>(
     // Resets the process's peak of resident memory, if the system allows it.
     let _ = fs::write("/proc/self/clear_refs", "5");
     let before = memory("VmRSS:");
-    // The log does not report messages that were committed before the relay's start. So with `follow_log` the backlog is written after the
-    // start, and the measured time includes the writes.
+    // Logical replication does not stream messages that were committed before the relay's start. So with `follow_log` the backlog is
+    // written after the start, and the measured time includes the writes.
     let (relay, begun) = if follow_log {
         let relay = Relay::start(relay, publisher).await?;
         wait_until(

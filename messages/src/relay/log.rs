@@ -62,7 +62,7 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// Starts a task that follows the log, and retries after failures.
+    /// Starts a task that reads the logical replication stream, and retries after failures.
     pub(crate) fn follow(connector: Arc<Connector>) -> Self {
         let (sender, committed) = mpsc::channel(TRANSACTIONS);
         let is_followed = Arc::new(AtomicBool::new(false));

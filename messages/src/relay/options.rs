@@ -29,7 +29,7 @@ pub struct RelayOptions {
     /// `wal_level = logical`, and the role needs the attribute `REPLICATION`. While replication is unavailable, the relay polls. Default
     /// false.
     pub follow_log: bool,
-    /// Interval of additional reads while the relay follows the log.
+    /// Interval of additional reads while logical replication is active.
     #[doc(hidden)]
     pub log_pause: Duration,
 }

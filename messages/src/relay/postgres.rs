@@ -130,7 +130,7 @@ const REFUSED: &str = "select '', false, 1::bigint, one.position, id::text, one.
 pub(crate) struct PostgresDatabase {
     connector: Arc<Connector>,
     source: String,
-    /// Interval of reads while the log is followed. None to poll without the log.
+    /// Interval of reads while logical replication is active. None to poll without replication.
     log_pause: Option<Duration>,
 }
 
@@ -171,7 +171,7 @@ pub(crate) struct PostgresStore {
     /// All rows visible to this snapshot were returned.
     read_until: String,
     backlog: Option<Backlog>,
-    /// The log, and the interval of additional reads while the relay follows it.
+    /// The logical replication stream, and the interval of additional reads while it is active.
     log: Option<(Log, Duration)>,
 }
 

@@ -26,7 +26,7 @@ const PAGE: usize = 512;
 const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(60);
 const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Linger: minimum time between two reads that the log has triggered, so that the second one returns a batch.
+/// Linger: minimum time between two reads that logical replication has triggered, so that the second one returns a batch.
 const LINGER: Duration = Duration::from_millis(2);
 
 /// Interval at which stopped keys are counted.
@@ -95,7 +95,7 @@ impl<P: Publisher> RelaySession<P> {
                 self.metrics.set_stopped(stopped);
                 count_at = begun + COUNT_INTERVAL;
             }
-            // Called before the read, because the read also returns messages that were committed while the log reported none.
+            // Called before the read, because the read also returns messages that were committed while replication reported none.
             let log_pause = store.log_pause();
             let has_more = self.read(store).await?;
             // Calls to the broker continue during the clean-up.
@@ -422,7 +422,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// An outbox with a log, which reports new messages.
+    /// An outbox with logical replication, which reports new messages.
     struct OutboxWithLog {
         new: mpsc::UnboundedReceiver<OutboxRow>,
         reported: Vec<OutboxRow>,

@@ -1,4 +1,4 @@
-//! The relay follows PostgreSQL's log.
+//! The relay with PostgreSQL's logical replication (`follow_log`).
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ fn options(world: &TestOutbox) -> RelayOptions {
     options
 }
 
-/// Waits until the relay follows the log, and has stopped polling.
+/// Waits until logical replication is active, and the relay has stopped polling.
 async fn wait_until_idle(world: &TestOutbox) {
     // Checks the slot first, because on a busy machine the relay may also be idle for 0.3 s between two polls.
     let follows = format!("{SLOTS} and confirmed_flush_lsn is not null");
