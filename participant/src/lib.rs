@@ -149,6 +149,6 @@ pub use unanimo_journal::DiskExecutor;
 pub use unanimo_proto::transport::{Credentials, CredentialsError, Peer};
 pub use unanimo_proto::{BadContext, Context};
 
-// The name in 0.1.0. It is a re-export, because a program cannot import variants through a type alias.
+// An alias for backward compatibility. It is a re-export, because a program cannot import variants through a type alias.
 #[doc(hidden)]
 pub use unanimo_journal::DiskExecutor as Writing;
