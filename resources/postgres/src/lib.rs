@@ -25,7 +25,7 @@
 //!
 //! # Guarantees
 //!
-//! - **A Yes is kept** by the server itself, through crashes of the service and of the server.
+//! - **A Yes is durable**: the server itself keeps the promise through crashes of the service and of the server.
 //! - **A commit happens once.** A mark is committed with the effects. If a promise is missing, the mark shows that it was committed.
 //!   Without a mark it was rolled back by hand, and the participant reports it as lost.
 //! - **No orphaned prepared transactions.** The participant finds them within seconds, and applies their decision. With a data folder it

@@ -161,7 +161,7 @@ fn is_tls_setting(name: &str) -> bool {
     ["sslmode", "sslrootcert"].contains(&name)
 }
 
-/// The setting in the words of `tokio-postgres`, if they differ from libpq's.
+/// The setting in the syntax of `tokio-postgres`, if that differs from libpq's.
 fn translate(name: &str, value: &str) -> Option<String> {
     match (name, value) {
         ("target_session_attrs", "primary") => Some("target_session_attrs=read-write".to_owned()),
