@@ -18,7 +18,7 @@ use crate::branch::branches::Branch;
 use crate::branch::database::Database;
 use crate::connections::deadline::{answer, with_timeout};
 use crate::connections::failure::{BoxError, Failure};
-use crate::connections::session::{RELEASE_GUARD, Session, Start};
+use crate::connections::session::{RELEASE_GUARD, ROLLBACK, Session, Start};
 use crate::connections::sql::Sql;
 use crate::journal::tables;
 use crate::names::Redo;
@@ -217,7 +217,7 @@ impl<R: Reservation> Reservations<R> {
             return Ok(true);
         };
         // Rolled back immediately, because the next attempt needs the rows.
-        database.roll_back(session, "rollback").await?;
+        database.roll_back(session, ROLLBACK).await?;
         match failure {
             // The caller then reads the reservation's row, which shows whether a commit without a reply took effect.
             Failure::Lost(_) | Failure::Unavailable(_) => Ok(false),
@@ -251,7 +251,7 @@ impl<R: Reservation> Reservations<R> {
             let applied = self.apply(&session, transaction, end, operation.as_deref());
             if let Err(failure) = with_timeout(applied).await? {
                 // Rolled back immediately, because the next attempt needs the rows.
-                self.database.roll_back(session, "rollback").await?;
+                self.database.roll_back(session, ROLLBACK).await?;
                 return Err(failure.into());
             }
         }

@@ -17,7 +17,7 @@ use crate::connections::connection::{ConnectionError, Target};
 use crate::connections::deadline::{TIMEOUT, answer, statement_timed_out, unavailable};
 use crate::connections::failure::{Failure, is_connection_limit};
 use crate::connections::pool::{NoConnection, Pool};
-use crate::connections::session::{BEGIN, Session, Start};
+use crate::connections::session::{BEGIN, ROLLBACK, Session, Start};
 use crate::journal::{Journal, tables};
 use crate::names::{Incarnation, Names};
 use crate::options::MariaDbOptions;
@@ -269,8 +269,8 @@ impl Database {
     /// The statements that end the SQL transaction of an operation without a promise.
     pub(crate) fn rollback_statements(&self, transaction: TransactionId) -> String {
         match self.names.shares_journal {
-            false => "rollback".to_owned(),
-            true => format!("rollback; {}", tables::unlock_branch(&self.names, transaction)),
+            false => ROLLBACK.to_owned(),
+            true => format!("{ROLLBACK}; {}", tables::unlock_branch(&self.names, transaction)),
         }
     }
 

@@ -16,6 +16,9 @@ pub(crate) const BEGIN: &str = "start transaction; savepoint unanimo_guard";
 /// A savepoint ends with its SQL transaction, so its release fails if the operation has ended the transaction.
 pub(crate) const SET_GUARD: &str = "savepoint unanimo_guard";
 pub(crate) const RELEASE_GUARD: &str = "release savepoint unanimo_guard";
+/// Rolls back an SQL transaction in which a service's method has run. The locks of `LOCK TABLES` survive a plain rollback, and would stay
+/// on the idle connection.
+pub(crate) const ROLLBACK: &str = "rollback; unlock tables";
 
 /// How an SQL transaction begins.
 #[derive(Clone, Copy)]

@@ -6,6 +6,7 @@ use unanimo_core::{Generation, RequestHash};
 use unanimo_participant::TransactionId;
 
 use super::LivenessLock;
+use crate::connections::session::ROLLBACK;
 use crate::names::{Names, lock_numbers};
 use crate::table::{bytes_literal, delete_by_key};
 
@@ -142,7 +143,7 @@ pub(crate) fn unlock_branch(names: &Names, transaction: TransactionId) -> String
 /// it since.
 pub(crate) fn refuse(names: &Names, transaction: TransactionId) -> String {
     format!(
-        "rollback; select count(*) > 0 from unanimo_promises where {} and (is_committed or waiting_since is not null); commit; {}",
+        "{ROLLBACK}; select count(*) > 0 from unanimo_promises where {} and (is_committed or waiting_since is not null); commit; {}",
         row_filter(names, transaction),
         unlock_branch(names, transaction)
     )

@@ -18,7 +18,7 @@ use crate::branch::database::{BATCH, Database};
 use crate::check::{create_table, with_check_timeout};
 use crate::connections::deadline::{unavailable, with_timeout};
 use crate::connections::failure::{BoxError, Failure};
-use crate::connections::session::{BEGIN, RELEASE_GUARD};
+use crate::connections::session::{BEGIN, RELEASE_GUARD, ROLLBACK};
 use crate::connections::sql::Sql;
 
 /// The columns that [`hold_table::lock`] reads.
@@ -133,7 +133,7 @@ impl<R: Reservation> Holds<R> {
             Ok(refused) => refused,
             Err(failure) => Vote::no(failure.into_reason()?),
         };
-        database.roll_back(session, "rollback").await?;
+        database.roll_back(session, ROLLBACK).await?;
         Ok(vote)
     }
 }
@@ -294,7 +294,7 @@ impl<R: Reservation> Reservations<R> {
                 Ok(Ok(has_ended))
             }
             Err(failure) => {
-                database.roll_back(session, "rollback").await?;
+                database.roll_back(session, ROLLBACK).await?;
                 Ok(Err(failure))
             }
         }
