@@ -6,6 +6,7 @@ use futures::future::{join, join_all};
 use unanimo_mariadb::{BoxError, MariaDb, Reservation, Sql, Vote, mysql_async};
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _};
 
+use crate::reserving_processes::ReservingProcess;
 use crate::support::{Script, TIMEOUT, World, commit, connected, no, take_lamp, transaction, vote, yes};
 
 #[tokio::test]
@@ -111,6 +112,28 @@ async fn a_service_that_ends_its_transaction_itself_gets_a_no() {
         }
     }
     assert_eq!(manager.prepared().await.unwrap(), []);
+}
+
+#[tokio::test]
+async fn a_refusal_releases_table_locks() {
+    for (name, has_folder) in [("table_locks", true), ("table_locks_shared", false)] {
+        let world = World::new(name).await;
+        let manager = match has_folder {
+            true => world.reserving().await,
+            false => ReservingProcess::start(&world, "127.0.0.1:1").await.manager,
+        };
+        for last in ["do 0", "signal sqlstate '45000'"] {
+            let script = Script::new(&["lock tables sold write", "insert into sold values ('lamp')", last]);
+            // Without a data folder, only the promise that follows would check the guard of a Yes.
+            let script = Script {
+                only_reads: true,
+                ..script
+            };
+            no(&manager, 1, script.bytes()).await;
+            let count = "set statement lock_wait_timeout = 0 for select count(*) from sold";
+            assert_eq!(world.rows::<i64>(count).await, [0], "{name}: {last}");
+        }
+    }
 }
 
 #[tokio::test]
