@@ -239,7 +239,7 @@ async fn warn_of_user_limit(connection: &mut Conn, connections: usize) -> Result
 
 async fn warn_of_other_engines(connection: &mut Conn) -> Result<(), ServerError> {
     let query = "select table_name from information_schema.tables where table_schema = database() \
-                 and table_type = 'BASE TABLE' and engine <> 'InnoDB'";
+                 and table_type in ('BASE TABLE', 'SYSTEM VERSIONED') and engine <> 'InnoDB'";
     let tables: Vec<String> = connection.query(query).await?;
     if !tables.is_empty() {
         tracing::warn!(
