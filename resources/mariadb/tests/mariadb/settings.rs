@@ -326,6 +326,19 @@ async fn a_writable_replica_starts_with_a_warning() {
 }
 
 #[tokio::test]
+async fn tables_of_other_engines_cause_a_warning() {
+    let world = World::new("other_engines").await;
+    world.run("create table plain (a int) engine = MyISAM").await;
+    world
+        .run("create table versioned (a int) engine = MyISAM with system versioning")
+        .await;
+    let warnings = start_warnings(world.options()).await;
+    for (table, is_listed) in [("plain", true), ("versioned", true), ("stock", false)] {
+        assert_eq!(warnings.contains(table), is_listed, "{table}: {warnings}");
+    }
+}
+
+#[tokio::test]
 async fn idle_connections_do_not_starve_commits_at_the_user_limit() {
     let world = World::new("user_limit").await;
     world
