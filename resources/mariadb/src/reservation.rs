@@ -64,7 +64,8 @@ pub trait Reservation: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// The method is retried until it succeeds, because the transaction is committed.
+    /// The method is retried until it succeeds, because the transaction is committed. It must not commit, even in a stored procedure:
+    /// after an error the retry would repeat the committed part.
     fn confirm(
         &self,
         sql: &mut Sql,
@@ -75,7 +76,7 @@ pub trait Reservation: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// The method is retried until it succeeds.
+    /// The method is retried until it succeeds. Like [`confirm`](Self::confirm), it must not commit.
     fn cancel(
         &self,
         sql: &mut Sql,
