@@ -1,6 +1,7 @@
 //! The order service. It stores orders in PostgreSQL, through sqlx.
 
 use std::future::pending;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::Deserialize;
 use sqlx::{Connection as _, PgConnection, query, raw_sql};
@@ -17,6 +18,9 @@ const MIGRATIONS: [(&str, &str); 2] = [
     ),
 ];
 
+/// Whether the database has all migrations.
+static IS_MIGRATED: AtomicBool = AtomicBool::new(false);
+
 /// An order, as the checkout sends it.
 #[derive(Deserialize)]
 struct Order {
@@ -28,6 +32,10 @@ struct Order {
 
 /// Records an order. PostgreSQL commits the row once the stock service has promised the goods, too.
 async fn record(sql: &mut PgConnection, order: Order) -> Result<Vote, BoxError> {
+    if !IS_MIGRATED.load(Ordering::Relaxed) {
+        // `busy:` tells the checkout to retry.
+        return Ok(Vote::no("busy: migrating the database"));
+    }
     query("insert into orders (number, customer, item, quantity) values ($1, $2, $3, $4)")
         .bind(order.number)
         .bind(order.customer)
@@ -40,7 +48,6 @@ async fn record(sql: &mut PgConnection, order: Order) -> Result<Vote, BoxError> 
 
 /// Serves at this address until it fails. All state is in the database, so several of these processes may run.
 pub async fn run(database: &str, address: &str, coordinators: Vec<String>) -> Result<(), BoxError> {
-    migrate(database).await?;
     let (cluster, name) = ("shop".parse()?, "orders".parse()?);
     let mut options = ParticipantOptions::without_folder(cluster, name, address, coordinators);
     // At most the server's `max_prepared_transactions`.
@@ -49,7 +56,15 @@ pub async fn run(database: &str, address: &str, coordinators: Vec<String>) -> Re
     let orders = Postgres::connect(database, &options).await?.operation(record);
     let listener = TcpListener::bind(address).await?;
     let participant = Participant::start(options, orders).await?;
-    Ok(participant.serve(listener, pending()).await?)
+    // Serves during the migrations: DDL waits for the prepared transactions of the previous process, which only a participant can end.
+    let serving = async {
+        participant
+            .serve(listener, pending())
+            .await
+            .map_err(BoxError::from)
+    };
+    tokio::try_join!(serving, migrate(database))?;
+    Ok(())
 }
 
 /// Applies the migrations that the database does not have yet.
@@ -69,5 +84,7 @@ async fn migrate(database: &str) -> Result<(), BoxError> {
             raw_sql(statements).execute(&mut *sql).await?;
         }
     }
-    Ok(sql.commit().await?)
+    sql.commit().await?;
+    IS_MIGRATED.store(true, Ordering::Relaxed);
+    Ok(())
 }
