@@ -10,6 +10,7 @@ use local_processes::MariaDbServer;
 use orders::checkout::{CustomerOrder, place, place_until};
 use orders::demo::{Answers, Books, Process, Shop, audit, open};
 use serde_json::{Value, json};
+use sqlx::{Connection as _, PgConnection, query_scalar, raw_sql};
 use tempfile::TempDir;
 use unanimo_client::{AbortReason, Client, ClientOptions, Decision};
 use unanimo_mariadb::mysql_async::Conn;
@@ -101,6 +102,34 @@ async fn a_timeout_is_never_reported_as_an_abort() {
     // This retry times out at the aborted attempt, before it reaches the committed one.
     let error = place_until(&client, &order, Instant::now()).await.unwrap_err();
     assert!(error.to_string().contains("outcome unknown"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_migration_outlasts_a_promise_of_the_previous_process() {
+    let (_folder, mut shop, client) = open_shop().await;
+    // Waits for the tables.
+    shop.books().await.unwrap();
+    let mut sql = PgConnection::connect(&shop.orders_url()).await.unwrap();
+    let undo = "drop index orders_of_a_customer; delete from migrations where name like '2%'";
+    raw_sql(undo).execute(&mut sql).await.unwrap();
+    // Without the stock service's vote the order stays prepared.
+    shop.kill(Process::StockService).unwrap();
+    let order = lamp_order(1, 1);
+    let deploy = async {
+        let is_prepared = async || {
+            let find = query_scalar::<_, String>("select gid from pg_prepared_xacts");
+            find.fetch_one(&mut sql).await.map_err(|error| error.to_string())
+        };
+        shop.wait_until(is_prepared).await.unwrap();
+        shop.restart(Process::OrderService).unwrap();
+        shop.restart(Process::StockService).unwrap();
+    };
+    let (placed, ()) = tokio::join!(place(&client, &order), deploy);
+    assert_eq!(placed.unwrap(), Decision::Commit);
+    // The new process takes orders once it has migrated.
+    assert_eq!(place(&client, &lamp_order(2, 1)).await.unwrap(), Decision::Commit);
+    let index = query_scalar::<_, bool>("select to_regclass('orders_of_a_customer') is not null");
+    assert!(index.fetch_one(&mut sql).await.unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread")]

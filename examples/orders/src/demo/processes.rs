@@ -77,6 +77,11 @@ impl Shop {
         (0..NODES).map(|place| self.ports.address(place)).collect()
     }
 
+    /// The connection string of the order service's database.
+    pub fn orders_url(&self) -> String {
+        self.orders.url("postgres")
+    }
+
     /// Sends SIGKILL to a process, which stays down until its [`restart`](Self::restart).
     pub fn kill(&mut self, process: Process) -> Result<(), ProcessError> {
         self.processes.kill(process)
