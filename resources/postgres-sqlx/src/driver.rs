@@ -2,6 +2,7 @@
 
 use std::error::Error;
 
+use sqlx::postgres::PgDatabaseError;
 use sqlx::{ConnectOptions as _, Connection as _, Executor as _, PgConnection, Row as _};
 use tokio::time::timeout;
 use unanimo_postgres::tokio_postgres::Config;
@@ -66,6 +67,11 @@ impl Driver for Sqlx {
             sqlx::Error::Io(_) | sqlx::Error::Tls(_) | sqlx::Error::Protocol(_) => Some(Cause::Connection),
             _ => None,
         }
+    }
+
+    fn routine<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a str> {
+        let refusal = error.downcast_ref::<sqlx::Error>()?.as_database_error()?;
+        refusal.try_downcast_ref::<PgDatabaseError>()?.routine()
     }
 }
 

@@ -7,7 +7,7 @@ use unanimo_participant::{ResourceError, TransactionId};
 
 use super::settings::{Scope, SessionSettings};
 use crate::connections::driver::{Answer, BoxError, Cause, Driver};
-use crate::connections::failure::Failure;
+use crate::connections::failure::{Failure, is_stale};
 use crate::connections::pool::Lease;
 use crate::journal::tables;
 use crate::marks::{self, SETTING};
@@ -24,6 +24,8 @@ pub(crate) struct Session<D: Driver> {
     transaction: TransactionId,
     /// The connection's `application_name`, which identifies its session at the server.
     pub(crate) application: String,
+    /// Whether the connection has cached statements that a migration has outdated. sqlx 0.8 never evicts them.
+    is_stale: bool,
 }
 
 /// The result of a vote request.
@@ -103,6 +105,7 @@ impl<D: Driver> Session<D> {
             lease,
             transaction,
             application,
+            is_stale: false,
         };
         Ok((session, answer))
     }
@@ -123,6 +126,12 @@ impl<D: Driver> Session<D> {
     /// The connection in the SQL transaction, for an operation.
     pub(crate) fn connection(&mut self) -> &mut D::Connection {
         &mut self.lease.connection
+    }
+
+    /// Converts an error of the service's SQL, and notes whether [`rollback`](Self::rollback) has to close the connection.
+    pub(crate) fn failure(&mut self, error: BoxError) -> Failure {
+        self.is_stale |= is_stale::<D>(&*error);
+        Failure::of::<D>(error)
     }
 
     /// Resets the role, because an operation may have set one for row-level security.
@@ -223,12 +232,14 @@ impl<D: Driver> Session<D> {
         rolled_back.map(drop).map_err(ResourceError::unavailable)
     }
 
-    /// Like [`run_rollback`](Self::run_rollback), and returns the connection to the pool.
+    /// Like [`run_rollback`](Self::run_rollback), and returns the connection to the pool, unless its statements are stale.
     pub(crate) async fn rollback(mut self) -> Result<(), ResourceError> {
         self.run_rollback().await?;
-        // The settings will be set again, because the operation may have changed them.
-        self.lease.application = None;
-        self.lease.give_back();
+        if !self.is_stale {
+            // The settings will be set again, because the operation may have changed them.
+            self.lease.application = None;
+            self.lease.give_back();
+        }
         Ok(())
     }
 

@@ -73,6 +73,12 @@ pub trait Driver: Sized + Send + Sync + 'static {
     /// What an error means. None if neither the server nor the connection has caused it, or if it is not from this driver.
     fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<Cause<'a>>;
 
+    /// The server's routine that has reported an error. It identifies a cached statement that a migration has outdated, whose `SQLSTATE`
+    /// is also that of final errors. With the default such a statement is refused for good.
+    fn routine<'a>(_error: &'a (dyn Error + 'static)) -> Option<&'a str> {
+        None
+    }
+
     /// Called when the connection has opened the SQL transaction of a branch. For drivers that pass the transaction's id to operations.
     fn begun(_connection: &mut Self::Connection, _transaction: TransactionId) {}
 

@@ -1,6 +1,7 @@
 //! Classifies the errors of the server: whether a retry may succeed, and whether the connection can be used again.
 
 use std::error::Error;
+use std::iter::successors;
 
 use tokio_postgres::error::SqlState;
 use unanimo_core::BUSY;
@@ -31,8 +32,8 @@ impl Failure {
                     let text = format!("{message} ({code})");
                     return match classify(&code) {
                         ErrorClass::Unavailable => Self::Unavailable(error),
-                        ErrorClass::Busy => Self::Refused(format!("{BUSY} {text}")),
-                        ErrorClass::Refused => Self::Refused(text),
+                        ErrorClass::Refused if !is_stale::<D>(one) => Self::Refused(text),
+                        ErrorClass::Busy | ErrorClass::Refused => Self::Refused(format!("{BUSY} {text}")),
                     };
                 }
                 None => cause = one.source(),
@@ -73,6 +74,13 @@ fn classify(code: &str) -> ErrorClass {
         code if code.starts_with("57P") || code.starts_with("08") => ErrorClass::Unavailable,
         _ => ErrorClass::Refused,
     }
+}
+
+/// Whether a migration has changed the result of a cached statement: "cached plan must not change result type". A retry succeeds on a
+/// new connection.
+pub(crate) fn is_stale<D: Driver>(error: &(dyn Error + 'static)) -> bool {
+    let mut causes = successors(Some(error), |&one| one.source());
+    causes.any(|one| D::routine(one) == Some("RevalidateCachedQuery"))
 }
 
 /// Whether the server refused a statement with this code.

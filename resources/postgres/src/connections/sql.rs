@@ -183,6 +183,10 @@ impl Driver for TokioPostgres {
         is_connection.then_some(Cause::Connection)
     }
 
+    fn routine<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a str> {
+        error.downcast_ref::<Error>()?.as_db_error()?.routine()
+    }
+
     fn begun(sql: &mut Sql, transaction: TransactionId) {
         sql.transaction = transaction;
         sql.has_written = AtomicBool::new(false);

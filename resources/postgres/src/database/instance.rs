@@ -198,7 +198,7 @@ impl<D: Driver> Database<D> {
                 Err(failure) => failure,
             },
             Ok(Vote::No { reason }) => Failure::Refused(reason),
-            Err(error) => Failure::of::<D>(error),
+            Err(error) => session.failure(error),
         };
         refuse(refused, session, call).await
     }

@@ -115,7 +115,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             }
             (Request::Holds(holds), end) => return self.end_holds(session, transaction, &holds, end).await,
         };
-        applied.map_err(Failure::of::<D>)
+        applied.map_err(|error| session.failure(error))
     }
 }
 

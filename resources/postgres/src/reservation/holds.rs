@@ -96,7 +96,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
             let added = run(&mut session, &hold_table::insert(names, hold, bytes, time)).await?;
             let vote = if added == ["t"] {
                 let reserved = service.reserve(session.connection(), operation).await;
-                reserved.map_err(Failure::of::<D>)?
+                reserved.map_err(|error| session.failure(error))?
             } else {
                 let renewed = run(&mut session, &hold_table::renew(names, hold, bytes, time)).await?;
                 match renewed.first().map(String::as_str) {
@@ -205,7 +205,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
                     let operation = R::read(&operation).map_err(unreadable)?;
                     run(session, &hold_table::delete(names, hold)).await?;
                     let confirmed = self.service.confirm(session.connection(), &operation).await;
-                    confirmed.map_err(Failure::of::<D>)?;
+                    confirmed.map_err(|error| session.failure(error))?;
                 }
                 Ok(())
             }
@@ -256,7 +256,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             // Deletes the row before the service's method runs, so that the hold is not released twice if the method itself commits.
             run(&mut session, &hold_table::delete(names, hold)).await?;
             let cancelled = self.service.cancel(session.connection(), &operation).await;
-            cancelled.map_err(Failure::of::<D>)?;
+            cancelled.map_err(|error| session.failure(error))?;
             run(&mut session, &hold_table::finish()).await?;
             Ok(true)
         });

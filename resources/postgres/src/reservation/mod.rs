@@ -204,7 +204,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
                 Err(failure) => failure,
             },
             Ok(Vote::No { reason }) => Failure::Refused(reason),
-            Err(error) => Failure::of::<D>(error),
+            Err(error) => session.failure(error),
         };
         let refusal = refuse(refused, session, call).await?;
         // If another process has promised the same transaction, its reservation may be the reason for the refusal.
