@@ -148,6 +148,23 @@ async fn refusals_say_whether_a_retry_may_succeed() {
 }
 
 #[tokio::test]
+async fn a_statement_that_a_migration_has_outdated_is_busy() {
+    let world = World::new("outdated").await;
+    let postgres = world.start().await;
+    let insert = Script::new(&["insert into seats values (1, 'a') returning *"]);
+    let redo = yes(&postgres, 1, insert.bytes()).await;
+    postgres.abort(transaction(1), Some(redo)).await.unwrap();
+    let migration = "alter table seats add column note text";
+    world.client.batch_execute(migration).await.unwrap();
+    let reason = no(&postgres, 2, insert.bytes()).await;
+    assert!(
+        reason.starts_with("busy:") && reason.contains("0A000"),
+        "{reason}"
+    );
+    yes(&postgres, 3, insert.bytes()).await;
+}
+
+#[tokio::test]
 async fn an_operation_without_writes_votes_read_only() {
     let world = World::new("only_reads").await;
     let postgres = world.start().await;

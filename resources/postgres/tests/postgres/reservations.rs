@@ -227,3 +227,18 @@ async fn an_interrupted_reservation_releases_its_locks() {
     yes(&manager, 2, take_lamp()).await;
     assert_eq!(world.lamps().await, (19, 0));
 }
+
+#[tokio::test]
+async fn a_confirmation_recovers_from_a_migration() {
+    let world = World::with_stock("outdated_confirm").await;
+    let manager = world.reserving().await;
+    let plan = Plan::new([&[TAKE], &["insert into sold values ('lamp') returning *"], &[]]);
+    let redo = yes(&manager, 1, plan.bytes()).await;
+    yes(&manager, 2, plan.bytes()).await;
+    manager.commit(transaction(1), redo.clone()).await.unwrap();
+    let migration = "alter table sold add column note text";
+    world.client.batch_execute(migration).await.unwrap();
+    assert!(manager.commit(transaction(2), redo.clone()).await.is_err());
+    manager.commit(transaction(2), redo).await.unwrap();
+    assert_eq!(world.lamps().await, (18, 2));
+}
