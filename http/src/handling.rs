@@ -27,7 +27,7 @@ use crate::options::IdempotencyOptions;
 use crate::refusal::Refusal;
 use crate::request_locks::RequestLocks;
 use crate::response::StoredResponse;
-use crate::store::{Claim, ClaimError, Store, roll_back};
+use crate::store::{Claim, ClaimError, Store, roll_back, roll_back_failure};
 use crate::transaction::Loan;
 
 /// Initial and maximum backoff between attempts to claim a key that another process holds.
@@ -234,7 +234,10 @@ impl<D: Database> RequestHandler<D> {
                 }
             }
             End::Forget => {
-                roll_back(loan.lease).await;
+                match response.status().is_server_error() && loan.is_used() {
+                    true => roll_back_failure(loan.lease).await,
+                    false => roll_back(loan.lease).await,
+                }
                 return Ok((response, None));
             }
         };

@@ -46,6 +46,12 @@ pub trait Connection: Sql + 'static {
         async move { self.execute("rollback", &[]).await.map(drop) }
     }
 
+    /// Clears the cache of prepared statements, which a migration may have outdated. Also works after a failed statement. The default is
+    /// for drivers that replace such a statement themselves.
+    fn forget_statements(&mut self) -> impl Future<Output = Result<(), BoxError>> + Send {
+        async { Ok(()) }
+    }
+
     /// Begins an SQL transaction with some statements, and returns what [`Sql::execute`] would for each. Some drivers send all in one
     /// message, with the values as literals, which the server may log. Drop the connection after an error.
     fn begin_with(

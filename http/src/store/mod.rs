@@ -198,6 +198,15 @@ pub(crate) async fn roll_back<C: Connection>(mut lease: Lease<C>) {
     }
 }
 
+/// Like [`roll_back`], after a handler has failed. The cause may be a cached statement that a migration has outdated, which sqlx 0.8 never
+/// evicts.
+pub(crate) async fn roll_back_failure<C: Connection>(mut lease: Lease<C>) {
+    let forgotten = with_default_timeout(lease.connection.forget_statements()).await;
+    if forgotten.is_ok() {
+        roll_back(lease).await;
+    }
+}
+
 /// The id as two integers. The servers compare integers faster than bytes, and a session's character set cannot alter them.
 fn halves(id: &KeyId) -> [Value<'static>; 2] {
     let id = i128::from_be_bytes(*id);

@@ -94,6 +94,10 @@ macro_rules! implement {
                 $sqlx::Executor::execute(self, $sqlx::raw_sql("select 1; commit")).await?;
                 Ok(())
             }
+
+            async fn forget_statements(&mut self) -> Result<(), BoxError> {
+                Ok($sqlx::Connection::clear_cached_statements(self).await?)
+            }
         }
     };
 }
