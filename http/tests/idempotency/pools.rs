@@ -40,3 +40,27 @@ async fn the_layer_runs_on_an_sqlx_pool() {
     // The layer has detached its connections from the pool.
     sqlx::query("select 1").execute(&pool).await.unwrap();
 }
+
+/// Runs two cached statements, because sqlx 0.9, unlike 0.8, evicts the one that has failed.
+async fn read(mut sql: Transaction<PgConnection>) -> StatusCode {
+    for query in ["select * from orders", "select * from orders limit 1"] {
+        if sqlx::query(query).execute(&mut *sql).await.is_err() {
+            return StatusCode::INTERNAL_SERVER_ERROR;
+        }
+    }
+    StatusCode::OK
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_handler_leaves_no_outdated_statements() {
+    let shop = Shop::new(World::new(Dialect::Postgres, "outdated").await).await;
+    let pool = PgPoolOptions::new().connect(&shop.world.url).await.unwrap();
+    let process = Router::new()
+        .route("/orders/{number}/{plan}", post(read))
+        .layer(Idempotency::new(pool.clone(), Caller::anonymous()));
+    assert_eq!(send(&process, order(1, "read")).await.status, 200);
+    let migration = sqlx::query("alter table orders add column note text");
+    migration.execute(&pool).await.unwrap();
+    assert_eq!(send(&process, order(2, "read")).await.status, 500);
+    assert_eq!(send(&process, order(2, "read")).await.status, 200);
+}
