@@ -50,29 +50,51 @@ pub(crate) static INSERT: Statement = Statement {
     }),
 };
 
+/// Wraps statements that read the table: see [`after_lock`].
+pub(crate) fn reading(statements: &str) -> String {
+    after_lock("access share", statements)
+}
+
+/// Wraps statements that change the table: see [`after_lock`].
+pub(crate) fn writing(statements: &str) -> String {
+    after_lock("row exclusive", statements)
+}
+
+/// Locks the table with a short timeout, and then runs the statements. Maintenance such as `VACUUM FULL` waits for every prepared
+/// transaction, so statements that queued behind it would occupy the connections that have to end these transactions.
+///
+/// The statements must have no `begin`: the server runs them in one implicit transaction, which an error does not leave open.
+fn after_lock(mode: &str, statements: &str) -> String {
+    format!(
+        "set local lock_timeout = '100ms'; lock table {TABLE} in {mode} mode; set local lock_timeout to default; {statements}"
+    )
+}
+
 /// Returns a row if the transaction was committed.
 pub(crate) fn find(names: &Names, transaction: TransactionId) -> String {
     let participant = literal(&names.owner());
-    format!("select 1 from {TABLE} where participant = {participant} and transaction = '{transaction}'")
+    reading(&format!(
+        "select 1 from {TABLE} where participant = {participant} and transaction = '{transaction}'"
+    ))
 }
 
 /// Like [`find`], but also writes the mark again. The first commit may have been interrupted while it waited for the synchronous standbys.
 /// This commit waits for them again, which also covers the first commit.
 pub(crate) fn keep(names: &Names, transaction: TransactionId) -> String {
     let participant = literal(&names.owner());
-    format!(
+    writing(&format!(
         "update {TABLE} set prepared_by = prepared_by where participant = {participant} and transaction = '{transaction}' \
          returning 1"
-    )
+    ))
 }
 
 /// Inserts the mark of a transaction that an operator has committed by hand.
 pub(crate) fn settle(names: &Names, transaction: TransactionId, request: RequestHash) -> String {
     let (participant, request) = (literal(&names.owner()), hex::encode(request.as_bytes()));
-    format!(
+    writing(&format!(
         "insert into {TABLE} values ({participant}, '{transaction}', '{}', '{request}') on conflict do nothing",
         Incarnation::SHARED
-    )
+    ))
 }
 
 /// Reads which of these transactions have no mark in a table.
@@ -94,20 +116,20 @@ pub(crate) fn find_missing(
 pub(crate) fn delete_old_marks(names: &Names, unfinished: &[TransactionId], limit: u32) -> String {
     let (participant, incarnation): (_, Incarnation) = (literal(&names.owner()), names.incarnation);
     let unfinished = array(unfinished);
-    format!(
+    writing(&format!(
         "delete from {TABLE} where ctid = any(array(select ctid from {TABLE} where participant = {participant} \
          and prepared_by <> '{incarnation}' and transaction <> all({unfinished}) limit {limit}))"
-    )
+    ))
 }
 
 /// Deletes the marks of these transactions, with an asynchronous commit. If a crash undoes the commit, the marks are later deleted as marks
 /// of an earlier run.
 pub(crate) fn delete(names: &Names, transactions: &[TransactionId]) -> String {
     let (participant, transactions) = (literal(&names.owner()), array(transactions));
-    format!(
-        "begin; set local synchronous_commit = off; \
-         delete from {TABLE} where participant = {participant} and transaction = any({transactions}); commit"
-    )
+    writing(&format!(
+        "set local synchronous_commit = off; \
+         delete from {TABLE} where participant = {participant} and transaction = any({transactions})"
+    ))
 }
 
 pub(crate) fn array(transactions: &[TransactionId]) -> String {

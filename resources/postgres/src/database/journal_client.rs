@@ -16,7 +16,6 @@ use crate::checks::start::{Promises, StartCheck};
 use crate::connections::connection::column;
 use crate::connections::driver::Driver;
 use crate::journal::{Journal, RecordResult, tables};
-use crate::names::Incarnation;
 use crate::server::Server;
 
 /// Retry interval for writing the record of a promise.
@@ -187,14 +186,28 @@ impl<D: Driver> JournalClient<D> {
 
     /// Reads the state of a transaction. `also` is an additional query about the transaction, whose rows have the same format.
     pub(crate) async fn find(&self, transaction: TransactionId, also: &str) -> Result<Lookup, ResourceError> {
-        let names = &self.server.names;
+        let find = tables::find(&self.server.names, transaction);
+        self.look_up(transaction, &format!("{find}; {also}")).await
+    }
+
+    /// Like [`find`](Self::find), but finds a prepared transaction without the table of marks. Maintenance may have queued for that table,
+    /// and wait for this very transaction.
+    pub(super) async fn find_prepared(&self, transaction: TransactionId) -> Result<Lookup, ResourceError> {
+        let find = tables::find_promise(&self.server.names, transaction);
+        match self.look_up(transaction, &find).await? {
+            promised @ Lookup::Promised { .. } => Ok(promised),
+            // Repeats all reads, because the transaction may have been prepared or ended since the first one.
+            _ => self.find(transaction, "").await,
+        }
+    }
+
+    /// Runs queries about a transaction, and interprets their rows.
+    async fn look_up(&self, transaction: TransactionId, queries: &str) -> Result<Lookup, ResourceError> {
         if let Some(application) = self.branches.interrupted(transaction) {
             self.server.end_connection(&application).await?;
             self.branches.remove(transaction);
         }
-        let prepared = names.prepared(transaction, Incarnation::SHARED);
-        let find = tables::find(names, transaction, &prepared);
-        let rows = self.server.rows(&format!("{find}; {also}")).await?;
+        let rows = self.server.rows(queries).await?;
         let row = |kind| rows.iter().find(|row| column(Some(row), 0) == kind);
         let journal = row("journal");
         let generation: Option<u64> = column(journal, 1).parse().ok();

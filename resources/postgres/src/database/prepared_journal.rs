@@ -55,7 +55,7 @@ impl<D: Driver> SharedJournal for PreparedJournal<D> {
     }
 
     fn find(&self, transaction: TransactionId) -> JournalFuture<'_, Lookup> {
-        Box::pin(self.0.journal().find(transaction, ""))
+        Box::pin(self.0.journal().find_prepared(transaction))
     }
 
     fn lock(&self, transaction: TransactionId) -> JournalFuture<'_, ()> {
@@ -96,8 +96,8 @@ impl<D: Driver> SharedJournal for PreparedJournal<D> {
         Box::pin(async move {
             let names = &self.0.server().names;
             self.0.server().rows(&tables::close(names, below)).await?;
-            for table in ["unanimo_promises", marks::TABLE] {
-                let delete = tables::delete_closed(names, table, below, DELETE_BATCH);
+            let closed = |table| tables::delete_closed(names, table, below, DELETE_BATCH);
+            for delete in [closed("unanimo_promises"), marks::writing(&closed(marks::TABLE))] {
                 while self.0.server().rows(&delete).await?.len() as u32 == DELETE_BATCH {}
             }
             Ok(())

@@ -7,7 +7,7 @@ use unanimo_core::{Generation, Position};
 use unanimo_participant::TransactionId;
 
 use crate::connections::statements::Statement;
-use crate::marks::{SETTING, array};
+use crate::marks::{self, SETTING, array};
 use crate::names::{Incarnation, Names, literal};
 
 /// Identifies one run of the server, by its start time. On a physical backup or a promoted standby this value always differs, unlike the
@@ -192,25 +192,50 @@ pub(crate) static LOCK: Statement = Statement {
 
 /// Reads the state of a transaction. The first query looks for a prepared transaction: if that has already ended, the later queries see
 /// its effects.
-pub(crate) fn find(names: &Names, transaction: TransactionId, prepared: &str) -> String {
-    let (participant, prepared) = (literal(&names.owner()), literal(prepared));
+pub(crate) fn find(names: &Names, transaction: TransactionId) -> String {
+    let participant = literal(&names.owner());
     let key = names.lock_key(transaction);
     let (high, low) = ((key >> 32) as u32, key as u32);
-    let began_here = began_here();
     // Read again after the lock, because a transaction that is prepared between the queries has no session.
-    let is_prepared = format!(
-        "select 'prepared' from pg_prepared_xacts where gid = {prepared} and database = current_database()"
-    );
-    format!(
-        "begin isolation level read committed; {is_prepared}; \
+    let is_prepared = select_prepared(names, transaction);
+    let (promise, journal) = (select_promise(names, transaction), select_journal(names));
+    marks::reading(&format!(
+        "set transaction isolation level read committed; {is_prepared}; \
          select 'held', pid, application_name from pg_locks join pg_stat_activity using (pid) \
          where locktype = 'advisory' and classid = '{high}'::oid and objid = '{low}'::oid and objsubid = 1 and granted \
-         and database = (select oid from pg_database where datname = current_database()); {is_prepared}; \
-         select 'promise', position, encode(record, 'hex') from unanimo_promises \
-         where participant = {participant} and transaction = '{transaction}'; \
-         select 'mark', request from unanimo_marks where participant = {participant} and transaction = '{transaction}'; \
-         select 'journal', generation, is_confirmed and {began_here}, closed_below from unanimo_participants \
-         where participant = {participant}; commit"
+         and database = (select oid from pg_database where datname = current_database()); {is_prepared}; {promise}; \
+         select 'mark', request from unanimo_marks where participant = {participant} and transaction = '{transaction}'; {journal}"
+    ))
+}
+
+/// The queries of [`find`] that show a prepared transaction with its record, in the same order. Any other result is inconclusive, because
+/// the transaction may have committed, and only its mark shows that.
+pub(crate) fn find_promise(names: &Names, transaction: TransactionId) -> String {
+    let is_prepared = select_prepared(names, transaction);
+    let (promise, journal) = (select_promise(names, transaction), select_journal(names));
+    format!("set transaction isolation level read committed; {is_prepared}; {promise}; {journal}")
+}
+
+fn select_prepared(names: &Names, transaction: TransactionId) -> String {
+    let prepared = literal(&names.prepared(transaction, Incarnation::SHARED));
+    format!(
+        "select 'prepared' from pg_prepared_xacts where gid = {prepared} and database = current_database()"
+    )
+}
+
+fn select_promise(names: &Names, transaction: TransactionId) -> String {
+    let participant = literal(&names.owner());
+    format!(
+        "select 'promise', position, encode(record, 'hex') from unanimo_promises \
+         where participant = {participant} and transaction = '{transaction}'"
+    )
+}
+
+fn select_journal(names: &Names) -> String {
+    let (participant, began_here) = (literal(&names.owner()), began_here());
+    format!(
+        "select 'journal', generation, is_confirmed and {began_here}, closed_below from unanimo_participants \
+         where participant = {participant}"
     )
 }
 
@@ -247,7 +272,7 @@ pub(crate) fn unrecorded(names: &Names) -> String {
 
 /// Deletes the records of committed transactions that a crashed process has not deleted.
 pub(crate) fn delete_committed(names: &Names) -> String {
-    delete_ended(names, "unanimo_marks", "true")
+    marks::reading(&delete_ended(names, marks::TABLE, "true"))
 }
 
 /// Deletes the records of promises that have ended according to `table`, which keeps the outcome of each transaction for a whole retention
@@ -255,10 +280,10 @@ pub(crate) fn delete_committed(names: &Names) -> String {
 pub(crate) fn delete_ended(names: &Names, table: &str, has_ended: &str) -> String {
     let participant = literal(&names.owner());
     format!(
-        "begin; set local synchronous_commit = off; delete from unanimo_promises where ctid = any(array( \
+        "set local synchronous_commit = off; delete from unanimo_promises where ctid = any(array( \
          select promise.ctid from unanimo_promises promise, lateral (select from {table} \
          where participant = {participant} and transaction = promise.transaction and {has_ended} limit 1) ended \
-         where promise.participant = {participant})); commit"
+         where promise.participant = {participant}))"
     )
 }
 
