@@ -419,6 +419,46 @@ async fn an_abort_leaves_the_record_of_a_later_promise_alone() {
     assert_later_promise_keeps_record(&world, other, 84, async { aborted.await.unwrap().unwrap() }).await;
 }
 
+/// The vacuum waits for the prepared transaction, and later statements on the table queue behind the vacuum.
+#[tokio::test(flavor = "multi_thread")]
+async fn another_process_ends_a_promise_that_a_vacuum_waits_for() {
+    let world = World::new("vacuumed").await;
+    let mut options = world.options();
+    options.finishing_connections = 1;
+    let (one, records) = registered(&options, "127.0.0.1:1").await;
+    let (other, journal) = registered(&options, "127.0.0.1:2").await;
+    let request = RequestHash::from_bytes([7; 32]);
+    for (tx, commits) in [(transaction(2), false), (transaction(3), true)] {
+        one.prepare(tx, take_seat(1)).await.unwrap();
+        let promised = records.promise(tx, request, "one".into()).await;
+        assert!(matches!(promised, Ok(Promise::Yes(_))), "{promised:?}");
+        let client = connect(&world.url).await;
+        let vacuum = tokio::spawn(async move { client.batch_execute("vacuum full unanimo_marks").await });
+        let waits =
+            "select exists (select from pg_locks where relation = 'unanimo_marks'::regclass and not granted)";
+        world.wait_until(waits).await;
+
+        let found = journal.find(tx).await.unwrap();
+        assert!(matches!(found, Lookup::Promised { .. }), "{found:?}");
+        // These calls need the marks, and must give up the only connection for commits.
+        let unknown = journal.find(transaction(9)).await.map(drop);
+        for refused in [unknown, journal.close_below(transaction(1)).await] {
+            let error = unanimo_core::error_chain(&refused.unwrap_err());
+            assert!(error.contains("lock timeout"), "{error}");
+        }
+        match commits {
+            true => other.commit(tx, Bytes::new()).await.map(drop).unwrap(),
+            false => other.abort(tx, Some(Bytes::new())).await.unwrap(),
+        }
+        vacuum.await.unwrap().unwrap();
+    }
+    assert_eq!(journal.find(transaction(2)).await.unwrap(), Lookup::Nothing);
+    assert_eq!(
+        journal.find(transaction(3)).await.unwrap(),
+        Lookup::Committed { request }
+    );
+}
+
 /// The server may still run the last statement of the dead process.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_process_does_not_own_its_predecessors_branch() {

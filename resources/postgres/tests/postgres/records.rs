@@ -33,23 +33,27 @@ async fn a_promise_is_recorded_while_all_connections_for_commits_are_in_use() {
 
     let mut blocking = connect(&world.url).await;
     let marks = blocking.transaction().await.unwrap();
-    marks.batch_execute("lock table unanimo_marks").await.unwrap();
-    let finding = Arc::clone(&journal);
-    let finding = tokio::spawn(async move { finding.find(transaction(2)).await });
+    let mark = format!(
+        "insert into unanimo_marks values ('test/recorded_apart', '{}', '') returning pg_backend_pid()",
+        transaction(2)
+    );
+    let process: i32 = marks.query_one(&mark, &[]).await.unwrap().get(0);
+    let settling = Arc::clone(&journal);
+    let settling = tokio::spawn(async move { settling.settle(transaction(2), RequestHash::NONE).await });
     let waits =
-        "select exists (select from pg_locks where relation = 'unanimo_marks'::regclass and not granted)";
-    world.wait_until(waits).await;
+        format!("select exists (select from pg_stat_activity where {process} = any(pg_blocking_pids(pid)))");
+    world.wait_until(&waits).await;
     let promising = tokio::spawn(async move {
         let promise = journal.promise(transaction(1), RequestHash::NONE, "record".into());
         promise.await
     });
     let recorded = "select exists (select from unanimo_promises)";
     world.wait_until(recorded).await;
-    assert!(!finding.is_finished(), "the lookup did not block");
+    assert!(!settling.is_finished(), "the second mark did not block");
     marks.commit().await.unwrap();
     let promised = promising.await.unwrap();
     assert!(matches!(promised, Ok(Promise::Yes(_))), "{promised:?}");
-    finding.await.unwrap().unwrap();
+    settling.await.unwrap().unwrap();
 }
 
 /// The isolation level of the database user must apply only to operations, not to the library's own statements.
