@@ -274,8 +274,9 @@ impl SharedBranches {
             if self.is_in_flight(transaction) {
                 continue;
             }
-            if let JournaledBranch::Promised { promise, witness } =
-                self.calls.find(&self.shared, transaction).await?
+            // The next round retries a failed lookup, which may succeed only after a later promise of this list has ended.
+            if let Some(JournaledBranch::Promised { promise, witness }) =
+                self.calls.try_find(&self.shared, transaction).await?
                 && self.adopt(transaction, promise, witness) == Replacement::Done
             {
                 tracing::info!(%transaction, participant = %self.participant, "took over a promise in doubt");
@@ -289,7 +290,9 @@ impl SharedBranches {
         let stuck = self.stuck.list().into_iter();
         let commits = stuck.filter(|branch| branch.set_aside && branch.call == StuckCall::Commit);
         for transaction in commits.map(|branch| branch.transaction) {
-            if let JournaledBranch::Committed { .. } = self.calls.find(&self.shared, transaction).await? {
+            if let Some(JournaledBranch::Committed { .. }) =
+                self.calls.try_find(&self.shared, transaction).await?
+            {
                 // An operator may have released it here as well.
                 let _ = self.stuck.release(transaction, Release::Retry);
             }

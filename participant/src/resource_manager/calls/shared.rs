@@ -239,7 +239,24 @@ impl ResourceCalls {
             .supervisor
             .retry_until_done("find", || shared.journal.find(transaction))
             .await?;
-        Some(match found {
+        Some(Self::decode_lookup(shared, transaction, found))
+    }
+
+    /// As [`find`](Self::find), without retries. `Some(None)` if the lookup has failed.
+    pub(crate) async fn try_find(
+        &self,
+        shared: &SharedCalls,
+        transaction: TransactionId,
+    ) -> Option<Option<JournaledBranch>> {
+        let call = async { shared.journal.find(transaction).await };
+        match self.supervisor.attempt(transaction, "find", call).await {
+            Ok(found) => Some(Some(Self::decode_lookup(shared, transaction, found))),
+            Err(failure) => self.supervisor.reason_if_survivable(failure).map(|_| None),
+        }
+    }
+
+    fn decode_lookup(shared: &SharedCalls, transaction: TransactionId, found: Lookup) -> JournaledBranch {
+        match found {
             Lookup::Nothing => JournaledBranch::Nothing,
             Lookup::Held { by } => JournaledBranch::Held { by },
             Lookup::Committed { request } => JournaledBranch::Committed {
@@ -257,7 +274,7 @@ impl ResourceCalls {
                 Some(promise) => JournaledBranch::Unprepared { promise, witness },
                 None => JournaledBranch::Nothing,
             },
-        })
+        }
     }
 
     /// Sends a heartbeat, and returns the state that the processes share. None if the participant stops.
