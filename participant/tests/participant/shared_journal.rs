@@ -33,6 +33,8 @@ struct Journal {
     lookups: Arc<AtomicU64>,
     /// Delays the answer of the next lookup until the sender is dropped.
     lookup_gate: Arc<Mutex<Option<oneshot::Receiver<()>>>>,
+    /// A transaction whose lookups fail.
+    unreadable: Option<TransactionId>,
     /// The answer of `open_promises`.
     open: Vec<TransactionId>,
     /// Locked to stall the operations of this process.
@@ -64,6 +66,7 @@ impl Journal {
             disk: Arc::default(),
             lookups: Arc::default(),
             lookup_gate: Arc::default(),
+            unreadable: None,
             open: Vec::new(),
             operating: Arc::default(),
             is_read_only: Arc::default(),
@@ -123,6 +126,9 @@ impl SharedJournal for Journal {
 
     fn find(&self, transaction: TransactionId) -> JournalFuture<'_, Lookup> {
         self.lookups.fetch_add(1, Ordering::Relaxed);
+        if self.unreadable == Some(transaction) {
+            return Box::pin(async { Err(ResourceError::unavailable("lock timeout")) });
+        }
         let found = self.promises.lock().unwrap().get(&transaction).cloned();
         let gate = self.lookup_gate.lock().unwrap().take();
         Box::pin(async move {
@@ -320,6 +326,24 @@ async fn a_takeover_is_logged_only_if_it_takes_place() {
         |promise: TransactionId| log.count(&format!("took over a promise in doubt transaction={promise}"));
     eventually("the second promise is taken over", || takeovers(orphan) > 0).await;
     assert_eq!(takeovers(raced), 0);
+}
+
+#[tokio::test]
+async fn a_failing_lookup_does_not_delay_the_takeover_of_another_promise() {
+    let (log, _capturing) = Log::start();
+    let coordinator = FakeCoordinator::start();
+    let journal = Journal::new();
+    let (_promising, first) = start(&coordinator, journal.clone()).await;
+    let [ended, orphan] = [2, 3].map(transaction);
+    assert_eq!(first.prepare(orphan, "x").await.unwrap().vote, Vote::Yes);
+    let journal = Journal {
+        unreadable: Some(ended),
+        open: vec![ended, orphan],
+        ..journal
+    };
+    let (_adopting, _second) = start(&coordinator, journal).await;
+    let takeover = format!("took over a promise in doubt transaction={orphan}");
+    eventually("the promise is taken over", || log.count(&takeover) > 0).await;
 }
 
 /// Promises a transaction, and rolls it back by hand.
