@@ -19,7 +19,7 @@ use crate::consumer;
 use crate::headers;
 use crate::order::Order;
 use crate::session::Connection;
-use crate::source::{LatestDelivery, Lease, NatsReceipt, Source};
+use crate::source::{LatestDelivery, Lease, NatsReceipt, Position, Source};
 
 /// Duration of a request for messages. Until it expires, the server refuses requests of other processes, even if this process has lost
 /// its network.
@@ -42,7 +42,7 @@ pub(crate) struct Reader {
     deliveries: DeliverySender<NatsReceipt>,
     /// Messages by position in the stream. Missing earlier messages may have been delivered to a process that has crashed. Then the
     /// server redelivers them after their deadline.
-    reorder_buffer: BTreeMap<u64, Delivery<NatsReceipt>>,
+    reorder_buffer: BTreeMap<Position, Delivery<NatsReceipt>>,
     /// The number of the latest lease.
     epoch: u64,
     /// Whether no process was reading at the last check.
@@ -222,8 +222,8 @@ impl Reader {
         };
         // Status messages have no such reply subject.
         let (info, acknowledge_at) = (message.info().ok()?, message.reply.clone()?);
-        let (position, number) = (info.stream_sequence, info.consumer_sequence);
-        let id = format!("{} {position}", info.stream);
+        let (position, number) = ((info.stream_sequence, info.published), info.consumer_sequence);
+        let id = format!("{} {}", info.stream, info.stream_sequence);
         let delivery = LatestDelivery {
             acknowledge_at,
             epoch: self.epoch,

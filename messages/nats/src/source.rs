@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use async_nats::Subject;
+use async_nats::datetime::DateTime;
 use async_nats::jetstream::AckKind;
 use tokio::sync::watch;
 use unanimo_messages::broker::{Failure, HeldDeliveries, Hold, Link};
@@ -10,9 +11,13 @@ use unanimo_messages::broker::{Failure, HeldDeliveries, Hold, Link};
 use crate::NatsOptions;
 use crate::session::Connection;
 
+/// The sequence number of a message in its stream, and the time at which the server stored it. A recreated or restored stream uses the
+/// numbers again, so only the time distinguishes a new message from a redelivery.
+pub(crate) type Position = (u64, DateTime);
+
 /// The receipt of a delivery, for [`NatsSubscriber`](crate::NatsSubscriber).
 #[derive(Debug)]
-pub struct NatsReceipt(pub(crate) Hold<u64, LatestDelivery>);
+pub struct NatsReceipt(pub(crate) Hold<Position, LatestDelivery>);
 
 /// The latest delivery of a message.
 #[derive(Clone, Debug)]
@@ -37,7 +42,7 @@ pub(crate) struct Source {
     pub(crate) topic: String,
     pub(crate) name: String,
     /// The deliveries by their position in the stream.
-    pub(crate) held: Arc<HeldDeliveries<u64, LatestDelivery>>,
+    pub(crate) held: Arc<HeldDeliveries<Position, LatestDelivery>>,
     /// The current lease. None while this process does not read.
     pub(crate) lease: watch::Sender<Option<Lease>>,
     link: Link<Connection>,

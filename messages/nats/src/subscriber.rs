@@ -58,6 +58,7 @@ impl Subscriber for NatsSubscriber {
 mod tests {
     use std::pin::pin;
 
+    use async_nats::datetime::DateTime;
     use futures::FutureExt as _;
     use tokio::net::TcpListener;
 
@@ -78,7 +79,7 @@ mod tests {
             acknowledge_at: "answer".into(),
             epoch: 1,
         };
-        let receipt = NatsReceipt(source.held.hold(1, delivery, 0).unwrap());
+        let receipt = NatsReceipt(source.held.hold((1, DateTime::UNIX_EPOCH), delivery, 0).unwrap());
         let mut acknowledging = pin!(subscriber.acknowledge(vec![receipt]));
         assert!(acknowledging.as_mut().now_or_never().is_none());
         assert_eq!(source.held.count(), 0);
