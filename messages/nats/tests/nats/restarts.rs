@@ -1,12 +1,14 @@
-//! A server that is killed while messages are in flight.
+//! A server that is killed while messages are in flight, or loses its store.
 
 use async_nats::jetstream::stream::Config;
 use local_processes::NatsServer;
+use unanimo_messages::Subscriber as _;
 use unanimo_messages_nats::{NatsPublisher, NatsSubscriber};
 
+use crate::outcomes::publish;
 use crate::promises;
-use crate::server::{create_stream, redelivering};
-use crate::support::fresh_folder;
+use crate::server::{create_stream, options, receive_after_failures, redelivering};
+use crate::support::{fresh_folder, message, number, receive};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_confirmed_is_lost_or_out_of_order_when_the_server_is_killed() {
@@ -23,4 +25,24 @@ async fn nothing_confirmed_is_lost_or_out_of_order_when_the_server_is_killed() {
         topic, publisher, subscriber, restart,
     )
     .await;
+}
+
+#[tokio::test]
+async fn a_new_message_with_the_sequence_number_of_a_held_one_is_delivered() {
+    let topic = "orders";
+    let mut server = NatsServer::start(&fresh_folder(), &[]).unwrap();
+    let url = server.url();
+    create_stream(&url, topic, Config::default()).await;
+    publish(&NatsPublisher::new(options(&url)), &message(topic, "a", 1)).await;
+    let mut subscriber = NatsSubscriber::new(options(&url), topic, "billing");
+    let held = receive(&mut subscriber).await;
+
+    server.set(&[("jetstream", "{ store_dir: empty }")]);
+    server.start_again().unwrap();
+    create_stream(&url, topic, Config::default()).await;
+    publish(&NatsPublisher::new(options(&url)), &message(topic, "a", 2)).await;
+    let new = receive_after_failures(&mut subscriber).await;
+    assert_eq!(number(&new), 2);
+    // The server would apply this acknowledgement to the new message.
+    subscriber.acknowledge(vec![held.receipt]).await.unwrap_err();
 }

@@ -6,7 +6,9 @@ use std::time::Duration;
 use async_nats::ConnectOptions;
 use async_nats::jetstream::stream::{Config, Stream};
 use local_processes::NatsServer;
-use unanimo_messages_nats::{NatsOptions, Start};
+use tokio::time::timeout;
+use unanimo_messages::{Delivery, Subscriber as _};
+use unanimo_messages_nats::{NatsOptions, NatsReceipt, NatsSubscriber, Start};
 
 use crate::support::{TIMEOUT, fresh_folder};
 
@@ -47,4 +49,16 @@ pub(crate) async fn create_stream_as(user: ConnectOptions, url: &str, topic: &st
     let mut jetstream = async_nats::jetstream::new(client);
     jetstream.set_timeout(TIMEOUT);
     jetstream.create_stream(config).await.unwrap()
+}
+
+/// Receives a message, and skips the errors from before the stream was reachable.
+pub(crate) async fn receive_after_failures(subscriber: &mut NatsSubscriber) -> Delivery<NatsReceipt> {
+    let receiving = async {
+        loop {
+            if let Ok(delivery) = subscriber.receive().await {
+                return delivery;
+            }
+        }
+    };
+    timeout(TIMEOUT, receiving).await.unwrap()
 }
