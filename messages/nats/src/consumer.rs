@@ -19,10 +19,10 @@ pub(crate) async fn find(
     check_subject(topic)?;
     let stream = stream_of(connection, topic).await?;
     let info = connection.jetstream.get_stream(&stream);
-    let stream = connection.run("$JS.API.STREAM.INFO", info).await?;
+    let stream = connection.run(".API.STREAM.INFO", info).await?;
     let stream = stream.map_err(|error| unavailable(&error))?;
     let found = stream.get_consumer::<pull::Config>(name);
-    let error = match connection.run("$JS.API.CONSUMER.INFO", found).await? {
+    let error = match connection.run(".API.CONSUMER.INFO", found).await? {
         Ok(consumer) => return adjust(connection, source, &stream, consumer).await,
         Err(error) => error,
     };
@@ -99,7 +99,7 @@ async fn create(
     config: pull::Config,
 ) -> Result<PullConsumer, Failure> {
     let created = stream.create_consumer(config);
-    let created = connection.run("$JS.API.CONSUMER.CREATE", created).await?;
+    let created = connection.run(".API.CONSUMER.CREATE", created).await?;
     created.map_err(|error| match error.kind() {
         ConsumerErrorKind::JetStream(error) => {
             Failure::Refused(format!("NATS refused to create the consumer: {error}"))

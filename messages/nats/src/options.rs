@@ -18,6 +18,9 @@ pub struct NatsOptions {
     /// A folder with the trusted CA certificates in `ca.crt` (default: those of the operating system), and with
     /// `tls.crt` and `tls.key` if the server asks for a certificate. It is read for each new connection. Default none.
     pub certificates: Option<PathBuf>,
+    /// The JetStream domain of the streams. A subscriber needs it to reach them through a leaf node. Default none: the domain of the
+    /// connected server.
+    pub domain: Option<String>,
     /// How long the server may take to store a message. Default 30 s.
     pub confirm_timeout: Duration,
     /// The first message of a subscription that is new to the server, if the stream has messages already. Default none: the
@@ -36,6 +39,7 @@ impl NatsOptions {
             url: url.into(),
             password_file: None,
             certificates: None,
+            domain: None,
             confirm_timeout: Duration::from_secs(30),
             start: None,
             prefetch: 256,
@@ -50,6 +54,7 @@ impl fmt::Debug for NatsOptions {
         f.debug_struct("NatsOptions")
             .field("password_file", &self.password_file)
             .field("certificates", &self.certificates)
+            .field("domain", &self.domain)
             .field("confirm_timeout", &self.confirm_timeout)
             .field("start", &self.start)
             .field("prefetch", &self.prefetch)

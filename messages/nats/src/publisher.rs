@@ -11,6 +11,9 @@ use unanimo_messages::{Message, PublishError, Publisher};
 use crate::session::Connection;
 use crate::{NatsOptions, headers};
 
+const OTHER_DOMAIN: &str =
+    "If the stream is in another JetStream domain, a subscriber needs the option `domain` instead";
+
 /// Publishes to the stream whose subjects include a message's topic. The stream deduplicates messages within its
 /// `duplicate_window`.
 #[derive(Debug)]
@@ -112,16 +115,15 @@ pub(crate) fn check_subject(topic: &str) -> Result<(), Failure> {
 
 /// The name of the stream that stores a subject.
 pub(crate) async fn stream_of(connection: &Connection, topic: &str) -> Result<String, Failure> {
-    let found = connection.run(
-        "$JS.API.STREAM.NAMES",
-        connection.jetstream.stream_by_subject(topic),
-    );
+    let found = connection.run(".API.STREAM.NAMES", connection.jetstream.stream_by_subject(topic));
     found.await?.map_err(|error| match error.kind() {
         GetStreamByNameErrorKind::NotFound => Failure::Refused(format!(
-            "no NATS stream stores the subject {topic}: create one, for example with nats stream add NAME --subjects {topic}"
+            "no NATS stream stores the subject {topic}: create one, for example with nats stream add NAME --subjects {topic}. \
+             {OTHER_DOMAIN}"
         )),
         _ => Failure::Unavailable(format!(
-            "JetStream request failed ({error}): enable it with jetstream {{}} in the server's configuration, and for the account"
+            "JetStream request failed ({error}): enable it with jetstream {{}} in the server's configuration, and for the account. \
+             {OTHER_DOMAIN}"
         )),
     })
 }

@@ -125,7 +125,7 @@ impl Reader {
             return Ok(PullOutcome::Vacant);
         }
         // The server replies to neither of these, so their callers cannot notice a missing permission.
-        let mut failed = pin!(connection.until_failure(&["$JS.API.CONSUMER.MSG.NEXT", "$JS.ACK"]));
+        let mut failed = pin!(connection.until_failure(&[".API.CONSUMER.MSG.NEXT", "$JS.ACK"]));
         let mut messages = request(&connection, &consumer).await?;
         let (mut order, mut last_received) = (Order::default(), Instant::now());
         loop {
@@ -205,9 +205,7 @@ impl Reader {
         connection: &Connection,
         consumer: &PullConsumer,
     ) -> Result<bool, Failure> {
-        let info = connection
-            .run("$JS.API.CONSUMER.INFO", consumer.get_info())
-            .await?;
+        let info = connection.run(".API.CONSUMER.INFO", consumer.get_info()).await?;
         let info = info.map_err(|error| failure(&error))?;
         let held = self.source.held.all().into_iter();
         let here = held.filter(|(_, delivery)| delivery.epoch == self.epoch).count();

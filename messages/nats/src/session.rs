@@ -86,7 +86,10 @@ impl Connection {
                 "the NATS connection is in plain text: write tls: in its URL"
             );
         }
-        let mut jetstream = jetstream::new(client.clone());
+        let mut jetstream = match &options.domain {
+            Some(domain) => jetstream::with_domain(client.clone(), domain),
+            None => jetstream::new(client.clone()),
+        };
         jetstream.set_timeout(options.confirm_timeout);
         Ok(Self {
             client,
@@ -95,7 +98,8 @@ impl Connection {
         })
     }
 
-    /// Runs a call until it is answered, the connection is lost, or the server forbids the action.
+    /// Runs a call until it is answered, the connection is lost, or the server forbids the action. The action is a part of the
+    /// refusal's text. Those of the JetStream API begin at `.API`, because a domain may precede it.
     pub(crate) async fn run<T>(&self, action: &str, call: impl Future<Output = T>) -> Result<T, Failure> {
         let actions = [action];
         let failed = self.until_failure(&actions);
