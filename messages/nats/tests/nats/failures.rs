@@ -4,14 +4,14 @@ use async_nats::ConnectOptions;
 use async_nats::jetstream::consumer::{AckPolicy, pull};
 use async_nats::jetstream::stream::{Config, DiscardPolicy};
 use futures::StreamExt as _;
-use local_processes::NatsServer;
+use local_processes::{NatsServer, PortBlock};
 use tokio::time::timeout;
 use unanimo_messages::{Message, Subscriber as _};
 use unanimo_messages_nats::{NatsOptions, NatsPublisher, NatsSubscriber, Start};
 
 use crate::log;
 use crate::outcomes::{assert_failure, publish, refusal, subscription_refusal};
-use crate::server::{SERVER, create_stream, create_stream_as, options};
+use crate::server::{SERVER, create_stream, create_stream_as, options, receive_after_failures};
 use crate::support::{TIMEOUT, fresh_folder, message, next_delivery, number, receive};
 
 async fn refused_subscription(options: NatsOptions, topic: &str, name: &str) -> (bool, String) {
@@ -166,6 +166,33 @@ async fn errors_of_an_unusable_server_name_the_remedy() {
         reason.contains("write tls://") && !reason.contains("right"),
         "{reason}"
     );
+}
+
+#[tokio::test]
+async fn a_subscriber_behind_a_leaf_node_needs_the_domain() {
+    let ports = PortBlock::claim().unwrap();
+    let listen = format!(r#"{{ listen: "{}" }}"#, ports.address(0));
+    let settings = [
+        ("jetstream", "{ store_dir: data, domain: hub }"),
+        ("leafnodes", listen.as_str()),
+    ];
+    let hub = NatsServer::start(&fresh_folder(), &settings).unwrap();
+    let remotes = format!(r#"{{ remotes: [{{ url: "nats://{}" }}] }}"#, ports.address(0));
+    let settings = [("jetstream", "disabled"), ("leafnodes", remotes.as_str())];
+    let leaf = NatsServer::start(&fresh_folder(), &settings).unwrap();
+    create_stream(&hub.url(), "orders", Config::default()).await;
+    publish(
+        &NatsPublisher::new(options(&hub.url())),
+        &message("orders", "a", 1),
+    )
+    .await;
+
+    let mut options = options(&leaf.url());
+    let refused = refused_subscription(options.clone(), "orders", "billing").await;
+    assert_failure(refused, (false, "the option `domain`"));
+    options.domain = Some("hub".to_owned());
+    let mut subscriber = NatsSubscriber::new(options, "orders", "billing");
+    assert_eq!(number(&receive_after_failures(&mut subscriber).await), 1);
 }
 
 #[tokio::test]
