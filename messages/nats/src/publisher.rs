@@ -1,8 +1,11 @@
 //! Publishes messages to a stream.
 
-use std::error::Error as _;
+use std::error::Error;
+use std::iter::successors;
 
-use async_nats::jetstream::context::{GetStreamByNameErrorKind, PublishError as Refusal, PublishErrorKind};
+use async_nats::jetstream::context::{
+    GetStreamByNameErrorKind, PublishError as Refusal, PublishErrorKind, RequestError, RequestErrorKind,
+};
 use async_nats::jetstream::message::PublishMessage;
 use async_nats::jetstream::{self, ErrorCode};
 use unanimo_messages::broker::{Failure, Link};
@@ -121,9 +124,21 @@ pub(crate) async fn stream_of(connection: &Connection, topic: &str) -> Result<St
             "no NATS stream stores the subject {topic}: create one, for example with nats stream add NAME --subjects {topic}. \
              {OTHER_DOMAIN}"
         )),
+        _ if successors(error.source(), |&cause| cause.source()).any(is_transient) => Failure::Unavailable(format!(
+            "JetStream request failed ({error}): it may be electing a leader; if this lasts, check the server's log"
+        )),
         _ => Failure::Unavailable(format!(
             "JetStream request failed ({error}): enable it with jetstream {{}} in the server's configuration, and for the account. \
              {OTHER_DOMAIN}"
         )),
     })
+}
+
+/// Whether a request has timed out, or the cluster has no leader.
+fn is_transient(cause: &(dyn Error + 'static)) -> bool {
+    let kind = cause.downcast_ref::<RequestError>().map(RequestError::kind);
+    let code = cause
+        .downcast_ref::<jetstream::Error>()
+        .map(jetstream::Error::error_code);
+    kind == Some(RequestErrorKind::TimedOut) || code == Some(ErrorCode::CLUSTER_NOT_AVAILABLE)
 }
