@@ -168,6 +168,28 @@ async fn errors_of_an_unusable_server_name_the_remedy() {
     );
 }
 
+/// A client replies as a cluster does during an election.
+#[tokio::test]
+async fn a_cluster_without_a_leader_is_not_reported_as_disabled() {
+    let server = NatsServer::start(&fresh_folder(), &[("jetstream", "disabled")]).unwrap();
+    let connecting = ConnectOptions::new()
+        .connection_timeout(TIMEOUT)
+        .connect(server.url());
+    let cluster = connecting.await.unwrap();
+    let mut requests = cluster.subscribe("$JS.API.STREAM.NAMES").await.unwrap();
+    // The server has the subscription when it echoes a message.
+    cluster.publish("$JS.API.STREAM.NAMES", "".into()).await.unwrap();
+    requests.next().await.unwrap();
+    let reply = async {
+        let inbox = requests.next().await.unwrap().reply.unwrap();
+        let error = r#"{"error":{"code":503,"err_code":10008,"description":"JetStream system temporarily unavailable"}}"#;
+        cluster.publish(inbox, error.into()).await.unwrap();
+    };
+    let subscription = refused_subscription(options(&server.url()), "orders", "billing");
+    let (refused, ()) = tokio::join!(subscription, reply);
+    assert_failure(refused, (false, "electing a leader"));
+}
+
 #[tokio::test]
 async fn a_subscriber_behind_a_leaf_node_needs_the_domain() {
     let ports = PortBlock::claim().unwrap();
