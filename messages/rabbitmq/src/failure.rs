@@ -43,7 +43,13 @@ pub(crate) fn of_publishing(error: &Error) -> Failure {
 /// Translates an error of a subscription.
 pub(crate) fn of_consuming(error: &Error, queue: &str) -> Failure {
     match reply(error) {
-        Some((AMQPErrorKind::Soft(AMQPSoftError::NOTFOUND), _)) => Failure::Refused(missing_queue(queue)),
+        Some((AMQPErrorKind::Soft(AMQPSoftError::NOTFOUND), text)) if text.contains("no queue") => {
+            Failure::Refused(missing_queue(queue))
+        }
+        // The server uses the same code for an existing queue whose node is down.
+        Some((AMQPErrorKind::Soft(AMQPSoftError::NOTFOUND), text)) => Failure::Unavailable(format!(
+            "{text}. Check the queue's node with rabbitmqctl cluster_status"
+        )),
         Some((AMQPErrorKind::Soft(AMQPSoftError::ACCESSREFUSED), text)) => Failure::Refused(format!(
             "{text}. Permit reading the queue with rabbitmqctl set_permissions, and end its exclusive consumer if it has one"
         )),
