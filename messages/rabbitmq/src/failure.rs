@@ -77,3 +77,26 @@ fn reply(error: &Error) -> Option<(&AMQPErrorKind, &str)> {
         _ => None,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use lapin::protocol::AMQPError;
+
+    use super::*;
+
+    #[test]
+    fn a_queue_whose_node_is_down_is_not_reported_as_missing() {
+        let not_found = |text: &str| {
+            let reply = AMQPError::new(AMQPErrorKind::Soft(AMQPSoftError::NOTFOUND), text.into());
+            of_consuming(&ErrorKind::ProtocolError(reply).into(), "orders")
+        };
+        let missing = not_found("NOT_FOUND - no queue 'orders' in vhost '/'");
+        assert_eq!(missing, Failure::Refused(missing_queue("orders")));
+        let text = "NOT_FOUND - home node 'rabbit@one' of durable queue 'orders' in vhost '/' is down or inaccessible";
+        let down = not_found(text);
+        assert!(
+            matches!(&down, Failure::Unavailable(reason) if reason.contains(text)),
+            "{down:?}"
+        );
+    }
+}
