@@ -81,17 +81,31 @@ pub(crate) fn create(dialect: Dialect) -> impl Iterator<Item = &'static str> {
     statements.iter().copied()
 }
 
+/// A query with a condition that is true and locks no row, but fails on a read-only server. The error closes the connection: after a
+/// switchover it would otherwise keep reading the stale keys of the old primary.
+macro_rules! on_primary {
+    ($query:literal $(, $rest:literal)?) => {
+        Statement::new(concat!(
+            $query,
+            " and not exists (select 1 from unanimo_blocked_keys where false for update) "
+            $(, $rest)?
+        ))
+    };
+}
+
 /// Returns a row if the consumer has a blocked key.
-pub(super) static FIND_ANY: Statement =
-    Statement::new("select 1 from unanimo_blocked_keys where consumer = $1 limit 1");
+pub(super) static FIND_ANY: Statement = on_primary!(
+    "select 1 from unanimo_blocked_keys where consumer = $1",
+    "limit 1"
+);
 
 /// The number of blocked keys.
 pub(super) static COUNT: Statement =
-    Statement::new("select count(*) from unanimo_blocked_keys where consumer = $1");
+    on_primary!("select count(*) from unanimo_blocked_keys where consumer = $1");
 
 /// Returns a row if the key is blocked.
 pub(super) static FIND: Statement =
-    Statement::new("select due from unanimo_blocked_keys where consumer = $1 and lane = $2");
+    on_primary!("select due from unanimo_blocked_keys where consumer = $1 and lane = $2");
 
 /// As [`FIND`], and locks the row.
 pub(super) static LOCK: Statement =
@@ -114,8 +128,9 @@ pub(super) static ADVANCE: Statement = Statement::new(
 );
 
 /// The keys whose first message is due, the oldest first.
-pub(super) static DUE: Statement = Statement::new(
-    "select lane, due, attempts from unanimo_blocked_keys where consumer = $1 and due <= $2 order by due limit $3",
+pub(super) static DUE: Statement = on_primary!(
+    "select lane, due, attempts from unanimo_blocked_keys where consumer = $1 and due <= $2",
+    "order by due limit $3"
 );
 
 /// Sets the time of the next attempt, unless another process has done so.
