@@ -2,7 +2,7 @@
 
 use std::future::pending;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use tokio::sync::Semaphore;
@@ -93,6 +93,53 @@ async fn a_message_is_not_retried_while_its_database_is_down() {
     assert_eq!(world.integers("select handled from effects").await, [1]);
     assert_eq!(calls.load(Ordering::Relaxed), 2);
     running.abort();
+}
+
+/// A database whose sessions from before the switchover stay read-only, like those of a fenced primary.
+struct SwitchingDatabase {
+    database: Service,
+    is_switched: Arc<AtomicBool>,
+}
+
+impl Database for SwitchingDatabase {
+    type Connection = Session;
+
+    async fn connect(&self) -> Result<Session, BoxError> {
+        let mut session = self.database.connect().await?;
+        if !self.is_switched.load(Ordering::Relaxed) {
+            let fence = match session {
+                Session::Postgres(_) => "set default_transaction_read_only = on",
+                Session::MariaDb(_) => "set session transaction read only",
+            };
+            session.run(fence).await?;
+        }
+        Ok(session)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_does_not_read_blocked_keys_from_a_fenced_primary() {
+    log::start();
+    for world in World::both("fenced_primary").await {
+        let name = format!("fenced-{:?}", world.dialect);
+        let (broker, is_switched) = (Broker::default(), Arc::new(AtomicBool::new(false)));
+        broker.send([message(1, 0)]);
+        let database = SwitchingDatabase {
+            database: world.database.clone(),
+            is_switched: Arc::clone(&is_switched),
+        };
+        let handler = async move |_: Message| -> Result<(), BoxError> { Ok(()) };
+        let consumer = Consumer::new(Inbox::new(&name), broker.subscribe(), database).options(quick());
+        let running = tokio::spawn(consumer.run(handler, pending()));
+        wait_until("an outage", async || {
+            broker.len() == 0 || log::lines(&[name.as_str(), "database is unavailable"]) > 0
+        })
+        .await;
+        assert_eq!(broker.len(), 1, "{name}");
+        is_switched.store(true, Ordering::Relaxed);
+        broker.until_empty().await;
+        running.abort();
+    }
 }
 
 /// The answer to the commit is lost, and then the table of marks is missing until the next attempt.
