@@ -4,10 +4,16 @@ use std::sync::OnceLock;
 
 use crate::sql::Dialect;
 
+/// A PostgreSQL expression that replaces `synchronous_commit = off` until the end of the transaction. The consumer acknowledges a message
+/// after the commit, so a crash must not undo that commit.
+pub(crate) const FORCE_SYNCHRONOUS_COMMIT: &str = "set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true)";
+
 /// A statement that differs only in its placeholders.
 pub(crate) struct Statement {
     postgres: &'static str,
     mariadb: OnceLock<String>,
+    /// The text for PostgreSQL, if the statement is [durable](Self::durable).
+    durable: Option<OnceLock<String>>,
 }
 
 impl Statement {
@@ -16,14 +22,27 @@ impl Statement {
         Self {
             postgres,
             mariadb: OnceLock::new(),
+            durable: None,
+        }
+    }
+
+    /// As [`new`](Self::new), for an insert or an update. If it changes a row, its transaction uses [`FORCE_SYNCHRONOUS_COMMIT`].
+    pub(crate) const fn durable(postgres: &'static str) -> Self {
+        Self {
+            postgres,
+            mariadb: OnceLock::new(),
+            durable: Some(OnceLock::new()),
         }
     }
 
     /// The statement for a server.
     pub(crate) fn text(&'static self, dialect: Dialect) -> &'static str {
-        match dialect {
-            Dialect::Postgres => self.postgres,
-            Dialect::MariaDb => self.mariadb.get_or_init(|| without_numbers(self.postgres)),
+        match (dialect, &self.durable) {
+            (Dialect::Postgres, None) => self.postgres,
+            (Dialect::Postgres, Some(text)) => text
+                .get_or_init(|| format!("{} returning {FORCE_SYNCHRONOUS_COMMIT}", self.postgres))
+                .as_str(),
+            (Dialect::MariaDb, _) => self.mariadb.get_or_init(|| without_numbers(self.postgres)),
         }
     }
 }

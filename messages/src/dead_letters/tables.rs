@@ -120,7 +120,7 @@ pub(super) static UNBLOCK: Statement =
 
 /// Shifts a time in the key's row by a microsecond, so that the commit has to flush the log.
 pub(super) static TOUCH: Statement =
-    Statement::new("update unanimo_blocked_keys set since = since + 1 where consumer = $1 and lane = $2");
+    Statement::durable("update unanimo_blocked_keys set since = since + 1 where consumer = $1 and lane = $2");
 
 /// Makes the next message of a key its first.
 pub(super) static ADVANCE: Statement = Statement::new(
@@ -142,7 +142,7 @@ pub(super) static POSTPONE: Statement = Statement::new(
     "update unanimo_blocked_keys set due = $1, attempts = $2, error = $3 where consumer = $4 and lane = $5 and due = $6",
 );
 
-pub(super) static ADD: Statement = Statement::new(
+pub(super) static ADD: Statement = Statement::durable(
     "insert into unanimo_dead_letters (consumer, lane, mark, id, source, topic, message_key, kind, made_at, trace_parent, transaction, \
      payload, unreadable) values ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)",
 );

@@ -83,7 +83,8 @@ impl Inbox {
     /// Marks a message in the SQL transaction of its effects, and returns whether it is new. If not, its effects are committed, and it
     /// can be acknowledged after the commit of this transaction.
     ///
-    /// Waits while another delivery of the message is being handled, or is prepared and in doubt.
+    /// Waits while another delivery of the message is being handled, or is prepared and in doubt. On PostgreSQL it overrides
+    /// `synchronous_commit = off` for this transaction, because the broker does not redeliver an acknowledged message after a crash.
     ///
     /// # Errors
     ///

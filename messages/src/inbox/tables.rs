@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 
 use super::mark::PERIOD;
 use crate::sql::Dialect;
+use crate::statement::FORCE_SYNCHRONOUS_COMMIT;
 
 /// Enough for the days of `in_use` with the longest window, and for some spare days in which the oldest table is truncated.
 pub(super) const TABLES: i64 = 40;
@@ -73,12 +74,14 @@ fn create(dialect: Dialect) -> Vec<DayTable> {
 impl DayTable {
     fn new(dialect: Dialect, number: i64) -> Self {
         let name = format!("unanimo_inbox_{number:02}");
-        let insert = format!("insert into {name} (consumer, message) values");
+        let insert = format!("insert into {name} (consumer, message)");
         let (text, engine, insert, count) = match dialect {
             Dialect::Postgres => (
                 "text collate \"C\"",
                 "",
-                format!("{insert} ($1, $2) on conflict do nothing"),
+                format!(
+                    "{insert} select $1, $2 where {FORCE_SYNCHRONOUS_COMMIT} is not null on conflict do nothing"
+                ),
                 Some(format!(
                     "update {name} set deliveries = deliveries + 1 where consumer = $1 and message = $2"
                 )),
@@ -87,7 +90,7 @@ impl DayTable {
             Dialect::MariaDb => (
                 "varbinary(200)",
                 " engine = InnoDB",
-                format!("{insert} (?, ?) on duplicate key update deliveries = deliveries + 1"),
+                format!("{insert} values (?, ?) on duplicate key update deliveries = deliveries + 1"),
                 None,
             ),
         };
