@@ -415,3 +415,23 @@ async fn a_message_queued_during_a_removal_keeps_its_key_blocked_at_repeatable_r
     let ids: Vec<String> = left.map(|letter| letter.message.unwrap().id).collect();
     assert_eq!(ids, ["2"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_is_committed_synchronously() {
+    const RECORD_SETTING: &str = "alter database flushed_letters set synchronous_commit = off;
+        create table commits (setting text);
+        create function record_setting() returns trigger language plpgsql as
+            $$ begin insert into commits values (current_setting('synchronous_commit')); return null; end $$;
+        create constraint trigger record_setting after insert on unanimo_dead_letters deferrable initially deferred
+            for each row execute function record_setting()";
+    let world = World::new(Dialect::Postgres, "flushed_letters").await;
+    world.run(RECORD_SETTING).await;
+    let broker = Broker::default();
+    // The second message waits behind the first.
+    broker.send([message(1, 0), message(2, 0)]);
+    let billing = Billing::start(&world, &broker, &Arc::new(AtomicBool::new(false)));
+    broker.until_empty().await;
+    billing.stop().await;
+    let synchronous = "select count(*) from commits where setting = 'on'";
+    assert_eq!(world.integers(synchronous).await, [2]);
+}

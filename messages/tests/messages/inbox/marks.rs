@@ -252,3 +252,19 @@ async fn marks_are_kept_for_the_consumer_with_the_longest_window() {
         assert_ne!(clean_up(&billing, &mut session).await, 0);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mark_makes_the_commit_of_its_transaction_synchronous() {
+    let world = World::new(Dialect::Postgres, "flushed_marks").await;
+    let (inbox, sent) = (Inbox::new("billing"), message(1, 0));
+    let mut session = world.connect().await;
+    session.run("set synchronous_commit = off").await.unwrap();
+    let setting = "select current_setting('synchronous_commit')";
+    for is_new in [true, false] {
+        session.begin().await.unwrap();
+        assert_eq!(inbox.once(&mut session, &sent).await.unwrap(), is_new);
+        let rows = session.query(setting, &[]).await.unwrap();
+        assert_eq!(rows[0].text(0).as_deref(), Some("on"));
+        session.commit().await.unwrap();
+    }
+}
