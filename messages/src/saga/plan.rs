@@ -36,12 +36,13 @@ impl<C, S> Plan<C, S> {
         self.0.iter().find(|step| step.name == name)
     }
 
-    /// The next action. None if the step has no compensation in this version.
+    /// The next action. None if the step has no compensation in this version, or needs none.
     pub(super) fn action(&self, record: &Record) -> Result<Option<&Action<C, S>>, BoxError> {
         let step = self
             .find(&record.step)
             .ok_or_else(|| unknown_step_error(record))?;
         Ok(match record.status {
+            Status::Compensating if record.has_effect_only_if_call() && !step.is_call() => None,
             Status::Compensating => step.compensation.as_ref(),
             _ => Some(&step.run),
         })
@@ -89,14 +90,19 @@ impl<C, S> Plan<C, S> {
 
     /// Begins the compensation after the current step has failed, or was given up.
     pub(super) fn fail(&self, record: &mut Record, reason: String, now: i64) {
-        let step = self.find(&record.step);
-        // A step that runs in a transaction was rolled back; if it has waited before, it is already in `effects`. A call may have had its
-        // effect at an earlier attempt whose reply was lost, even if the last attempt was refused.
-        if step.is_none_or(|step| matches!(step.run, Action::Call(_))) {
-            record.add_effect();
-        }
         record.status = Status::Compensating;
         record.reason = Some(reason);
+        let Some(step) = self.find(&record.step) else {
+            // The saga stays at the step: a version that has the step decides whether to compensate it.
+            record.add_effect_if_call();
+            record.since = now;
+            return;
+        };
+        // A step that runs in a transaction was rolled back; if it has waited before, it is already in `effects`. A call may have had its
+        // effect at an earlier attempt whose reply was lost, even if the last attempt was refused.
+        if step.is_call() {
+            record.add_effect();
+        }
         self.compensate_last(record, now);
     }
 

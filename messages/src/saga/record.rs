@@ -14,6 +14,10 @@ use crate::inbox::hash;
 /// whether only messages have changed the saga since an operator's command was sent.
 const COMMAND_STRIDE: i64 = 1 << 24;
 
+/// Prefix of an entry in [`Record::effects`] whose step has effects only if it is a call. No step name has a colon. Only the current step
+/// has such an entry, so versions of this crate that do not know the prefix compensate the step, and remove the entry.
+const IF_CALL: &str = "if call:";
+
 /// The status of a saga.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
@@ -95,9 +99,21 @@ impl Record {
 
     /// Records that the current step has to be compensated if the saga fails.
     pub(super) fn add_effect(&mut self) {
-        if self.effects.last() != Some(&self.step) {
+        if self.effects.last() != Some(&self.step) && !self.has_effect_only_if_call() {
             self.effects.push(self.step.clone());
         }
+    }
+
+    /// As [`add_effect`](Self::add_effect), for a step that this version of the service does not know.
+    pub(super) fn add_effect_if_call(&mut self) {
+        if self.effects.last() != Some(&self.step) {
+            self.effects.push(format!("{IF_CALL}{}", self.step));
+        }
+    }
+
+    /// Whether the current step has to be compensated only if it is a call.
+    pub(super) fn has_effect_only_if_call(&self) -> bool {
+        self.effects.last().is_some_and(|last| last.starts_with(IF_CALL))
     }
 
     /// The idempotency keys for a call of the current step or its compensation.

@@ -111,6 +111,12 @@ pub struct Step<C, S> {
     pub(super) limit: Option<Duration>,
 }
 
+impl<C, S> Step<C, S> {
+    pub(super) fn is_call(&self) -> bool {
+        matches!(self.run, Action::Call(_))
+    }
+}
+
 impl<C: 'static, S: 'static> Step<C, S> {
     /// A step that runs in an SQL transaction, which it must not end. Its changes, its messages and the saga's state are committed
     /// together, exactly once.
