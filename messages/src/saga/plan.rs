@@ -229,6 +229,25 @@ mod tests {
     }
 
     #[test]
+    fn a_step_given_up_by_a_version_without_it_is_compensated_only_if_it_may_have_effects() {
+        let earlier = plan(&["reserve"]);
+        let given_up = |step, waits: bool| {
+            let later = plan(&["reserve", step]);
+            let mut record = at(&later, step);
+            if waits {
+                record.add_effect();
+            }
+            earlier.fail(&mut record, "cancelled".to_owned(), 0);
+            // As after a compensation that waits.
+            record.add_effect();
+            compensations(&later, record)
+        };
+        assert_eq!(given_up("gift", false), ["reserve"]);
+        assert_eq!(given_up("gift", true), ["gift", "reserve"]);
+        assert_eq!(given_up("charge", false), ["charge", "reserve"]);
+    }
+
+    #[test]
     fn calls_have_distinct_idempotency_keys() {
         let plan = plan(&["reserve", "charge"]);
         let mut record = at(&plan, "charge");
