@@ -1,5 +1,8 @@
 //! The table of sagas, and its statements.
 
+use std::time::Duration;
+
+use super::plan::after;
 use super::record::{Record, Status};
 use crate::database::{Connection, Row};
 use crate::schema::Schema;
@@ -108,6 +111,15 @@ const FORGET_MARIADB: &str = "set statement sql_safe_updates = 0 for delete s fr
      where saga = ? and due <= ? and status in ('finished', 'compensated') order by due limit 1000 for update skip locked) ended \
      straight_join unanimo_sagas s force index (primary) on s.saga = ended.saga and s.id = ended.id";
 
+/// The condition subtracts, because adding a long limit would overflow.
+const APPLY_LIMIT_POSTGRES: &str = "update unanimo_sagas set due = since + $1 where saga = $2 and id = any(array(\
+     select id from unanimo_sagas where saga = $2 and status = 'running' and step = $3 and due - since > $4 \
+     limit 1000 for update skip locked))";
+
+const APPLY_LIMIT_MARIADB: &str = "set statement sql_safe_updates = 0 for update (select saga, id, since + ? as deadline from unanimo_sagas \
+     where saga = ? and status = 'running' and cast(step as binary) = ? and due - since > ? limit 1000 for update skip locked) late \
+     straight_join unanimo_sagas s force index (primary) on s.saga = late.saga and s.id = late.id set s.due = late.deadline";
+
 /// A query of sagas `s` and the blocked ordering keys `k` of their commands, with the columns that [`read`] expects, the error and the time
 /// of the next attempt.
 macro_rules! select {
@@ -171,6 +183,22 @@ pub(super) async fn forget(sql: &mut impl Sql, saga: &str, now: i64) -> Result<(
     let values = [Value::Text(saga), Value::Integer(now)];
     sql.execute(statement, &values).await?;
     Ok(())
+}
+
+/// Makes up to 1000 sagas at a step due at its deadline, if they are due later. Returns whether there may be more.
+pub(super) async fn apply_limit(
+    sql: &mut impl Sql,
+    saga: &str,
+    step: &str,
+    limit: Duration,
+) -> Result<bool, BoxError> {
+    let statement = match sql.dialect() {
+        Dialect::Postgres => APPLY_LIMIT_POSTGRES,
+        Dialect::MariaDb => APPLY_LIMIT_MARIADB,
+    };
+    let limit = Value::Integer(after(0, limit));
+    let values = [limit, Value::Text(saga), Value::Text(step), limit];
+    Ok(sql.execute(statement, &values).await? == 1000)
 }
 
 /// Reads a saga, and locks it until the end of the SQL transaction.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::Saga;
 use super::command::Command;
@@ -19,6 +19,9 @@ use crate::sql::{BoxError, Sql as _, Value};
 
 /// Interval at which a process looks for sagas that are due.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which a process applies its steps' limits to stored sagas. Processes of an earlier version may still store sagas after this
+/// one has started.
+const APPLY_LIMITS_EVERY: Duration = Duration::from_secs(3600);
 /// Maximum sagas in one query.
 const BATCH: i64 = 1000;
 
@@ -39,10 +42,39 @@ impl<D: Database, S> SagaTimer<D, S> {
             &self.saga.name,
             "the table of sagas is unavailable or missing (saga_tables); step timeouts are delayed",
         );
+        let mut limits_due = Instant::now();
         loop {
             sleep(POLL_INTERVAL).await;
-            outage.note(self.wake().await);
+            let mut applied = Ok(());
+            if limits_due <= Instant::now() {
+                applied = self.apply_limits().await;
+                if applied.is_ok() {
+                    limits_due = Instant::now() + APPLY_LIMITS_EVERY;
+                }
+            }
+            let woken = self.wake().await;
+            outage.note(applied.and(woken));
         }
+    }
+
+    /// Applies this version's deadlines to the sagas that another version has stored with a later deadline, or with none.
+    async fn apply_limits(&self) -> Result<(), BoxError> {
+        for step in &self.saga.plan.0 {
+            if let Some(limit) = step.limit {
+                while self.apply_limit(&step.name, limit).await? {}
+            }
+        }
+        Ok(())
+    }
+
+    async fn apply_limit(&self, step: &str, limit: Duration) -> Result<bool, BoxError> {
+        with_default_timeout(async {
+            let mut lease = self.pool.take().await?;
+            let has_more = tables::apply_limit(&mut lease.connection, &self.saga.name, step, limit).await?;
+            lease.give_back();
+            Ok(has_more)
+        })
+        .await
     }
 
     async fn wake(&self) -> Result<(), BoxError> {
