@@ -375,3 +375,24 @@ async fn a_queued_message_does_not_outdate_the_command_of_an_operator() {
         process.abort();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_deadline_applies_to_sagas_that_already_wait() {
+    async fn upgrade(shop: Shop) {
+        let pay = || Step::new("pay", wait_for_payment);
+        let earlier: Arc<Checkout> = Arc::new(Saga::new("payments").step(pay()));
+        let process = shop.run(&earlier, "payments", shop.database(), quick());
+        assert!(shop.begin(&earlier, "42").await);
+        let waiting = "select count(*) from unanimo_sagas where due = 9223372036854775807";
+        shop.world.wait_for(1, waiting).await;
+        process.abort();
+        assert!(process.await.unwrap_err().is_cancelled());
+
+        let later: Checkout = Saga::new("payments").step(pay().within(Duration::from_millis(1)));
+        let process = shop.run(&Arc::new(later), "payments", shop.database(), quick());
+        wait_for(&shop.sagas("payments"), "42", Status::Compensated).await;
+        process.abort();
+    }
+    let [postgres, mariadb] = Shop::both("saga_new_deadline").await;
+    tokio::join!(upgrade(postgres), upgrade(mariadb));
+}
