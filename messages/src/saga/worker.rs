@@ -92,6 +92,15 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
                 Some(record) if command.is_none_or(|(command, of)| record.accepts(command, of)) => {
                     return Ok(Some((sql, record)));
                 }
+                // The database has lost commits, and the broker does not redeliver the command for the stored revision.
+                Some(record) if !record.is_over() && command.is_some_and(|(_, of)| of > record.revision) => {
+                    tracing::warn!(
+                        %saga, %id, step = %record.step,
+                        "saga is behind its command, as after a restore of the database; resuming at the stored step: repeat any lost \
+                         skip or compensate"
+                    );
+                    Command::Run.send(&mut sql, saga, id, record.revision).await?;
+                }
                 // The saga has a higher revision by now, or its record was deleted.
                 _ if command.is_some() => {}
                 _ => {
