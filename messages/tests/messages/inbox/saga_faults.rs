@@ -214,6 +214,34 @@ async fn a_saga_whose_command_is_lost_resumes_within_a_day() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restored_saga_resumes_at_a_command_from_after_the_backup() {
+    // The command for this revision was acknowledged before the restore.
+    const RESTORED: &str = r#"insert into unanimo_sagas (saga, id, status, step, since, revision, effects, state, due)
+        values ('payments', '42', 'running', 'pay', 1, 0, '[]', '{"number":0,"log":[],"is_paid":false}', 9223372036854775807)"#;
+    for shop in Shop::both("saga_restored").await {
+        let pay = async |_: &mut CrashingSession, order: &mut Order| -> Result<Progress, BoxError> {
+            order.log.push("pay".to_owned());
+            Ok(Progress::Done)
+        };
+        let saga: Checkout = Saga::new("payments").step(Step::new("pay", pay));
+        shop.world.run(RESTORED).await;
+        let later = Event {
+            key: "42",
+            kind: "unanimo.saga.run",
+            payload: b"16777216",
+        };
+        let mut session = shop.world.connect().await;
+        session.begin().await.unwrap();
+        Outbox::new("payments").send(&mut session, later).await.unwrap();
+        session.commit().await.unwrap();
+        let process = shop.run(&Arc::new(saga), "payments", shop.database(), quick());
+        let log = wait_for(&shop.sagas("payments"), "42", Status::Finished).await;
+        assert_eq!(log, ["pay"]);
+        process.abort();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn ended_sagas_are_forgotten_in_batches() {
     const ENDED: u32 = 500;
     for shop in Shop::both("saga_retention").await {
