@@ -77,6 +77,15 @@ pub enum BackupError {
         /// This id and all higher ones are free.
         free: u64,
     },
+    /// The configuration lists other nodes. Each node that is restored becomes a cluster of its own.
+    #[error(
+        "the configuration lists other peers, but node {node} would form a cluster alone: list only this node in `peers`. Run the command \
+         on one node only, and add the others with `unanimo add-node`. Nothing was written"
+    )]
+    OtherPeers {
+        /// The node id that the configuration names.
+        node: NodeId,
+    },
     /// The clock of this machine is slow.
     #[error(
         "the clock of this machine shows {}, and the data is from {}: correct the clock, because the new cluster uses it to determine \

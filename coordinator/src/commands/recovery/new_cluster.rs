@@ -40,6 +40,7 @@ pub(super) async fn restore(file: &Path, config: &Path) -> Result<String, Backup
     let config = load_new(config)?;
     let (backup, contents) = backup_file::open(file)?;
     let first = first_node(&contents, &config, SystemClock.now())?;
+    check_only_peer(&config)?;
     let folder = NewFolder::open(&config.data)?;
     folder.write(&first, &config, backup).await?;
     let running = match connections(&config) {
@@ -99,6 +100,8 @@ pub(super) async fn recover(from: &Path, config: &Path, accepts_loss: bool) -> R
     if !running.is_empty() {
         return Err(BackupError::NotLost { running });
     }
+    // After the probe, because the remedy is wrong for a cluster that still runs.
+    check_only_peer(&config)?;
     folder.write(&first, &config, backup).await?;
     Ok(format!(
         "{statement}\n{}",
@@ -175,6 +178,14 @@ fn first_node(contents: &BackupContents, config: &Config, now: Timestamp) -> Res
         identity: ClusterIdentity::from_u128(RandomIds.random()),
         now,
     })
+}
+
+/// Refuses a configuration with other peers, whose operator may repeat the command on each of them and get several clusters.
+fn check_only_peer(config: &Config) -> Result<(), BackupError> {
+    match config.peers.keys().all(|peer| *peer == config.node) {
+        true => Ok(()),
+        false => Err(BackupError::OtherPeers { node: config.node }),
+    }
 }
 
 /// The data folder of a new node, locked against other processes.
