@@ -59,6 +59,23 @@ fn configure(folder: &TempDir, node: u64, data: &Path) -> PathBuf {
     file
 }
 
+/// Writes a backup of a new cluster into the folder, and returns its path.
+async fn back_up_new_cluster(folder: &TempDir) -> String {
+    let cluster = TestCluster::start(1).await;
+    eventually("the identity of the cluster", async || {
+        let status = cluster.poll_status(0).await?;
+        (!status.identity.is_empty()).then_some(())
+    })
+    .await;
+    let file = folder.path().join("demo.backup").display().to_string();
+    eventually("a backup", async || {
+        let output = unanimo(&["backup", &file, "--node", &cluster.address(0)]);
+        output.status.success().then_some(())
+    })
+    .await;
+    file
+}
+
 /// Starts the first node of a new cluster.
 async fn start(config: &Path) -> (Joiner, CoordinatorClient<Channel>) {
     let node = Joiner::start(Config::load(config).unwrap());
@@ -173,6 +190,26 @@ async fn a_restore_keeps_all_commits_acknowledged_before_the_backup() {
     bytes[middle] ^= 1;
     std::fs::write(&file, bytes).unwrap();
     assert!(run_err(&["backup", "verify", &file]).contains("is no usable backup"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_refuses_a_configuration_with_other_peers() {
+    let folder = TempDir::new().unwrap();
+    let file = back_up_new_cluster(&folder).await;
+    let data = folder.path().join("new");
+    let config = configure(&folder, 4, &data).display().to_string();
+    let mut text = std::fs::read_to_string(&config).unwrap();
+    for node in [5, 6] {
+        let peer = format!(
+            "[[peers]]\nnode = {node}\naddress = \"127.0.0.1:{}\"\n[raft]",
+            free_port()
+        );
+        text = text.replace("[raft]", &peer);
+    }
+    std::fs::write(&config, text).unwrap();
+    let refused = run_err(&["restore", &file, "--config", &config]);
+    assert!(refused.contains("on one node only"), "{refused}");
+    assert!(!data.exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]
