@@ -129,12 +129,21 @@ pub fn check_identity(settings: Option<Settings>, metadata: &MetadataMap) -> Res
     if let Some(known) = named_identity(metadata, Caller::Participant)?
         && settings.is_none_or(|settings| !settings.admits(known))
     {
+        let cause = match settings.is_some_and(|settings| !settings.predecessors.is_empty()) {
+            true => {
+                "it replaces a lost cluster, but its data lacks that identity, as after a second restore. Only if the participant's \
+                 cluster is stopped for good"
+            }
+            false => {
+                "it formed anew, because all of its nodes started with empty data folders. Stop the nodes and mount their folders \
+                 again. Only if those are lost for good"
+            }
+        };
         return Err(refusal(
             ErrorReason::WrongCluster,
             format!(
-                "the participant belongs to the cluster with identity {known}, and this one has {ours}: it formed anew, because \
-                 all of its nodes started with empty data folders. Stop the nodes and mount their folders again. Only if those \
-                 are lost for good, run `unanimo accept-participants --identity {known}` and start the participant again: \
+                "the participant belongs to the cluster with identity {known}, and this one has {ours}: {cause}, run \
+                 `unanimo accept-participants --identity {known}` and start the participant again: \
                  docs/operations/runbook.md, \"All data folders empty\", describes what that loses"
             ),
         ));
@@ -158,8 +167,8 @@ pub fn check_coordinator(
             ErrorReason::WrongCluster,
             format!(
                 "this is participant {participant} of cluster {cluster} with identity {ours}, and the call comes from {theirs}: either a \
-                 service of another cluster has the called address, or the cluster formed anew. For the latter \
-                 see docs/operations/runbook.md, \"All data folders empty\""
+                 service of another cluster has the called address, or the cluster formed anew or was restored. See \
+                 docs/operations/runbook.md, \"All data folders empty\", and docs/operations/recovery.md"
             ),
         )),
         _ => Ok(()),

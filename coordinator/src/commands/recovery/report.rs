@@ -83,7 +83,8 @@ pub(super) fn describe_next_steps(
         "Node {node} is the first of a new cluster {cluster} with identity {identity}. It contains the decisions up to entry {index} of \
          term {term}.\nLater changes are lost: a request that is retried under its idempotency key runs again, and certificates that were \
          revoked are accepted.\nNext: {stop}. Then start node {node}, and add others. Participants that look for nodes at {address} \
-         reconnect automatically; clients that were given the lost identity need the new one. The log of the leader names transactions \
+         reconnect automatically, but need `unanimo accept-participants` if they have registered with an earlier restore; clients that \
+         were given the lost identity need the new one. The log of the leader names transactions \
          that need `unanimo resolve`: see docs/operations/recovery.md\n"
     )
 }

@@ -81,7 +81,8 @@ async fn advance(shared: &DriverState) -> Result<(), DriverError> {
                 tracing::warn!(
                     since = %horizon.time.date(),
                     "this cluster replaces a lost one, which may have decided transactions that began before `since`; if `since` is not \
-                     the current time, correct the clock, and restore the cluster again"
+                     the current time, correct the clock, and restore the cluster again. Participants that have registered here then \
+                     need `unanimo accept-participants`"
                 );
             }
             Ok(())
