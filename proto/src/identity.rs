@@ -190,6 +190,29 @@ mod tests {
     }
 
     #[test]
+    fn only_a_cluster_without_predecessors_blames_empty_folders() {
+        let (header, mut metadata) = (IdentityHeader::of(Caller::Participant), MetadataMap::new());
+        header.set(Some(identity(2)));
+        header.add_to(&mut metadata);
+        for (predecessor, cause) in [
+            (None, "empty data folders"),
+            (Some(identity(1)), "a second restore"),
+        ] {
+            let settings = Settings {
+                level: Level::HIGHEST,
+                identity: identity(3),
+                predecessors: predecessor.into_iter().collect(),
+                window: Duration::ZERO,
+                since: Timestamp::default(),
+            };
+            let refused = check_identity(Some(settings), &metadata).unwrap_err();
+            let remedy = format!("`unanimo accept-participants --identity {}`", identity(2));
+            let message = refused.message();
+            assert!(message.contains(cause) && message.contains(&remedy), "{message}");
+        }
+    }
+
+    #[test]
     fn a_call_with_another_identity_is_refused_unless_an_operator_accepts_the_lost_cluster() {
         let settings = |predecessor: Option<ClusterIdentity>| {
             Some(Settings {
