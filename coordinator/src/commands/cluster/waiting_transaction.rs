@@ -49,7 +49,8 @@ pub(super) fn diagnose(
     let (Some(known), Some(state)) = (known, state) else {
         return Diagnosis::new(
             "unknown",
-            "no node knows it: it was not submitted, its application has not committed it yet, or the leader has just changed",
+            "no node knows it: it was not submitted, its application has not committed it yet, or the leader has just changed. If it \
+             began before this cluster replaced a lost one, the lost cluster may have committed it: check the members' data",
             "submit or commit it again, under the same id. Participants release its abandoned work automatically",
         );
     };
