@@ -180,6 +180,15 @@ mod tests {
     }
 
     #[test]
+    fn an_unknown_transaction_may_have_been_committed_by_a_lost_cluster() {
+        let explanation = diagnose(&view(&[1, 2]), &[], None).explanation;
+        assert!(
+            explanation.contains("the lost cluster may have committed it"),
+            "{explanation}"
+        );
+    }
+
+    #[test]
     fn a_lost_decision_names_the_resolve_command_unless_expired() {
         let cases = [
             (State::Voting, Member::NotVoted, "lost_decision"),
