@@ -22,6 +22,13 @@ const PIECE_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Opens a backup and reads all of it. Changes nothing.
 pub(super) fn open(file: &Path) -> Result<(Arc<dyn DiskFile>, BackupContents), BackupError> {
+    // A pipe has the length 0, so an intact backup would count as damaged. Opening a named pipe may block.
+    if fs::metadata(file).is_ok_and(|metadata| !metadata.is_file()) {
+        return Err(BackupError::Unreadable {
+            file: file.to_owned(),
+            source: io::Error::other("not a regular file; save a piped backup to a file first"),
+        });
+    }
     let name = file.file_name().unwrap_or_default().to_string_lossy();
     let opened = RealDisk::open_read_only(folder_of(file)).and_then(|folder| folder.open(&name));
     let read = opened.and_then(|opened| Ok((Arc::clone(&opened), BackupContents::read(opened)?)));
@@ -34,8 +41,12 @@ pub(super) fn open(file: &Path) -> Result<(Arc<dyn DiskFile>, BackupContents), B
     })
 }
 
-/// Refuses a target that is an existing file or a missing folder.
+/// Refuses a target that is an existing file, a missing folder, or `-`.
 pub(super) fn check_target(to: &Path) -> Result<(), BackupError> {
+    if to.as_os_str() == "-" {
+        let reason = "a backup cannot go to standard output; name a file or a folder";
+        return Err(unwritable(to, io::Error::other(reason)));
+    }
     if to.is_dir() {
         return Ok(());
     }

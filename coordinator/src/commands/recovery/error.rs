@@ -14,7 +14,7 @@ use crate::raft::{NodeId, StartError};
 #[derive(Debug, Error)]
 pub enum BackupError {
     /// The file is damaged or foreign.
-    #[error("{file} is no usable backup: {source}; use another one", file = file.display())]
+    #[error("{file} is no usable backup: {source}; unpack it if it is compressed, or use another one", file = file.display())]
     Unusable {
         /// Path of the backup.
         file: PathBuf,
