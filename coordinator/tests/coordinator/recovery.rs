@@ -1,7 +1,7 @@
 //! Backups, and clusters that continue with the state of a lost one.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
 use tempfile::TempDir;
@@ -210,6 +210,30 @@ async fn a_restore_refuses_a_configuration_with_other_peers() {
     let refused = run_err(&["restore", &file, "--config", &config]);
     assert!(refused.contains("on one node only"), "{refused}");
     assert!(!data.exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn errors_about_piped_and_compressed_backups_name_the_remedy() {
+    let cluster = TestCluster::start(1).await;
+    let folder = TempDir::new().unwrap();
+    let compressed = [[0x1f, 0x8b].as_slice(), &[0; 100]].concat();
+    std::fs::write(folder.path().join("demo.backup.gz"), compressed).unwrap();
+    let check = |arguments: &[&str], remedy: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_unanimo"));
+        command.current_dir(folder.path()).stdin(Stdio::piped());
+        let output = command.args(arguments).output().unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert!(
+            !output.status.success() && error.contains(remedy),
+            "{arguments:?}: {error}"
+        );
+    };
+    check(&["backup", "verify", "/dev/stdin"], "to a file first");
+    check(&["backup", "verify", "demo.backup.gz"], "unpack it");
+    check(
+        &["backup", "-", "--node", &cluster.address(0)],
+        "name a file or a folder",
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
