@@ -35,10 +35,11 @@ pub enum StartError {
     /// The log of a restored node cannot be written.
     #[error("the raft log cannot be written: {0}")]
     LogWrite(#[source] std::io::Error),
-    /// The log is an earlier copy, older than the decision table or the snapshot.
+    /// The log is older than the decision table or the snapshot: it is an earlier copy, or a restore was interrupted before its vote.
     #[error(
         "the raft log is older than the decision table: its last vote is of term {vote_term}, but entry {index} of term {entry_term} is \
-         applied. It is an earlier copy, without the votes and entries that this node has since acknowledged. Restore this node's newest \
+         applied. If `unanimo restore` or `recover` was interrupted here, empty the data folder and repeat the command. Otherwise the log \
+         is an earlier copy, without the votes and entries that this node has since acknowledged. Restore this node's newest \
          log, or remove this node from the cluster and add an empty one under a new id"
     )]
     OldLog {
