@@ -237,6 +237,19 @@ async fn errors_about_piped_and_compressed_backups_name_the_remedy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_start_after_an_interrupted_restore_says_to_repeat_it() {
+    let folder = TempDir::new().unwrap();
+    let file = back_up_new_cluster(&folder).await;
+    let data = folder.path().join("new");
+    let config = configure(&folder, 4, &data).display().to_string();
+    run_ok(&["restore", &file, "--config", &config]);
+    // A restore writes the log after the snapshot.
+    std::fs::remove_dir_all(data.join("log")).unwrap();
+    let refused = run_err(&["serve", "--config", &config]);
+    assert!(refused.contains("`recover` was interrupted here"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_recovered_cluster_does_not_abort_possibly_committed_transactions() {
     let mut cluster = TestCluster::start_with_short_elections().await;
     let a = TestParticipant::start(&cluster, "a").await;
