@@ -61,7 +61,7 @@ fn configure(folder: &TempDir, node: u64, data: &Path) -> PathBuf {
 
 /// Writes a backup of a new cluster into the folder, and returns its path.
 async fn back_up_new_cluster(folder: &TempDir) -> String {
-    let cluster = TestCluster::start(1).await;
+    let mut cluster = TestCluster::start(1).await;
     eventually("the identity of the cluster", async || {
         let status = cluster.poll_status(0).await?;
         (!status.identity.is_empty()).then_some(())
@@ -73,6 +73,7 @@ async fn back_up_new_cluster(folder: &TempDir) -> String {
         output.status.success().then_some(())
     })
     .await;
+    cluster.stop_node(0).await;
     file
 }
 
