@@ -116,7 +116,8 @@ const APPLY_LIMIT_POSTGRES: &str = "update unanimo_sagas set due = since + $1 wh
      select id from unanimo_sagas where saga = $2 and status = 'running' and step = $3 and due - since > $4 \
      limit 1000 for update skip locked))";
 
-const APPLY_LIMIT_MARIADB: &str = "set statement sql_safe_updates = 0 for update (select saga, id, since + ? as deadline from unanimo_sagas \
+const APPLY_LIMIT_MARIADB: &str = "set statement sql_safe_updates = 0 for update \
+     (select saga, id, since + ? as deadline from unanimo_sagas \
      where saga = ? and status = 'running' and cast(step as binary) = ? and due - since > ? limit 1000 for update skip locked) late \
      straight_join unanimo_sagas s force index (primary) on s.saga = late.saga and s.id = late.id set s.due = late.deadline";
 
