@@ -125,11 +125,21 @@ pub(crate) fn delete_old_marks(names: &Names, unfinished: &[TransactionId], limi
 /// Deletes the marks of these transactions, with an asynchronous commit. If a crash undoes the commit, the marks are later deleted as marks
 /// of an earlier run.
 pub(crate) fn delete(names: &Names, transactions: &[TransactionId]) -> String {
+    writing(&delete_by_key(names, TABLE, transactions))
+}
+
+/// Deletes from a table the rows of these transactions, with an asynchronous commit. Ends with the `where` clause.
+///
+/// If the table has few live rows, the planner may apply the list as a filter. The range then keeps the scan off the dead rows that an old
+/// or prepared transaction retains. A subquery for each key would, too, but takes up to twice as long on a table without dead rows.
+pub(crate) fn delete_by_key(names: &Names, table: &str, transactions: &[TransactionId]) -> String {
+    let [first, last] = [transactions.iter().min(), transactions.iter().max()]
+        .map(|bound| bound.map_or("null".to_owned(), |bound| format!("'{bound}'")));
     let (participant, transactions) = (literal(&names.owner()), array(transactions));
-    writing(&format!(
-        "set local synchronous_commit = off; \
-         delete from {TABLE} where participant = {participant} and transaction = any({transactions})"
-    ))
+    format!(
+        "set local synchronous_commit = off; delete from {table} where participant = {participant} \
+         and transaction between {first} and {last} and transaction = any({transactions})"
+    )
 }
 
 pub(crate) fn array(transactions: &[TransactionId]) -> String {

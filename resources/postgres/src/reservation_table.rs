@@ -11,7 +11,7 @@ use unanimo_participant::{ResourceError, TransactionId};
 
 use crate::connections::connection::column;
 use crate::journal::tables::delete_ended;
-use crate::marks::{FORCE_SYNCHRONOUS_COMMIT, OPEN_TRANSACTION_ID, array};
+use crate::marks::{FORCE_SYNCHRONOUS_COMMIT, OPEN_TRANSACTION_ID, array, delete_by_key};
 use crate::names::{Names, literal};
 use crate::server::Server;
 
@@ -150,11 +150,8 @@ pub(crate) fn delete_old_marks(names: &Names, unfinished: &[TransactionId], limi
 /// Deletes the marks of these transactions, with an asynchronous commit. If a crash undoes the commit, the marks are later deleted as marks
 /// of an earlier run.
 pub(crate) fn delete_marks(names: &Names, transactions: &[TransactionId]) -> String {
-    let (participant, transactions) = (literal(&names.owner()), array(transactions));
-    format!(
-        "begin; set local synchronous_commit = off; \
-         delete from {TABLE} where participant = {participant} and operation is null and transaction = any({transactions}); commit"
-    )
+    let delete = delete_by_key(names, TABLE, transactions);
+    format!("begin; {delete} and operation is null; commit")
 }
 
 /// Deletes the records of ended promises that a crashed process has not deleted.

@@ -249,11 +249,13 @@ pub(crate) fn address_of(names: &Names, process: &str) -> String {
     )
 }
 
-/// Reads which of these promises have a record.
+/// Reads which of these promises have a record. The `limit` makes the server look up each by its key, instead of scanning dead rows. These
+/// also inflate the estimated cost, which would trigger JIT compilation.
 pub(crate) fn select_recorded(names: &Names, transactions: &[TransactionId]) -> String {
     let (participant, transactions) = (literal(&names.owner()), array(transactions));
     format!(
-        "select transaction from unanimo_promises where participant = {participant} and transaction = any({transactions})"
+        "set local jit = off; select listed from unnest({transactions}) listed, \
+         lateral (select from unanimo_promises where participant = {participant} and transaction = listed limit 1) recorded"
     )
 }
 
@@ -289,11 +291,8 @@ pub(crate) fn delete_ended(names: &Names, table: &str, has_ended: &str) -> Strin
 
 /// Deletes the records of promises that have ended.
 pub(crate) fn delete_promises(names: &Names, transactions: &[TransactionId]) -> String {
-    let (participant, transactions) = (literal(&names.owner()), array(transactions));
-    format!(
-        "begin; set local synchronous_commit = off; delete from unanimo_promises \
-         where participant = {participant} and transaction = any({transactions}); commit"
-    )
+    let delete = marks::delete_by_key(names, "unanimo_promises", transactions);
+    format!("begin; {delete}; commit")
 }
 
 /// Reads the position of the record of a promise.
