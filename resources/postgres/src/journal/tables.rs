@@ -332,3 +332,97 @@ pub(crate) fn delete_closed(names: &Names, table: &str, below: TransactionId, li
         Incarnation::SHARED
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use local_processes::PostgresServer;
+    use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
+    use unanimo_core::Timestamp;
+
+    use super::*;
+    use crate::reservation_table;
+
+    fn names() -> Names {
+        Names {
+            cluster: "shop".parse().unwrap(),
+            participant: "orders".parse().unwrap(),
+            incarnation: Incarnation::SHARED,
+        }
+    }
+
+    fn transaction(number: u128) -> TransactionId {
+        TransactionId::new(Timestamp::from_unix_ms(1_700_000_000_000), number)
+    }
+
+    async fn start(folder: &tempfile::TempDir) -> (PostgresServer, Client) {
+        let settings = [("max_prepared_transactions", "2"), ("autovacuum", "off")];
+        let server = PostgresServer::start(&folder.path().join("server"), &settings).unwrap();
+        let (client, connection) = tokio_postgres::connect(&server.url("postgres"), NoTls)
+            .await
+            .unwrap();
+        tokio::spawn(connection);
+        (server, client)
+    }
+
+    async fn prepare(client: &Client, identifier: &str) {
+        let prepare = format!("begin; prepare transaction '{identifier}'");
+        client.batch_execute(&prepare).await.unwrap();
+    }
+
+    /// Creates a table whose rows are all dead. A prepared transaction must exist, or the vacuum removes them.
+    async fn add_dead_rows(client: &Client, create: &str, table: &str, values: &str) {
+        let fill = format!(
+            "{create}; insert into {table} select 'shop/orders', lpad(to_hex(number), 32, '0')::uuid, {values} \
+             from generate_series(1, 20000) number; delete from {table}"
+        );
+        client.batch_execute(&fill).await.unwrap();
+        client
+            .batch_execute(&format!("vacuum analyze {table}"))
+            .await
+            .unwrap();
+    }
+
+    async fn first_column(client: &Client, statements: &str) -> Vec<String> {
+        let messages = client.simple_query(statements).await.unwrap();
+        let value = |message: &SimpleQueryMessage| match message {
+            SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),
+            _ => None,
+        };
+        messages.iter().filter_map(value).collect()
+    }
+
+    async fn assert_reads_few_buffers(client: &Client, statements: &str) {
+        let is_query = |statement: &&str| statement.starts_with("select") || statement.starts_with("delete");
+        let query = statements.split("; ").find(is_query).unwrap();
+        let explain = format!("set local jit = off; explain (analyze, buffers) {query}");
+        let plan = first_column(client, &explain).await.join("\n");
+        let total = plan.lines().find(|line| line.contains("Buffers:")).unwrap();
+        let counts = total
+            .split([' ', '='])
+            .filter_map(|word| word.parse::<u32>().ok());
+        assert!(counts.sum::<u32>() < 80, "{query}\n{plan}");
+    }
+
+    #[tokio::test]
+    async fn batch_statements_skip_dead_rows() {
+        let folder = tempfile::tempdir().unwrap();
+        let (_server, client) = start(&folder).await;
+        prepare(&client, "old").await;
+        for (create, table, values) in [
+            (PROMISES, "unanimo_promises", "0, ''"),
+            (marks::CREATE, marks::TABLE, "''"),
+            (reservation_table::CREATE, reservation_table::TABLE, "'', now()"),
+        ] {
+            add_dead_rows(&client, create, table, values).await;
+        }
+        let (names, batch) = (names(), [2, 3, 1].map(transaction));
+        for statements in [
+            select_recorded(&names, &batch),
+            delete_promises(&names, &batch),
+            marks::delete(&names, &batch),
+            reservation_table::delete_marks(&names, &batch),
+        ] {
+            assert_reads_few_buffers(&client, &statements).await;
+        }
+    }
+}
