@@ -262,12 +262,16 @@ pub(crate) fn select_recorded(names: &Names, transactions: &[TransactionId]) -> 
 /// Reads the global identifiers of prepared transactions without a record. Processes inquire only about recorded transactions, so an
 /// unrecorded transaction would stay in doubt. Normally there are none: a record is committed before `PREPARE TRANSACTION`, and deleted
 /// after the transaction's end.
+///
+/// Looks up each record by its key, like [`select_recorded`]. The pattern keeps a malformed identifier from failing the cast.
 pub(crate) fn unrecorded(names: &Names) -> String {
     let (participant, prefix) = (literal(&names.owner()), literal(&names.prefix()));
+    let uuid = "^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}";
     format!(
-        "select gid from pg_prepared_xacts where database = current_database() and starts_with(gid, {prefix}) \
+        "set local jit = off; select gid from pg_prepared_xacts where database = current_database() and starts_with(gid, {prefix}) \
          and gid like '%/{}' and prepared < now() - interval '2 seconds' and not exists (select from unanimo_promises promise \
-         where participant = {participant} and promise.transaction::text = substr(gid, length({prefix}) + 1, 36))",
+         where participant = {participant} \
+         and promise.transaction = substring(substr(gid, length({prefix}) + 1) from '{uuid}')::uuid offset 0)",
         Incarnation::SHARED
     )
 }
