@@ -429,4 +429,22 @@ mod tests {
             assert_reads_few_buffers(&client, &statements).await;
         }
     }
+
+    #[tokio::test]
+    async fn the_orphan_check_skips_dead_rows_and_reports_malformed_identifiers() {
+        let folder = tempfile::tempdir().unwrap();
+        let (_server, client) = start(&folder).await;
+        let names = names();
+        let malformed = format!("{}by-hand/{}", names.prefix(), Incarnation::SHARED);
+        let orphans = [names.prepared(transaction(1), Incarnation::SHARED), malformed];
+        for orphan in &orphans {
+            prepare(&client, orphan).await;
+        }
+        add_dead_rows(&client, PROMISES, "unanimo_promises", "0, ''").await;
+        let check = unrecorded(&names).replace("'2 seconds'", "'-1 hour'");
+        assert_reads_few_buffers(&client, &check).await;
+        let mut found = first_column(&client, &check).await;
+        found.sort();
+        assert_eq!(found, orphans);
+    }
 }
