@@ -12,7 +12,8 @@ use crate::reservation_table::commit;
 
 pub(super) const TABLE: &str = "unanimo_holds";
 
-/// Creates the table.
+/// Creates the table. The predicate of the index is always true: it keeps the planner from using the index to look up one hold of a
+/// participant that the statistics lack.
 pub(super) const CREATE: &str = "create table if not exists unanimo_holds (
     participant text collate \"C\" not null,
     hold text collate \"C\" not null,
@@ -21,7 +22,7 @@ pub(super) const CREATE: &str = "create table if not exists unanimo_holds (
     transaction uuid,
     primary key (participant, hold)
 );
-create index if not exists unanimo_holds_expires on unanimo_holds (participant, expires)";
+create index if not exists unanimo_holds_expires on unanimo_holds (participant, expires) where expires is not null";
 
 /// Adds a hold, unless it exists. Returns whether it is new.
 pub(super) fn insert(names: &Names, hold: &HoldId, operation: &[u8], time: Duration) -> String {
