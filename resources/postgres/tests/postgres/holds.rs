@@ -144,3 +144,17 @@ async fn hold_and_release_are_idempotent() {
     assert!(matches!(error, ResourceError::Failed { .. }));
     assert!(error.to_string().starts_with("a promise is lost"), "{error}");
 }
+
+#[tokio::test]
+async fn a_hold_of_a_participant_without_statistics_is_found_by_its_key() {
+    let world = World::with_one_lamp("unanalyzed_holds").await;
+    let manager = world.reserving().await;
+    let _holds = manager.holds().await.unwrap();
+    let others = "insert into unanimo_holds select 'test/other', md5(number::text), '', now() + interval '1 hour' \
+         from generate_series(1, 10000) number; analyze unanimo_holds";
+    world.client.batch_execute(others).await.unwrap();
+    let explain = "explain select operation from unanimo_holds where participant = 'test/unanalyzed_holds' and hold = 'cart'";
+    let rows = world.client.query(explain, &[]).await.unwrap();
+    let plan: Vec<String> = rows.iter().map(|row| row.get(0)).collect();
+    assert!(plan.concat().contains("unanimo_holds_pkey"), "{plan:?}");
+}
