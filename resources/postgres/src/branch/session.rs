@@ -17,6 +17,13 @@ use crate::server::TIMEOUT;
 const ENDED: &str = "the operation ended its SQL transaction itself (COMMIT or ROLLBACK; committed changes are not rolled \
                      back), or changed application_name";
 const SWALLOWED: &str = "a statement of the operation failed, but the operation voted Yes; to continue after an error use a savepoint";
+const FOREIGN: &str =
+    "the operation has changed or locked rows of a foreign table, which PostgreSQL cannot prepare";
+
+/// Rolls back a transaction without an id, and returns a row if it has written to a foreign table, which assigns none. `is true` prevents
+/// a join, so that the server reads `pg_locks` only if the database has foreign tables.
+const END_UNCHANGED: &str = "select 1 from pg_foreign_table where (ftrelid in (select relation from pg_locks \
+                             where pid = pg_backend_pid() and mode <> 'AccessShareLock')) is true; rollback";
 
 /// An open SQL transaction. Dropping it closes the connection, and the server rolls back.
 pub(crate) struct Session<D: Driver> {
@@ -166,8 +173,10 @@ impl<D: Driver> Session<D> {
                 return Err(Failure::Refused(ENDED.to_owned()));
             }
             if column(1).is_empty() {
-                let ended = D::run(connection, "rollback").await;
-                ended.map_err(Failure::of::<D>)?;
+                let foreign = D::run(connection, END_UNCHANGED).await;
+                if !foreign.map_err(Failure::of::<D>)?.is_empty() {
+                    return Err(Failure::Refused(FOREIGN.to_owned()));
+                }
                 return Ok(false);
             }
         }
