@@ -177,3 +177,23 @@ async fn an_operation_without_writes_votes_read_only() {
     let lock = Script::new(&["select * from seats for update"]).bytes();
     yes(&postgres, 3, lock).await;
 }
+
+/// Such a write assigns no transaction id at the local server.
+#[tokio::test]
+async fn a_write_to_a_foreign_table_is_a_no() {
+    let world = World::new("foreign_seats").await;
+    let loopback = "create extension postgres_fdw;
+        do $$ begin execute format(
+            'create server loopback foreign data wrapper postgres_fdw options (host %L, port %L, dbname %L)',
+            host(inet_server_addr()), inet_server_port(), current_database()); end $$;
+        create user mapping for current_user server loopback;
+        create foreign table remote (seat int, traveller text) server loopback options (table_name 'seats')";
+    world.client.batch_execute(loopback).await.unwrap();
+    let postgres = world.start().await;
+    let write = "with added as (insert into remote values (1, 'a') returning seat) select * from added";
+    let reason = no(&postgres, 1, Script::new(&[write]).bytes()).await;
+    assert!(reason.contains("foreign table"), "{reason}");
+    let read = Script::new(&["select * from remote"]).bytes();
+    assert_eq!(vote(&postgres, 2, read).await, Preparation::ReadOnly);
+    assert_eq!(world.taken().await, Vec::<i32>::new());
+}
