@@ -37,8 +37,9 @@ impl Driver for Sqlx {
         Err(failure)
     }
 
-    fn is_closed(_: &PgConnection) -> bool {
-        false
+    fn is_closed(connection: &PgConnection) -> bool {
+        // A `begin` that fails or is dropped lowers the count that `connect_to` has raised. The next one would not be a savepoint.
+        !connection.is_in_transaction()
     }
 
     async fn forget_statements(connection: &mut PgConnection) -> Result<(), BoxError> {
