@@ -5,7 +5,7 @@ use unanimo_participant::{Bytes, ResourceManager as _};
 use unanimo_postgres::{BoxError, Vote};
 
 use crate::driver::{Connection, execute};
-use crate::support::{World, transaction, yes};
+use crate::support::{World, no, transaction, yes};
 
 async fn take_seats(sql: &mut Connection, _: Bytes) -> Result<Vote, BoxError> {
     let mut inner = sql.begin().await?;
@@ -34,4 +34,27 @@ async fn inner_transactions_are_savepoints() {
     let redo = yes(&postgres, 2, Bytes::new()).await;
     postgres.commit(transaction(2), redo).await.unwrap();
     assert_eq!(world.taken().await, [1]);
+}
+
+async fn fail_to_begin_or_take_seats(sql: &mut Connection, operation: Bytes) -> Result<Vote, BoxError> {
+    if !operation.is_empty() {
+        // The server refuses the next savepoint.
+        assert!(execute(sql, "select 1/0").await.is_err());
+    }
+    take_seats(sql, operation).await
+}
+
+#[tokio::test]
+async fn inner_transactions_are_savepoints_after_a_failed_begin() {
+    let world = World::new("failed_begin").await;
+    let mut options = world.options();
+    options.connections = 1;
+    let postgres = world
+        .start_with(options)
+        .await
+        .operation_bytes(fail_to_begin_or_take_seats);
+    let reason = no(&postgres, 1, Bytes::from_static(b"fail")).await;
+    assert!(reason.contains("25P02"), "{reason}");
+    yes(&postgres, 2, Bytes::new()).await;
+    assert_eq!(world.taken().await, Vec::<i32>::new());
 }
