@@ -1,6 +1,6 @@
 //! Adapters for sqlx 0.9 and 0.8 on PostgreSQL: connections, including `&mut *transaction`, and pools as a service's database.
 
-use crate::database::{Column, Connection, Database, Row};
+use crate::database::{Column, Connection, Database, Row, begin_in_steps};
 use crate::sql::{BoxError, Dialect, Sql, Value};
 
 /// A query with its parameters.
@@ -17,6 +17,26 @@ macro_rules! bind {
         }
         query
     }};
+}
+
+/// Raises sqlx's count of open transactions to one, so that a transaction that a handler begins is a savepoint. Otherwise its COMMIT would
+/// end the outer transaction. If a handler's `begin` fails or is dropped, sqlx rolls back the outer transaction, and the count is zero.
+macro_rules! raise_count {
+    ($sqlx:ident, $connection:expr) => {
+        if !$sqlx::Connection::is_in_transaction(&$connection) {
+            std::mem::forget($sqlx::Connection::begin(&mut $connection).await?);
+            $sqlx::Executor::execute(&mut $connection, $sqlx::raw_sql("rollback")).await?;
+        }
+    };
+}
+
+/// Fails if sqlx has rolled back the outer transaction. Asks the server, because the count of a service's own connection is zero, too.
+macro_rules! ensure_open {
+    ($sqlx:ident, $connection:expr) => {
+        if !$sqlx::Connection::is_in_transaction(&$connection) {
+            $sqlx::Executor::execute(&mut $connection, $sqlx::raw_sql("savepoint unanimo_is_open")).await?;
+        }
+    };
 }
 
 macro_rules! implement {
@@ -43,10 +63,7 @@ macro_rules! implement {
 
             async fn connect(&self) -> Result<$sqlx::PgConnection, BoxError> {
                 let mut connection = self.acquire().await?.detach();
-                // sqlx counts open transactions, and uses savepoints for nested ones. Forgetting a transaction keeps this count at one,
-                // so that a transaction that a handler begins is a savepoint. Otherwise its COMMIT would end the outer transaction.
-                std::mem::forget($sqlx::Connection::begin(&mut connection).await?);
-                $sqlx::Executor::execute(&mut connection, $sqlx::raw_sql("rollback")).await?;
+                raise_count!($sqlx, connection);
                 Ok(connection)
             }
         }
@@ -89,6 +106,7 @@ macro_rules! implement {
             }
 
             async fn commit(&mut self) -> Result<(), BoxError> {
+                ensure_open!($sqlx, *self);
                 // After a failed statement the server refuses the `select`, so the call fails. A commit alone would roll back, and
                 // report success.
                 $sqlx::Executor::execute(self, $sqlx::raw_sql("select 1; commit")).await?;
@@ -97,6 +115,26 @@ macro_rules! implement {
 
             async fn forget_statements(&mut self) -> Result<(), BoxError> {
                 Ok($sqlx::Connection::clear_cached_statements(self).await?)
+            }
+
+            async fn begin_with(
+                &mut self,
+                statements: &[(&'static str, &[Value<'_>])],
+            ) -> Result<Vec<u64>, BoxError> {
+                // The connection may have served an earlier handler.
+                raise_count!($sqlx, *self);
+                begin_in_steps(self, statements).await
+            }
+
+            async fn commit_with(
+                &mut self,
+                statement: &'static str,
+                values: &[Value<'_>],
+            ) -> Result<(), BoxError> {
+                // Outside of a transaction the statement would commit by itself.
+                ensure_open!($sqlx, *self);
+                Sql::execute(self, statement, values).await?;
+                Connection::commit(self).await
             }
         }
     };
