@@ -64,3 +64,28 @@ async fn a_failed_handler_leaves_no_outdated_statements() {
     assert_eq!(send(&process, order(2, "read")).await.status, 500);
     assert_eq!(send(&process, order(2, "read")).await.status, 200);
 }
+
+/// Places an order, and ignores a failed `begin`, after which sqlx rolls back the layer's transaction.
+async fn fail_to_begin(mut sql: Transaction<PgConnection>, Path(status): Path<u16>) -> StatusCode {
+    let insert = sqlx::query("insert into orders values (9)");
+    insert.execute(&mut *sql).await.unwrap();
+    assert!(sqlx::query("select 1/0").execute(&mut *sql).await.is_err());
+    assert!(sql.begin().await.is_err());
+    StatusCode::from_u16(status).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_inner_begin_commits_nothing() {
+    let shop = Shop::new(World::new(Dialect::Postgres, "failed_begin").await).await;
+    let pool = PgPoolOptions::new().connect(&shop.world.url).await.unwrap();
+    let process = Router::new()
+        .route("/orders/1/{status}", post(fail_to_begin))
+        .route("/orders/{number}/{plan}", post(place))
+        .layer(Idempotency::new(pool, Caller::anonymous()));
+    assert_eq!(send(&process, order(1, "500")).await.status, 500);
+    // Runs on the same connection.
+    assert_eq!(send(&process, order(2, "fail")).await.status, 500);
+    assert_eq!(shop.orders().await, [0, 0]);
+    assert_eq!(send(&process, order(1, "201")).await.status, 503);
+    assert_eq!(shop.orders().await, [0, 0]);
+}
