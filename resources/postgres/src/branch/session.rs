@@ -141,10 +141,21 @@ impl<D: Driver> Session<D> {
         Failure::of::<D>(error)
     }
 
-    /// Resets the role, because an operation may have set one for row-level security.
-    pub(crate) fn own_role(&self) -> String {
+    /// Resets the role and the `search_path`, because an operation may have set those of a tenant. Returns no rows.
+    pub(crate) fn reset(&self) -> String {
         let role = self.lease.role.as_deref().map(identifier);
-        format!("set local role to {}", role.as_deref().unwrap_or("default"))
+        let role = role.as_deref().unwrap_or("default");
+        match self.lease.search_path.as_deref().map(literal) {
+            None => format!("set local role to {role}; set local search_path to default"),
+            Some(path) => format!(
+                "set local role to {role}; select where set_config('search_path', {path}, true) is null"
+            ),
+        }
+    }
+
+    /// Like [`reset`](Self::reset), after the service's last statement. First fires its deferred triggers, which need its role and path.
+    pub(crate) fn final_reset(&self) -> String {
+        format!("set constraints all immediate; {}", self.reset())
     }
 
     /// Writes the mark and prepares the transaction. After an error the caller has to roll back.
@@ -198,17 +209,17 @@ impl<D: Driver> Session<D> {
         let request = request.map_or_else(String::new, |request| hex::encode(request.as_bytes()));
         let parameters = [participant.as_str(), &incarnation, &request];
         // Only the role that prepares a transaction can commit it.
-        let own_role = self.own_role();
+        let reset = self.final_reset();
         if !self.lease.is_pooled && !self.lease.statements.contains(&marks::INSERT.name) {
-            // Resets the role before the statement is prepared, because the server then looks up the table, which the operation's role
-            // may not see.
-            let taken = D::run(&mut self.lease.connection, &own_role).await;
+            // Resets before the statement is prepared, because the server then looks up the table, which the operation's role or path may
+            // hide.
+            let taken = D::run(&mut self.lease.connection, &reset).await;
             taken.map_err(explain_error::<D>)?;
         }
         let mark = marks::INSERT.with::<D>(&mut self.lease, &parameters).await;
         let mark = mark.map_err(explain_error::<D>)?;
         // Sent together, because a separate reply to the mark would wake this process unnecessarily while the server waits for the disk.
-        let all = format!("{own_role}; {mark}; prepare transaction {}", literal(&prepared));
+        let all = format!("{reset}; {mark}; prepare transaction {}", literal(&prepared));
         match D::run(&mut self.lease.connection, &all).await {
             Ok(_) => Ok(PrepareResult::Yes),
             Err(error) if was_prepared_before::<D>(&error) => Ok(PrepareResult::Duplicate),

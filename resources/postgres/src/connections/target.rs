@@ -85,6 +85,8 @@ pub(crate) struct Target {
     password_file: Option<PathBuf>,
     /// Whether connections lead through a pooler, which may run each transaction in another session of the server.
     pub(crate) is_pooled: bool,
+    /// The `search_path` behind a pooler, which may have set another one than the session's default.
+    pub(crate) search_path: Option<String>,
 }
 
 impl Target {
@@ -106,6 +108,7 @@ impl Target {
             role,
             password_file,
             is_pooled: false,
+            search_path: None,
         }
     }
 
@@ -133,7 +136,10 @@ impl Target {
             }
         }
         self.is_pooled = true;
-        self.connect(driver).await
+        let mut sql = self.connect(driver).await?;
+        let shown = with_setup_timeout(TokioPostgres::run(&mut sql, "show search_path")).await??;
+        self.search_path = shown.into_iter().next();
+        Ok(sql)
     }
 
     /// Whether a pooler has refused the option in `config`. `error` covers only the last host, so this tries the hosts one by one.

@@ -33,7 +33,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         if !self.database.shares_journal() {
             insert = format!("{insert}; {}", table::commit());
         }
-        run(session, &insert).await.map(drop)
+        run_after_service(session, &insert).await.map(drop)
     }
 
     /// Whether a reservation was committed although the reply was lost. First kills the connection, because it may still be committing.
@@ -87,7 +87,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             }
             End::Cancel => table::cancel(names, transaction, self.database.shares_journal()),
         };
-        match run(&mut session, &mark).await {
+        match run_after_service(&mut session, &mark).await {
             Ok(_) => {
                 session.end();
                 Ok(true)
@@ -129,9 +129,22 @@ pub(super) async fn run<D: Driver>(
     session: &mut Session<D>,
     statements: &str,
 ) -> Result<Vec<String>, Failure> {
-    // Resets the role first, because the service may have set a role without privileges on these tables.
-    let statements = format!("{}; {statements}", session.own_role());
-    let running = D::run(session.connection(), &statements);
+    // Resets first, because the service may have set a role or a path that hides these tables.
+    let statements = format!("{}; {statements}", session.reset());
+    execute(session, &statements).await
+}
+
+/// Like [`run`], after the service's last statement in this SQL transaction.
+pub(super) async fn run_after_service<D: Driver>(
+    session: &mut Session<D>,
+    statements: &str,
+) -> Result<Vec<String>, Failure> {
+    let statements = format!("{}; {statements}", session.final_reset());
+    execute(session, &statements).await
+}
+
+async fn execute<D: Driver>(session: &mut Session<D>, statements: &str) -> Result<Vec<String>, Failure> {
+    let running = D::run(session.connection(), statements);
     let Ok(answered) = timeout(TIMEOUT, running).await else {
         let error = format!("the server did not answer within {TIMEOUT:?}");
         return Err(Failure::Unavailable(error.into()));
