@@ -6,7 +6,7 @@ use unanimo_participant::{ResourceError, ResourceManager as _};
 use unanimo_postgres::Connector;
 
 use crate::driver::Postgres;
-use crate::support::{SERVER, Script, World, take_seat, transaction, yes};
+use crate::support::{Plan, SERVER, Script, World, take_seat, transaction, yes};
 
 #[tokio::test]
 async fn another_user_ends_a_promise_if_both_take_the_same_role() {
@@ -105,4 +105,37 @@ async fn a_changed_password_needs_no_restart() {
     let connector = Connector::new(&url, Some(file), "log").await.unwrap();
     let mut log = connector.replicate().await.unwrap();
     assert_eq!(log.run("select current_user").await.unwrap(), "password_user");
+}
+
+#[tokio::test]
+async fn deferred_triggers_see_the_role_and_the_path_of_a_tenant() {
+    let world = World::new("tenants").await;
+    let tenant = "create role tenant; create schema tenant authorization tenant;
+        create table tenant.orders (id int); create table tenant.audit (author text);
+        grant insert on tenant.orders, tenant.audit to tenant;
+        create function tenant.record() returns trigger language plpgsql
+            as $$ begin insert into audit values (current_user); return null; end $$;
+        create constraint trigger record after insert on tenant.orders initially deferred
+            for each row execute function tenant.record()";
+    world.client.batch_execute(tenant).await.unwrap();
+    let order: &[&str] = &[
+        "set local role tenant",
+        "set local search_path = tenant",
+        "insert into orders values (1)",
+    ];
+    let postgres = world.start().await;
+    // The second promise finds the library's statement prepared.
+    for number in [1, 2] {
+        let redo = yes(&postgres, number, Script::new(order).bytes()).await;
+        postgres.commit(transaction(number), redo).await.unwrap();
+    }
+    let manager = World::new("reserving_tenants").await.reserving().await;
+    let plan = Plan::new([order; 3]).bytes();
+    let redo = yes(&manager, 3, plan.clone()).await;
+    manager.commit(transaction(3), redo).await.unwrap();
+    yes(&manager, 4, plan).await;
+    manager.abort(transaction(4), None).await.unwrap();
+    let authors = "select array_agg(author) from tenant.audit";
+    let authors: Vec<String> = world.client.query_one(authors, &[]).await.unwrap().get(0);
+    assert_eq!(authors, ["tenant"; 6]);
 }

@@ -226,3 +226,16 @@ async fn a_pooler_that_replaces_a_server_is_refused() {
     let error = refused.unwrap_err().to_string();
     assert!(error.contains("leads to a pooler"), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operation_may_set_its_search_path_behind_a_pooler() {
+    let (_pooler, world) = Pooler::start("pooled_path", "transaction").await;
+    let postgres = world.start().await;
+    let script = [
+        "set local search_path = public",
+        "insert into pooled_path.seats values (1, 'a')",
+    ];
+    let redo = yes(&postgres, 1, Script::new(&script).bytes()).await;
+    commit(&postgres, 1, redo).await;
+    assert_eq!(world.taken().await, [1]);
+}
