@@ -712,7 +712,10 @@ fn settings_start_with_their_level_and_change_individually() {
     let lost = ClusterIdentity::from_u128(3);
     assert!(!begun.admits(lost) && begun.admits(begun.identity));
     table.apply(&window);
-    table.apply(&Command::Configure(Setting::Predecessor(lost)));
+    table.apply(&Command::Configure(Setting::Predecessor {
+        identity: lost,
+        accepted: Timestamp::default(),
+    }));
     let settings = table.settings().unwrap().unwrap();
     assert_eq!(settings.window, Duration::from_secs(5));
     assert!(settings.admits(lost) && settings.admits(begun.identity));

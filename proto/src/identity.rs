@@ -204,6 +204,7 @@ mod tests {
                 predecessors: predecessor.into_iter().collect(),
                 window: Duration::ZERO,
                 since: Timestamp::default(),
+                accepted: Timestamp::default(),
             };
             let refused = check_identity(Some(settings), &metadata).unwrap_err();
             let remedy = format!("`unanimo accept-participants --identity {}`", identity(2));
@@ -221,6 +222,7 @@ mod tests {
                 predecessors: predecessor.into_iter().collect(),
                 window: Duration::ZERO,
                 since: Timestamp::default(),
+                accepted: Timestamp::default(),
             })
         };
         let named = |caller, named: Option<ClusterIdentity>, settings| {

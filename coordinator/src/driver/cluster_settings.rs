@@ -315,7 +315,13 @@ impl Driver {
         if (self.shared.replica.settings()).is_some_and(|settings| settings.identity == lost) {
             return Err(SettingError::OwnIdentity(lost));
         }
-        self.change(Setting::Predecessor(lost)).await
+        // A new leader has yet to read the clocks; the caller retries.
+        let accepted = self.shared.time.majority_time().ok_or(DriverError::NotLeader)?;
+        self.change(Setting::Predecessor {
+            identity: lost,
+            accepted,
+        })
+        .await
     }
 
     async fn change(&self, setting: Setting) -> Result<(), SettingError> {

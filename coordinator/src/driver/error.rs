@@ -108,8 +108,8 @@ pub(crate) enum DriverError {
     },
     /// The transaction is older than this cluster, and the lost cluster that this one replaces may have decided it.
     #[error(
-        "transaction {transaction} is from before this cluster formed or was restored, and the lost cluster may have committed it: look \
-         up the outcome at its other members and its initiator. Record it with `unanimo resolve`, or, after a retention window, apply the \
+        "transaction {transaction} is from before this cluster replaced a lost one, which may have committed it: look up \
+         the outcome at its other members and its initiator. Record it with `unanimo resolve`, or, after a retention window, apply the \
          same outcome to this branch manually; see docs/operations/recovery.md"
     )]
     Lost { transaction: TransactionId },

@@ -256,7 +256,9 @@ async fn a_lost_clusters_transaction_is_not_presumed_aborted() {
         panic!("the transaction may have committed in the lost cluster");
     };
     assert!(
-        refused.message.contains("before this cluster formed"),
+        refused
+            .message
+            .contains("before this cluster replaced a lost one"),
         "{refused:?}"
     );
 }

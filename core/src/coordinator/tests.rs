@@ -225,7 +225,10 @@ fn an_undecided_transaction_is_adopted_after_a_read_barrier_and_a_closed_one_was
         identity: ClusterIdentity::from_u128(2),
         window: Duration::from_secs(1),
     }));
-    node.table.apply(&Command::Configure(Setting::Predecessor(lost)));
+    node.table.apply(&Command::Configure(Setting::Predecessor {
+        identity: lost,
+        accepted: NOW,
+    }));
     let refused = inquire(&node, Freshness::Applied);
     assert!(matches!(refused, Err(Refusal::Lost { .. })));
 }

@@ -56,6 +56,8 @@ pub struct Settings {
     /// Cluster time when the cluster formed or reached [`Level::SETTINGS`], or the first cluster time after a restore. Until it is set,
     /// this is the epoch. The retention of earlier records counts from here.
     pub since: Timestamp,
+    /// When an operator last accepted the participants of a lost cluster, or the epoch. That cluster may have run after `since`.
+    pub accepted: Timestamp,
 }
 
 impl Settings {
@@ -68,9 +70,10 @@ impl Settings {
     /// Whether a transaction without a record may have been decided by the lost cluster that this cluster replaces.
     ///
     /// The only evidence is the timestamp in the id. So this misses a transaction whose initiator's clock was ahead by more than the time
-    /// from the loss to the first start of this cluster.
+    /// from the loss to the first start of this cluster, or to the acceptance of the participants.
     pub fn may_have_lost(&self, transaction: TransactionId) -> bool {
-        !self.predecessors.is_empty() && (!self.has_time() || transaction.timestamp() < self.since)
+        let cutoff = self.since.max(self.accepted);
+        !self.predecessors.is_empty() && (!self.has_time() || transaction.timestamp() < cutoff)
     }
 
     /// Whether the cluster was restored and has not run since.
@@ -127,8 +130,13 @@ pub enum Setting {
     },
     /// Sets the retention window.
     Window(Duration),
-    /// Participants of this lost cluster may register.
-    Predecessor(ClusterIdentity),
+    /// Participants of a lost cluster may register.
+    Predecessor {
+        /// The identity of the lost cluster.
+        identity: ClusterIdentity,
+        /// The time by a majority's clocks. Cluster time lags after an outage, so it may precede the loss.
+        accepted: Timestamp,
+    },
 }
 
 impl Setting {
@@ -153,20 +161,22 @@ impl Setting {
                 predecessors: Predecessors::default(),
                 window,
                 since: now,
+                accepted: Timestamp::default(),
             }),
             (Self::Window(window), Some(known)) => Some(Settings { window, ..known }),
-            (Self::Predecessor(identity), Some(known)) => {
+            (Self::Predecessor { identity, accepted }, Some(known)) => {
                 let earlier = match known.level < Level::RECOVERY {
                     true => Predecessors::default(),
                     false => known.predecessors,
                 };
                 Some(Settings {
                     predecessors: earlier.with(identity),
+                    accepted: known.accepted.max(accepted),
                     ..known
                 })
             }
             // Leaders propose these changes only after the cluster has settings.
-            (Self::Window(_) | Self::Predecessor(_), None) => None,
+            (Self::Window(_) | Self::Predecessor { .. }, None) => None,
         }
     }
 }
@@ -214,7 +224,10 @@ mod tests {
                 .filter(|bits| settings.unwrap().admits(identity(*bits)))
                 .collect()
         };
-        let [one, two] = [1, 2].map(|bits| Setting::Predecessor(identity(bits)));
+        let [one, two] = [1, 2].map(|bits| Setting::Predecessor {
+            identity: identity(bits),
+            accepted: Timestamp::default(),
+        });
         assert_eq!(admitted(&[level(Level::RECOVERY), one, two]), [1, 2, 9]);
         // Nodes of an earlier version keep one predecessor only, and all tables must agree.
         assert_eq!(admitted(&[level(Level::OWNERSHIP), one, two]), [2, 9]);

@@ -43,6 +43,7 @@ fn milliseconds(window: Duration) -> u64 {
 
 pub(super) fn setting_to_disk(setting: Setting) -> disk::command::Configure {
     use disk::command::configure::{Begin, Setting as Kind};
+    let mut accepted_unix_ms = 0;
     let kind = match setting {
         Setting::Level {
             level,
@@ -54,9 +55,15 @@ pub(super) fn setting_to_disk(setting: Setting) -> disk::command::Configure {
             window_ms: milliseconds(window),
         }),
         Setting::Window(window) => Kind::WindowMs(milliseconds(window)),
-        Setting::Predecessor(identity) => Kind::Predecessor(identity_to_disk(identity)),
+        Setting::Predecessor { identity, accepted } => {
+            accepted_unix_ms = accepted.unix_ms();
+            Kind::Predecessor(identity_to_disk(identity))
+        }
     };
-    disk::command::Configure { setting: Some(kind) }
+    disk::command::Configure {
+        setting: Some(kind),
+        accepted_unix_ms,
+    }
 }
 
 pub(super) fn setting_from_disk(configure: disk::command::Configure) -> Result<Setting, MalformedMessage> {
@@ -68,7 +75,10 @@ pub(super) fn setting_from_disk(configure: disk::command::Configure) -> Result<S
             window: Duration::from_millis(begin.window_ms),
         },
         Kind::WindowMs(window) => Setting::Window(Duration::from_millis(window)),
-        Kind::Predecessor(identity) => Setting::Predecessor(identity_from_disk("predecessor", &identity)?),
+        Kind::Predecessor(identity) => Setting::Predecessor {
+            identity: identity_from_disk("predecessor", &identity)?,
+            accepted: Timestamp::from_unix_ms(configure.accepted_unix_ms),
+        },
     })
 }
 
@@ -82,6 +92,7 @@ pub fn settings_to_disk(settings: &Settings, membership: Option<disk::StoredMemb
         earlier_predecessors: predecessors.map(identity_to_disk).collect(),
         window_ms: milliseconds(settings.window),
         since_unix_ms: settings.since.unix_ms(),
+        accepted_unix_ms: settings.accepted.unix_ms(),
         membership,
     }
 }
@@ -101,5 +112,6 @@ pub fn settings_from_disk(settings: &disk::Settings) -> Result<Settings, Malform
             .collect::<Result<_, _>>()?,
         window: Duration::from_millis(settings.window_ms),
         since: Timestamp::from_unix_ms(settings.since_unix_ms),
+        accepted: Timestamp::from_unix_ms(settings.accepted_unix_ms),
     })
 }

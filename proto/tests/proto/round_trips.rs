@@ -313,7 +313,10 @@ fn setting() -> impl Strategy<Value = Setting> {
     prop_oneof![
         level,
         window().prop_map(Setting::Window),
-        identity().prop_map(Setting::Predecessor),
+        (identity(), any::<u64>()).prop_map(|(identity, accepted)| Setting::Predecessor {
+            identity,
+            accepted: Timestamp::from_unix_ms(accepted)
+        }),
     ]
 }
 

@@ -135,6 +135,7 @@ mod tests {
                 predecessors: Predecessors::default().with(identity(1)),
                 window: Duration::from_secs(60),
                 since: Timestamp::default(),
+                accepted: Timestamp::default(),
             }),
             ..AppliedState::default()
         };

@@ -67,7 +67,10 @@ fn configure(rng: &mut SeededRng) -> Command {
     let window = Duration::from_secs(rng.below(100));
     Command::Configure(match rng.below(4) {
         0 => Setting::Window(window),
-        1 => Setting::Predecessor(identity),
+        1 => Setting::Predecessor {
+            identity,
+            accepted: Timestamp::from_unix_ms(window.as_secs()),
+        },
         _ => Setting::Level {
             level: Level(1 + rng.below(u64::from(Level::HIGHEST.0)) as u32),
             identity,

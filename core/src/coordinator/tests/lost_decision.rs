@@ -31,7 +31,10 @@ impl TestNode {
 
     /// The cluster replaces a lost one.
     fn replace_lost(&mut self) {
-        let lost = Setting::Predecessor(ClusterIdentity::from_u128(1));
+        let lost = Setting::Predecessor {
+            identity: ClusterIdentity::from_u128(1),
+            accepted: NOW,
+        };
         self.table.apply(&Command::Configure(lost));
     }
 }
@@ -288,6 +291,7 @@ fn a_cluster_that_replaces_a_lost_one_closes_nothing_for_a_retention_window() {
         predecessors: predecessor.into_iter().collect(),
         window: Duration::from_secs(100),
         since: NOW,
+        accepted: Timestamp::default(),
     };
     let (new, replacing) = (settings(None), settings(Some(ClusterIdentity::from_u128(1))));
     let known = Horizon::default();
@@ -314,6 +318,7 @@ fn a_restored_cluster_may_have_lost_any_id_older_than_its_first_start() {
         predecessors: Predecessors::default().with(ClusterIdentity::from_u128(1)),
         window,
         since: Timestamp::default(),
+        accepted: Timestamp::default(),
     };
     let known = Horizon {
         time: NOW,
