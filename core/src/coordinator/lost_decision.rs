@@ -69,6 +69,8 @@ pub struct InquiredRequest {
     pub members: Members,
     /// The members that have inquired.
     pub in_doubt: Members,
+    /// The members whose votes show that they hold no promise.
+    pub without_promise: Members,
 }
 
 /// The next step of a leader for an operator's decision.
@@ -123,13 +125,26 @@ pub fn resolve<N: Node>(
         let members = requests.iter().flat_map(|request| members(request).iter());
         members.cloned().collect()
     };
+    let members = all(|request| &request.members);
+    let unacknowledged = match decision {
+        // A silent member may be in doubt, so the record is kept for it (R7). A member that only read would refuse the Commit.
+        Decision::Commit => {
+            let without_promise = all(|request| &request.without_promise);
+            let silent = members.iter().filter(|member| !without_promise.contains(*member));
+            silent
+                .chain(all(|request| &request.in_doubt).iter())
+                .cloned()
+                .collect()
+        }
+        // The other members may have committed, and would refuse the Abort.
+        Decision::Abort(_) => all(|request| &request.in_doubt),
+    };
     Ok(ResolveStep::Decide(Proposal {
         transaction,
         decision,
         request_hash,
-        members: all(|request| &request.members),
-        // Members that are not in doubt have ended their branches, and would refuse another decision.
-        unacknowledged: all(|request| &request.in_doubt),
+        members,
+        unacknowledged,
         witnesses: BTreeMap::new(),
         decided_at: now,
     }))

@@ -38,6 +38,8 @@ struct LostRequest {
     members: Members,
     /// The members that have inquired.
     in_doubt: Members,
+    /// The members whose votes show that they hold no promise.
+    without_promise: Members,
     /// The times of the first and the last inquiry.
     since: Instant,
     inquired: Instant,
@@ -68,6 +70,7 @@ impl LostTransactions {
         let lost = known.requests.entry(request).or_insert_with(|| LostRequest {
             members: inquiry.members.clone(),
             in_doubt: Members::new(),
+            without_promise: Members::new(),
             since: now,
             inquired: now,
             is_reported: false,
@@ -77,6 +80,16 @@ impl LostTransactions {
         let is_due = !lost.is_reported && now - lost.since >= REPORT_AFTER;
         lost.is_reported |= is_due;
         is_due.then(|| lost.clone())
+    }
+
+    /// Notes what the votes behind a refused proposal have shown.
+    fn add_votes(&self, proposal: &Proposal) {
+        let request = (proposal.transaction, proposal.request_hash);
+        if let Some(lost) = self.lock().requests.get_mut(&request) {
+            let members = proposal.members.iter();
+            let without_promise = members.filter(|member| !proposal.unacknowledged.contains(*member));
+            lost.without_promise.extend(without_promise.cloned());
+        }
     }
 
     fn in_doubt(&self, transaction: TransactionId, request: RequestHash) -> Members {
@@ -96,6 +109,7 @@ impl LostTransactions {
                 request_hash: *request_hash,
                 members: lost.members.clone(),
                 in_doubt: lost.in_doubt.clone(),
+                without_promise: lost.without_promise.clone(),
             })
             .collect()
     }
@@ -136,7 +150,7 @@ impl DriverState {
         reports: &PromiseReports,
     ) -> Result<(), DriverError> {
         let inquired = || self.lost.in_doubt(proposal.transaction, proposal.request_hash);
-        check_decision(self, proposal, reports, inquired)
+        check_decision(self, proposal, reports, inquired).inspect_err(|_| self.lost.add_votes(proposal))
     }
 }
 

@@ -109,6 +109,7 @@ fn an_operator_resolves_a_lost_clusters_transaction_for_members_in_doubt() {
         request_hash: request(operation).hash(),
         members: members.into_iter().cloned().collect(),
         in_doubt: Members::from([in_doubt.clone()]),
+        without_promise: Members::new(),
     };
     let (one, other) = (inquired("x", [&a, &b], &a), inquired("y", [&b, &c], &c));
     let (commit, abort) = (Decision::Commit, Decision::Abort(AbortReason::Requested));
@@ -130,10 +131,16 @@ fn an_operator_resolves_a_lost_clusters_transaction_for_members_in_doubt() {
         (proposal.decision, proposal.request_hash),
         (commit.clone(), one.request_hash)
     );
-    // The other member has ended its branch.
+    // The other member is silent, and may be in doubt.
+    assert_eq!(proposal.members, one.members);
+    assert_eq!(proposal.unacknowledged, one.members);
+    let with_reader = InquiredRequest {
+        without_promise: Members::from([b.clone()]),
+        ..one.clone()
+    };
     assert_eq!(
-        (proposal.members, proposal.unacknowledged),
-        (one.members, one.in_doubt)
+        proposed(step(&node, &commit, &[with_reader])).unacknowledged,
+        one.in_doubt
     );
 
     assert_eq!(step(&node, &commit, &both), Ok(ResolveStep::SeveralRequests));
