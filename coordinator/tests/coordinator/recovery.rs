@@ -375,7 +375,8 @@ async fn a_recovered_cluster_does_not_abort_possibly_committed_transactions() {
     );
     assert!(matches!(inquire(&a, unsure).await, Answer::Committed(_)));
     a.until_received(&ReceivedMessage::commit(unsure)).await;
-    // The other members have ended their branches.
+    // `c` has not inquired, but may hold a promise. `b` has voted No.
+    c.until_received(&ReceivedMessage::commit(unsure)).await;
     assert!(!b.received().contains(&ReceivedMessage::commit(unsure)));
 
     // One process of `c` has committed, and another one still inquires.
