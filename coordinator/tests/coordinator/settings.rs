@@ -262,3 +262,37 @@ async fn a_lost_clusters_transaction_is_not_presumed_aborted() {
         "{refused:?}"
     );
 }
+
+/// The lost cluster may have run after the first start of this one.
+#[tokio::test]
+async fn a_transaction_from_before_the_acceptance_of_participants_may_be_lost() {
+    let cluster = TestCluster::start(1).await;
+    eventually("a cluster time", async || {
+        let watermark: TransactionId = cluster.status(0).await.watermark.parse().ok()?;
+        (watermark.timestamp() > Timestamp::default()).then_some(())
+    })
+    .await;
+    let begun = new_transaction();
+    let admin = cluster.admin(0).await;
+    let refusal = async || {
+        let request = v1::ResolveTransactionRequest {
+            transaction: begun.to_string(),
+            decision: v1::resolve_transaction_request::Decision::Commit.into(),
+            reason: "a test".to_owned(),
+            ..Default::default()
+        };
+        let resolved = until_known(async || admin.clone().resolve_transaction(request.clone()).await).await;
+        resolved.unwrap_err().message().to_owned()
+    };
+    assert!(refusal().await.contains("did not begin in a lost cluster"));
+    // Repeats the command, because the cutoff may lie in the millisecond of the id.
+    eventually("the protection of the transaction", async || {
+        let request = v1::AcceptParticipantsRequest {
+            identity: "1".repeat(32),
+            ..Default::default()
+        };
+        admin.clone().accept_participants(request).await.ok()?;
+        refusal().await.contains("no member has inquired").then_some(())
+    })
+    .await;
+}
