@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::select;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::work::{Attempt, Work};
 use crate::database::Database;
@@ -30,11 +30,21 @@ pub(super) async fn keep_retrying<D: Database>(work: Arc<Work<D>>) {
         work.inbox.consumer(),
         "cannot settle a dead letter; its key stays blocked, and the message is retried",
     ));
-    while work.pause(RETRY_EVERY).await {
-        while keys.try_join_next().is_some() {}
-        if let Some(blocked) = work.database.note(work.queue.count().await) {
-            work.metrics.set_blocked(blocked);
+    let mut next_poll = Instant::now() + RETRY_EVERY;
+    loop {
+        select! {
+            biased;
+            () = work.stop.cancelled() => break,
+            () = sleep_until(next_poll) => {
+                if let Some(blocked) = work.database.note(work.queue.count().await) {
+                    work.metrics.set_blocked(blocked);
+                }
+                next_poll = Instant::now() + RETRY_EVERY;
+            }
+            // Polling alone would drain a backlog at only `parallel` keys per interval.
+            Some(_) = keys.join_next() => {}
         }
+        while keys.try_join_next().is_some() {}
         let room = work.options.parallel.saturating_sub(keys.len());
         if room > 0 {
             let claimed = work.queue.claim(room).await;
