@@ -435,3 +435,33 @@ async fn a_dead_letter_is_committed_synchronously() {
     let synchronous = "select count(*) from commits where setting = 'on'";
     assert_eq!(world.integers(synchronous).await, [2]);
 }
+
+/// Blocks keys with `count` messages that are due. `key` is the PostgreSQL expression for the key of the message `n`.
+async fn insert_letters(world: &World, count: u32, key: &str) {
+    let insert = format!(
+        "insert into unanimo_dead_letters (consumer, lane, mark, id, source, topic, message_key, kind, made_at, payload) \
+         select 'billing', {key}, n, n, 'shop', 'orders', {key}, 'OrderPlaced', 0, '' from generate_series(1, {count}) n; \
+         insert into unanimo_blocked_keys select distinct 'billing', ({key})::text, 1, '', 0, 0 from generate_series(1, {count}) n; \
+         analyze unanimo_dead_letters, unanimo_blocked_keys"
+    );
+    world.run(&insert).await;
+}
+
+/// At one key per poll, these keys would outlast the timeout.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backlog_of_blocked_keys_drains_between_polls() {
+    let world = World::new(Dialect::Postgres, "key_backlog").await;
+    insert_letters(&world, 70, "n").await;
+    let broker = Broker::default();
+    let handler = async move |_: Message| -> Result<(), BoxError> { Ok(()) };
+    let options = ConsumerOptions {
+        parallel: 1,
+        ..quick()
+    };
+    let consumer = Consumer::new(Inbox::new("billing"), broker.subscribe(), world.database.clone());
+    let running = tokio::spawn(consumer.options(options).run(handler, pending()));
+    world
+        .wait_for(0, "select count(*) from unanimo_blocked_keys")
+        .await;
+    running.abort();
+}
