@@ -9,9 +9,11 @@ use crate::sql::Dialect;
 pub(crate) const FORCE_SYNCHRONOUS_COMMIT: &str = "set_config('synchronous_commit', \
      coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true)";
 
-/// A statement that differs only in its placeholders.
+/// A statement for both servers.
 pub(crate) struct Statement {
     postgres: &'static str,
+    /// The text for MariaDB, with numbered placeholders.
+    mariadb_source: &'static str,
     mariadb: OnceLock<String>,
     /// The text for PostgreSQL, if the statement is [durable](Self::durable).
     durable: Option<OnceLock<String>>,
@@ -20,8 +22,14 @@ pub(crate) struct Statement {
 impl Statement {
     /// The placeholders have to be `$1`, `$2` … in this order, each once, because MariaDB's have no numbers.
     pub(crate) const fn new(postgres: &'static str) -> Self {
+        Self::per_dialect(postgres, postgres)
+    }
+
+    /// As [`new`](Self::new), with a text for each server. PostgreSQL's may repeat a placeholder.
+    pub(crate) const fn per_dialect(postgres: &'static str, mariadb: &'static str) -> Self {
         Self {
             postgres,
+            mariadb_source: mariadb,
             mariadb: OnceLock::new(),
             durable: None,
         }
@@ -31,6 +39,7 @@ impl Statement {
     pub(crate) const fn durable(postgres: &'static str) -> Self {
         Self {
             postgres,
+            mariadb_source: postgres,
             mariadb: OnceLock::new(),
             durable: Some(OnceLock::new()),
         }
@@ -43,7 +52,7 @@ impl Statement {
             (Dialect::Postgres, Some(text)) => text
                 .get_or_init(|| format!("{} returning {FORCE_SYNCHRONOUS_COMMIT}", self.postgres))
                 .as_str(),
-            (Dialect::MariaDb, _) => self.mariadb.get_or_init(|| without_numbers(self.postgres)),
+            (Dialect::MariaDb, _) => self.mariadb.get_or_init(|| without_numbers(self.mariadb_source)),
         }
     }
 }

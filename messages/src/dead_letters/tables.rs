@@ -151,10 +151,27 @@ pub(super) static ADD: Statement = Statement::durable(
 pub(super) static FIND_MESSAGE: Statement =
     Statement::new("select number from unanimo_dead_letters where consumer = $1 and lane = $2 and mark = $3");
 
+/// A query of the first message of a key. With `lane = $2` PostgreSQL may walk the index on `number` through all older messages of other
+/// keys; the range leaves only the primary key for the order. With that range MariaDB would read the whole key.
+macro_rules! select_first {
+    ($columns:literal) => {
+        Statement::per_dialect(
+            concat!(
+                "select ",
+                $columns,
+                " from unanimo_dead_letters where consumer = $1 and lane between $2 and $2 order by lane, number limit 1"
+            ),
+            concat!(
+                "select ",
+                $columns,
+                " from unanimo_dead_letters where consumer = $1 and lane = $2 order by number limit 1"
+            ),
+        )
+    };
+}
+
 /// The number of the first message of a key.
-pub(super) static FIRST: Statement = Statement::new(
-    "select number from unanimo_dead_letters where consumer = $1 and lane = $2 order by number limit 1",
-);
+pub(super) static FIRST: Statement = select_first!("number");
 
 /// A message, with the columns that [`super::letter::read`] expects.
 pub(super) static READ: Statement = Statement::new(
@@ -163,9 +180,8 @@ pub(super) static READ: Statement = Statement::new(
 );
 
 /// The first message of a key, with the same columns.
-pub(super) static READ_FIRST: Statement = Statement::new(
-    "select number, id, source, topic, message_key, kind, made_at, trace_parent, transaction, payload, unreadable \
-     from unanimo_dead_letters where consumer = $1 and lane = $2 order by number limit 1",
+pub(super) static READ_FIRST: Statement = select_first!(
+    "number, id, source, topic, message_key, kind, made_at, trace_parent, transaction, payload, unreadable"
 );
 
 pub(super) static REMOVE: Statement =
