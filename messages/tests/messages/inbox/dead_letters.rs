@@ -465,3 +465,20 @@ async fn a_backlog_of_blocked_keys_drains_between_polls() {
         .await;
     running.abort();
 }
+
+/// A PostgreSQL session reports these statistics at the latest when it ends.
+const LETTERS_READ: &str =
+    "select seq_tup_read + idx_tup_fetch from pg_stat_user_tables where relname = 'unanimo_dead_letters'";
+
+#[tokio::test]
+async fn a_removal_does_not_read_the_older_letters_of_other_keys() {
+    let world = World::new(Dialect::Postgres, "long_keys").await;
+    insert_letters(&world, 4000, "n / 2001").await;
+    let letters = DeadLetters::new(world.database.clone());
+    letters.discard(2001).await.unwrap();
+    drop(letters);
+    let deleted = "select n_tup_del from pg_stat_user_tables where relname = 'unanimo_dead_letters'";
+    world.wait_for(1, deleted).await;
+    let read = world.integers(LETTERS_READ).await[0];
+    assert!(read < 100, "{read} rows");
+}
