@@ -22,6 +22,9 @@ pub(crate) use queue::{Claim, LEASE, Queue, Reason};
 use queue::{micros_after, remove};
 pub(crate) use tables::{NEVER, create};
 
+/// The number of messages that a list scans for each requested dead letter, before it falls back to a query of all keys.
+const WINDOW_PER_LETTER: i64 = 10;
+
 /// The dead letters in a service's database, for operators.
 ///
 /// A message that fails repeatedly blocks only its key: later messages of that key wait behind it, in order. When an operator has retried
@@ -67,8 +70,16 @@ impl<D: Database> DeadLetters<D> {
     ///
     /// The database failed.
     pub async fn list(&self, after: i64, limit: u16) -> Result<Vec<DeadLetter>, DeadLetterError> {
-        let values = [Value::Integer(after), Value::Integer(limit.into())];
-        let rows = self.pool.query(&tables::LIST, &values).await?;
+        let most = i64::from(limit);
+        // The window is fast for many short keys, and the full query for a few long ones.
+        let [after, window, most] = [after, most * WINDOW_PER_LETTER, most].map(Value::Integer);
+        let mut rows = self
+            .pool
+            .query(&tables::LIST_WINDOW, &[after, window, most])
+            .await?;
+        if rows.len() < usize::from(limit) {
+            rows = self.pool.query(&tables::LIST, &[after, most]).await?;
+        }
         Ok(rows.iter().map(DeadLetter::read).collect())
     }
 

@@ -187,14 +187,42 @@ pub(super) static READ_FIRST: Statement = select_first!(
 pub(super) static REMOVE: Statement =
     Statement::new("delete from unanimo_dead_letters where consumer = $1 and lane = $2 and number = $3");
 
-/// The first messages of all blocked keys, by number. The columns begin with those of [`READ`].
-pub(super) static LIST: Statement = Statement::new(
-    "select l.number, l.id, l.source, l.topic, l.message_key, l.kind, l.made_at, l.trace_parent, l.transaction, l.payload, l.unreadable, \
-     l.consumer, k.attempts, k.error, k.since, k.due, \
-     (select count(*) - 1 from unanimo_dead_letters w where w.consumer = k.consumer and w.lane = k.lane) \
-     from unanimo_blocked_keys k join unanimo_dead_letters l on l.consumer = k.consumer and l.lane = k.lane \
+/// A query of messages `l` and their keys `k`. The columns begin with those of [`READ`].
+macro_rules! select_letters {
+    ($($rest:literal),+) => {
+        concat!(
+            "select l.number, l.id, l.source, l.topic, l.message_key, l.kind, l.made_at, l.trace_parent, l.transaction, l.payload, \
+             l.unreadable, l.consumer, k.attempts, k.error, k.since, k.due, \
+             (select count(*) - 1 from unanimo_dead_letters w where w.consumer = k.consumer and w.lane = k.lane) ",
+            $($rest),+
+        )
+    };
+}
+
+/// The first messages of all blocked keys, by number. Each page may read all keys.
+pub(super) static LIST: Statement = Statement::new(select_letters!(
+    "from unanimo_blocked_keys k join unanimo_dead_letters l on l.consumer = k.consumer and l.lane = k.lane \
      where l.number = (select min(f.number) from unanimo_dead_letters f where f.consumer = k.consumer and f.lane = k.lane) \
-     and l.number > $1 order by l.number limit $2",
+     and l.number > $1 order by l.number limit $2"
+));
+
+macro_rules! list_window {
+    ($first:literal) => {
+        select_letters!(
+            "from (select number from \
+             (select number, consumer, lane from unanimo_dead_letters where number > $1 order by number limit $2) n \
+             where number = (select f.number from unanimo_dead_letters f where f.consumer = n.consumer and ",
+            $first,
+            " limit 1) order by number limit $3) p join unanimo_dead_letters l on l.number = p.number \
+             join unanimo_blocked_keys k on k.consumer = l.consumer and k.lane = l.lane order by l.number"
+        )
+    };
+}
+
+/// As [`LIST`] with the limit `$3`, but reads only the next `$2` messages. The texts differ for the same reason as those of [`FIRST`].
+pub(super) static LIST_WINDOW: Statement = Statement::per_dialect(
+    list_window!("f.lane between n.lane and n.lane order by f.lane, f.number"),
+    list_window!("f.lane = n.lane order by f.number"),
 );
 
 /// The position of a message among the dead letters.
