@@ -482,3 +482,26 @@ async fn a_removal_does_not_read_the_older_letters_of_other_keys() {
     let read = world.integers(LETTERS_READ).await[0];
     assert!(read < 100, "{read} rows");
 }
+
+#[tokio::test]
+async fn a_page_of_dead_letters_does_not_read_all_keys() {
+    let world = World::new(Dialect::Postgres, "many_keys").await;
+    insert_letters(&world, 4000, "n").await;
+    let letters = DeadLetters::new(world.database.clone());
+    assert_eq!(letters.list(0, 20).await.unwrap().len(), 20);
+    drop(letters);
+    let read = async || world.integers(LETTERS_READ).await[0];
+    wait_until("the statistics", async || read().await >= 20).await;
+    let read = read().await;
+    assert!(read < 1000, "{read} rows");
+}
+
+#[tokio::test]
+async fn a_page_of_dead_letters_continues_after_a_long_key() {
+    let world = World::new(Dialect::Postgres, "sparse_letters").await;
+    insert_letters(&world, 200, "n / 101").await;
+    let letters = DeadLetters::new(world.database.clone());
+    let page = letters.list(0, 2).await.unwrap();
+    let found: Vec<_> = page.iter().map(|one| (one.number, one.waiting)).collect();
+    assert_eq!(found, [(1, 99), (101, 99)]);
+}
