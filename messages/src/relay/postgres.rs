@@ -106,11 +106,13 @@ const DELETE_RELEASED: &str = "delete from unanimo_outbox_refused where is_relea
 ///
 /// Returns a row even if there is no message, because each row also contains the snapshot, whether an operator has released a stopped
 /// key, the number of messages before the limit of bytes is applied, and the table's OID.
+///
+/// `offset 0` forces one index look-up per row. An anti join planned for an empty table would compare each row with all stopped keys.
 fn read(rows: &str, order: &str) -> String {
     format!(
         "with found as materialized (select * from ({rows}) one where aggregatetype <> all($1::text[]) \
          and not exists (select from unanimo_outbox_refused refused \
-         where refused.aggregatetype = one.aggregatetype and refused.aggregateid = one.aggregateid) \
+         where refused.aggregatetype = one.aggregatetype and refused.aggregateid = one.aggregateid offset 0) \
          order by {order} limit $2), \
          measured as (select *, count(*) over () as total, coalesce(sum(octet_length(payload)) \
          over (order by position rows between unbounded preceding and 1 preceding), 0) as bytes_before from found) \
