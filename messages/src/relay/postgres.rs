@@ -409,7 +409,7 @@ mod tests {
 
     use super::*;
 
-    async fn is_read_parallel(outbox: &PostgresOutbox) -> bool {
+    async fn read_plan_has(outbox: &PostgresOutbox, node: &str) -> bool {
         let explain = format!(
             "prepare read_new (text[], bigint, bigint, text) as {}; explain execute read_new ('{{}}', 1, 1, '{NOTHING}'); \
              deallocate read_new",
@@ -417,7 +417,7 @@ mod tests {
         );
         let plan = outbox.sql.client().simple_query(&explain).await.unwrap();
         plan.iter().any(|line| match line {
-            tokio_postgres::SimpleQueryMessage::Row(row) => row.get(0).unwrap().contains("Gather"),
+            tokio_postgres::SimpleQueryMessage::Row(row) => row.get(0).unwrap().contains(node),
             _ => false,
         })
     }
@@ -441,14 +441,27 @@ mod tests {
         let backlog = "insert into unanimo_outbox (id, aggregatetype, aggregateid, type) \
              select gen_random_uuid(), 'orders', key, 'Paid' from generate_series(1, 10000) key; analyze unanimo_outbox";
         outbox.sql.client().batch_execute(backlog).await.unwrap();
-        assert!(!is_read_parallel(&outbox).await);
+        assert!(!read_plan_has(&outbox, "Gather").await);
 
         let reset = "reset max_parallel_workers_per_gather";
         outbox.sql.client().batch_execute(reset).await.unwrap();
         assert!(
-            is_read_parallel(&outbox).await,
+            read_plan_has(&outbox, "Gather").await,
             "the plan is serial even without max_parallel_workers_per_gather"
         );
+    }
+
+    #[tokio::test]
+    async fn a_read_does_not_compare_each_row_with_all_stopped_keys() {
+        let folder = tempfile::tempdir().unwrap();
+        let server = PostgresServer::start(&folder.path().join("server"), &[]).unwrap();
+        let options = RelayOptions::new(server.url("postgres"), "shop");
+        let database = PostgresDatabase::new(&options).await.unwrap();
+        let store = database.open(&watch::Sender::new(Instant::now())).await;
+        let outbox = store.unwrap().outbox;
+        let vacuum = "vacuum analyze unanimo_outbox, unanimo_outbox_refused";
+        outbox.sql.client().batch_execute(vacuum).await.unwrap();
+        assert!(!read_plan_has(&outbox, "Anti Join").await);
     }
 
     #[tokio::test]
