@@ -102,9 +102,12 @@ pub(super) static LOCK_DUE: Statement = Statement::new(
 pub(super) static SET_DUE: Statement =
     Statement::new("update unanimo_sagas set due = $1 where saga = $2 and id = $3");
 
-const FORGET_POSTGRES: &str = "delete from unanimo_sagas where saga = $1 and id = any(array(\
-     select id from unanimo_sagas where saga = $1 and due <= $2 and status in ('finished', 'compensated') \
-     order by due limit 1000 for update skip locked))";
+/// Deletes by `ctid`: by key it would scan all sagas of a name that the statistics lack. The condition is repeated because a `ctid` is not
+/// unique in a partitioned table, and `is true` keeps the planner from using an index for it.
+const FORGET_POSTGRES: &str = "delete from unanimo_sagas where ctid = any(array(\
+     select ctid from unanimo_sagas where saga = $1 and due <= $2 and status in ('finished', 'compensated') \
+     order by due limit 1000 for update skip locked)) \
+     and (saga = $1 and due <= $2 and status in ('finished', 'compensated')) is true";
 
 /// A plain `delete` would wait for the rows of running steps, even if its condition excludes them.
 const FORGET_MARIADB: &str = "set statement sql_safe_updates = 0 for delete s from (select saga, id from unanimo_sagas \
