@@ -273,6 +273,27 @@ async fn ended_sagas_are_forgotten_in_batches() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn forgetting_does_not_read_the_running_sagas_of_a_new_name() {
+    const SAGAS: &str = "alter table unanimo_sagas set (autovacuum_enabled = off);
+        insert into unanimo_sagas select 'old', n, 'finished', '', 1, 1, '[]', null, '', n from generate_series(1, 10000) n;
+        analyze unanimo_sagas;
+        insert into unanimo_sagas select 'orders', n, 'running', '', 1, 1, '[]', null, '', 9e18 from generate_series(1, 1000) n;
+        insert into unanimo_sagas values ('orders', 'ended', 'finished', '', 1, 1, '[]', null, '', 1)";
+    let shop = Shop::start(World::new(Dialect::Postgres, "saga_new_name").await).await;
+    shop.world.run(SAGAS).await;
+    let note =
+        async |_: &mut CrashingSession, _: &mut Order| -> Result<Progress, BoxError> { Ok(Progress::Done) };
+    let saga: Checkout = Saga::new("orders").step(Step::new("note", note));
+    let process = shop.run(&Arc::new(saga), "orders", shop.database(), quick());
+    let deleted = "select n_tup_del from pg_stat_user_tables where relname = 'unanimo_sagas'";
+    shop.world.wait_for(1, deleted).await;
+    process.abort();
+    let read = "select seq_tup_read + idx_tup_fetch from pg_stat_user_tables where relname = 'unanimo_sagas'";
+    let read = shop.world.integers(read).await[0];
+    assert!(read < 1000, "{read} rows");
+}
+
 /// Without the second run, the step's changes before the deadlock would be lost.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_step_that_ignores_a_deadlock_is_retried() {
