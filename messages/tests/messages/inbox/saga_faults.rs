@@ -275,7 +275,9 @@ async fn ended_sagas_are_forgotten_in_batches() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn forgetting_does_not_read_the_running_sagas_of_a_new_name() {
-    const SAGAS: &str = "alter table unanimo_sagas set (autovacuum_enabled = off);
+    // With these statistics a generic plan for the due sagas would read the running ones, too.
+    const SAGAS: &str = "alter database saga_new_name set plan_cache_mode = force_custom_plan;
+        alter table unanimo_sagas set (autovacuum_enabled = off);
         insert into unanimo_sagas select 'old', n, 'finished', '', 1, 1, '[]', null, '', n from generate_series(1, 10000) n;
         analyze unanimo_sagas;
         insert into unanimo_sagas select 'orders', n, 'running', '', 1, 1, '[]', null, '', 9e18 from generate_series(1, 1000) n;
