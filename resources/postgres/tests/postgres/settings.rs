@@ -198,7 +198,7 @@ async fn decisions_ignore_the_users_statement_timeout() {
 #[tokio::test]
 async fn prepare_overrides_unsafe_session_settings() {
     let world = World::new("promise_settings").await;
-    // A deferred trigger runs within `PREPARE TRANSACTION`.
+    // The insert of the mark is the last statement before `PREPARE TRANSACTION`.
     let note = "create table settings (timeout text not null, waits text not null);
                 create function note_settings() returns trigger language plpgsql as
                     $$ begin
@@ -206,12 +206,11 @@ async fn prepare_overrides_unsafe_session_settings() {
                             values (current_setting('statement_timeout'), current_setting('synchronous_commit'));
                         return null;
                     end $$;
-                create constraint trigger note_settings after insert on seats deferrable initially deferred
-                    for each row execute function note_settings()";
-    world.client.batch_execute(note).await.unwrap();
+                create trigger note_settings after insert on unanimo_marks for each row execute function note_settings()";
     let mut options = world.options();
     options.url = options.url.replace("-c", "-cstatement_timeout%3D60000%20-c");
     let postgres = world.start_with(options).await;
+    world.client.batch_execute(note).await.unwrap();
     let faster = [
         "set local synchronous_commit = off",
         "insert into seats values (1, 'a')",
