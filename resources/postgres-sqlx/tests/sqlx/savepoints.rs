@@ -1,11 +1,11 @@
 //! Transactions of sqlx within the branch's transaction.
 
 use sqlx::Connection as _;
-use unanimo_participant::{Bytes, ResourceManager as _};
+use unanimo_participant::{Bytes, Preparation, ResourceManager as _};
 use unanimo_postgres::{BoxError, Vote};
 
 use crate::driver::{Connection, execute};
-use crate::support::{World, no, transaction, yes};
+use crate::support::{World, transaction, yes};
 
 async fn take_seats(sql: &mut Connection, _: Bytes) -> Result<Vote, BoxError> {
     let mut inner = sql.begin().await?;
@@ -53,8 +53,11 @@ async fn inner_transactions_are_savepoints_after_a_failed_begin() {
         .start_with(options)
         .await
         .operation_bytes(fail_to_begin_or_take_seats);
-    let reason = no(&postgres, 1, Bytes::from_static(b"fail")).await;
-    assert!(reason.contains("25P02"), "{reason}");
+    // sqlx 0.9 then rolls back to the missing savepoint, which fails the library's rollback.
+    let failed = postgres
+        .prepare(transaction(1), Bytes::from_static(b"fail"))
+        .await;
+    assert!(!matches!(failed, Ok(Preparation::Yes { .. })), "{failed:?}");
     yes(&postgres, 2, Bytes::new()).await;
     assert_eq!(world.taken().await, Vec::<i32>::new());
 }
