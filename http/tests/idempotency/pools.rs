@@ -69,8 +69,9 @@ async fn a_failed_handler_leaves_no_outdated_statements() {
 async fn fail_to_begin(mut sql: Transaction<PgConnection>, Path(status): Path<u16>) -> StatusCode {
     let insert = sqlx::query("insert into orders values (9)");
     insert.execute(&mut *sql).await.unwrap();
-    assert!(sqlx::query("select 1/0").execute(&mut *sql).await.is_err());
-    assert!(sql.begin().await.is_err());
+    // sqlx refuses a custom statement inside a transaction.
+    let custom = "begin isolation level serializable";
+    assert!(sqlx::Connection::begin_with(&mut *sql, custom).await.is_err());
     StatusCode::from_u16(status).unwrap()
 }
 
