@@ -1,4 +1,4 @@
-//! A TCP proxy that acts like a load balancer, or like a host name that is stale at first.
+//! A TCP proxy that simulates a load balancer, or a stale DNS record that only the first connection uses.
 
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
