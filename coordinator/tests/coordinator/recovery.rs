@@ -59,6 +59,19 @@ fn configure(folder: &TempDir, node: u64, data: &Path) -> PathBuf {
     file
 }
 
+/// Adds nodes 5 and 6 to the peers in a configuration file.
+fn add_peers(config: &str) {
+    let mut text = std::fs::read_to_string(config).unwrap();
+    for node in [5, 6] {
+        let peer = format!(
+            "[[peers]]\nnode = {node}\naddress = \"127.0.0.1:{}\"\n[raft]",
+            free_port()
+        );
+        text = text.replace("[raft]", &peer);
+    }
+    std::fs::write(config, text).unwrap();
+}
+
 /// Writes a backup of a new cluster into the folder, and returns its path.
 async fn back_up_new_cluster(folder: &TempDir) -> String {
     let mut cluster = TestCluster::start(1).await;
@@ -199,18 +212,35 @@ async fn a_restore_refuses_a_configuration_with_other_peers() {
     let file = back_up_new_cluster(&folder).await;
     let data = folder.path().join("new");
     let config = configure(&folder, 4, &data).display().to_string();
-    let mut text = std::fs::read_to_string(&config).unwrap();
-    for node in [5, 6] {
-        let peer = format!(
-            "[[peers]]\nnode = {node}\naddress = \"127.0.0.1:{}\"\n[raft]",
-            free_port()
-        );
-        text = text.replace("[raft]", &peer);
-    }
-    std::fs::write(&config, text).unwrap();
+    add_peers(&config);
     let refused = run_err(&["restore", &file, "--config", &config]);
     assert!(refused.contains("on one node only"), "{refused}");
     assert!(!data.exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recover_refuses_a_configuration_with_other_peers() {
+    let mut cluster = TestCluster::start(1).await;
+    eventually("the identity of the cluster", async || {
+        let status = cluster.poll_status(0).await?;
+        (!status.identity.is_empty()).then_some(())
+    })
+    .await;
+    cluster.stop_node(0).await;
+    let folder = TempDir::new().unwrap();
+    let from = configure(&folder, 1, &cluster.data(0)).display().to_string();
+    let data = folder.path().join("new");
+    let config = configure(&folder, 4, &data).display().to_string();
+    add_peers(&config);
+    let recover: [&str; 6] = ["recover", "--accept-loss", "--from", &from, "--config", &config];
+    // The stopped node may hold the lock on its folder for a moment longer.
+    eventually("a refusal because of the peers", async || {
+        run_err(&recover).contains("on one node only").then_some(())
+    })
+    .await;
+    for name in ["formed", "log", "snapshots"] {
+        assert!(!data.join(name).exists(), "{name}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
