@@ -188,6 +188,10 @@ pub(crate) enum Command {
         window_seconds: u64,
     },
     /// Let the participants of a cluster that lost all its data register here.
+    ///
+    /// Stop the lost cluster first. It may have committed any transaction that began before this command, so a missing vote does not abort
+    /// such a transaction: it waits for its members, or for `unanimo resolve`. Each run moves that cutoff to the present. A retry is safe,
+    /// and a repeat is necessary if the lost cluster has run again.
     AcceptParticipants {
         /// Any node, as host:port.
         #[arg(long, default_value = ANY_NODE)]

@@ -171,6 +171,7 @@ impl Setting {
                 };
                 Some(Settings {
                     predecessors: earlier.with(identity),
+                    // Also for a known predecessor: it may have run since the restore or the last acceptance.
                     accepted: known.accepted.max(accepted),
                     ..known
                 })
@@ -231,6 +232,30 @@ mod tests {
         assert_eq!(admitted(&[level(Level::RECOVERY), one, two]), [1, 2, 9]);
         // Nodes of an earlier version keep one predecessor only, and all tables must agree.
         assert_eq!(admitted(&[level(Level::OWNERSHIP), one, two]), [2, 9]);
+    }
+
+    #[test]
+    fn a_repeated_acceptance_protects_what_the_lost_cluster_began_meanwhile() {
+        let at = Timestamp::from_unix_ms;
+        let accept = |known, unix_ms| {
+            let setting = Setting::Predecessor {
+                identity: ClusterIdentity::from_u128(1),
+                accepted: at(unix_ms),
+            };
+            setting.applied_to(known, at(10))
+        };
+        let level = Setting::Level {
+            level: Level::RECOVERY,
+            identity: ClusterIdentity::from_u128(9),
+            window: Duration::ZERO,
+        };
+        let begun = TransactionId::new(at(25), 0);
+        let first = accept(level.applied_to(None, at(10)), 20);
+        assert!(!first.unwrap().may_have_lost(begun));
+        let second = accept(first, 30);
+        assert!(second.unwrap().may_have_lost(begun));
+        // A delayed command does not move the cutoff back.
+        assert_eq!(accept(second, 20), second);
     }
 
     #[test]
