@@ -127,7 +127,8 @@ pub fn resolve<N: Node>(
     };
     let members = all(|request| &request.members);
     let unacknowledged = match decision {
-        // A silent member may be in doubt, so the record is kept for it (R7). A member that only read would refuse the Commit.
+        // A silent member may be in doubt, so the record is kept for it (R7). If it only read, it refuses the Commit with an alarm:
+        // neither side can distinguish a forgotten ReadOnly vote from a lost promise (R9).
         Decision::Commit => {
             let without_promise = all(|request| &request.without_promise);
             let silent = members.iter().filter(|member| !without_promise.contains(*member));

@@ -70,7 +70,8 @@ fn needs_operator(known: &v1::TransactionStatus, member: &v1::MemberStatus) -> O
         Diagnosis::new(
             "decision_refused",
             format!("{name} refuses the decision as a protocol violation: {}", member.last_error),
-            "find out what was restored before you restart anything: see docs/operations/runbook.md, \"Alarms\"",
+            "find out what was restored before you restart anything. After the loss of a cluster, a member that only read may refuse a \
+             commit, which is harmless; a member that wrote has lost its promise. See docs/operations/runbook.md, \"Alarms\"",
         )
     })
 }
@@ -332,6 +333,15 @@ mod tests {
             diagnosis.remedy,
             "run `unanimo why earlier`; the transaction aborts in 7s unless it votes"
         );
+    }
+
+    #[test]
+    fn the_remedy_for_a_refused_commit_distinguishes_a_reader_from_a_lost_promise() {
+        let member = failed(Health::Errors, "VIOLATION");
+        let (_, diagnosis) = of_member(&known(State::Completing), &member, None);
+        for part in ["only read", "lost its promise", "\"Alarms\""] {
+            assert!(diagnosis.remedy.contains(part), "{diagnosis:?}");
+        }
     }
 
     #[test]

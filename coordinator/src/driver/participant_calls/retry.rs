@@ -100,7 +100,11 @@ impl Retry {
             }
             MemberCall::Deliver { decision } if reason_of(error) == Some(ErrorReason::Violation) => {
                 metrics::alarm(Alarm::DecisionRefused);
-                tracing::error!(transaction = %tx, %participant, %decision, error = describe(error), "participant rejected the recorded decision; retrying");
+                tracing::error!(
+                    transaction = %tx, %participant, %decision, error = describe(error),
+                    "participant rejected the recorded decision; retrying. After the loss of a cluster, a refused Commit is harmless if \
+                     the participant only read; see docs/operations/runbook.md, \"Alarms\""
+                );
             }
             MemberCall::Deliver { decision } => {
                 tracing::debug!(transaction = %tx, %participant, %decision, error = describe(error), "delivery failed; retrying");

@@ -223,6 +223,10 @@ impl EffectRunner {
 
     fn raise_alarm(&self, transaction: TransactionId, violation: &Violation) {
         self.counters.violations.increment();
-        tracing::error!(%transaction, participant = %self.participant, %violation, "message refused: it violates the protocol");
+        tracing::error!(
+            %transaction, participant = %self.participant, %violation,
+            "message refused: it violates the protocol. After the loss of a cluster, a refused Commit is harmless if this participant only \
+             read; see docs/operations/runbook.md, \"Alarms\""
+        );
     }
 }
