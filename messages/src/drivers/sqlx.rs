@@ -134,7 +134,9 @@ macro_rules! implement {
                 // Outside of a transaction the statement would commit by itself.
                 ensure_open!($sqlx, *self);
                 Sql::execute(self, statement, values).await?;
-                Connection::commit(self).await
+                // The statement has succeeded, so the checks of `commit` are not needed.
+                $sqlx::Executor::execute(self, $sqlx::raw_sql("commit")).await?;
+                Ok(())
             }
         }
     };

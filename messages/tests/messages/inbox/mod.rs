@@ -9,6 +9,7 @@ mod marks;
 mod metrics;
 mod offsets;
 mod outages;
+mod own_sqlx;
 mod pools;
 mod saga_faults;
 mod sagas;
