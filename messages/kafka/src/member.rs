@@ -1,5 +1,6 @@
 //! The membership in a consumer group, from joining to leaving.
 
+use std::ops::Deref;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
@@ -46,7 +47,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A member of the group. Dropping it leaves the group, so that its partitions are reassigned immediately.
 pub(crate) struct Member<'a> {
     source: &'a Source,
-    consumer: Arc<Consumer>,
+    consumer: ConsumerGuard,
     /// The topic's id before the member joined.
     topic_id: [u8; 16],
     /// The topic's partitions before the member joined.
@@ -56,6 +57,33 @@ pub(crate) struct Member<'a> {
     stored: Option<Arc<StoredOffsets>>,
     /// The first offsets of a new group. Empty after the first delivery: if offsets are missing then, the broker has lost them.
     start: Mutex<Vec<Position>>,
+}
+
+/// Drop guard: closes the consumer, also if the join fails or is cancelled.
+struct ConsumerGuard(Arc<Consumer>);
+
+impl Deref for ConsumerGuard {
+    type Target = Consumer;
+
+    fn deref(&self) -> &Consumer {
+        &self.0
+    }
+}
+
+impl Drop for ConsumerGuard {
+    fn drop(&mut self) {
+        // Without a runtime the member does not leave the group, and expires after its session timeout.
+        let Ok(runtime) = Handle::try_current() else {
+            return;
+        };
+        let consumer = Arc::clone(&self.0);
+        runtime.spawn(async move {
+            let options = CloseOptions::new().timeout(CLOSE_TIMEOUT);
+            if let Err(error) = consumer.close_with(options).await {
+                tracing::debug!(%error, "cannot leave the consumer group");
+            }
+        });
+    }
 }
 
 /// Commits the offsets of partitions that go to another member.
@@ -127,25 +155,22 @@ impl<'a> Member<'a> {
             .build();
         let consumer = consumer.await;
         let consumer = consumer.map_err(|error| connect_failure(&error, &options.servers))?;
-        let mut member = Self {
+        let consumer = ConsumerGuard(Arc::new(consumer));
+        // The cell is set only here.
+        let _ = handover.consumer.set(Arc::downgrade(&consumer.0));
+        let found = metadata(&consumer, topic).await?;
+        let start = check_subscription(&consumer, source, stored.as_deref()).await?;
+        let joined = consumer.subscribe([topic]).await;
+        joined.map_err(|error| topic_failure(&error, topic))?;
+        Ok(Self {
             source,
-            consumer: Arc::new(consumer),
-            topic_id: [0; 16],
-            partitions: Vec::new(),
+            consumer,
+            topic_id: found.topic_id,
+            partitions: found.partitions.into_keys().collect(),
             progress,
             stored,
-            start: Mutex::default(),
-        };
-        // The cell is set only here.
-        let _ = handover.consumer.set(Arc::downgrade(&member.consumer));
-        let found = metadata(&member.consumer, topic).await?;
-        member.topic_id = found.topic_id;
-        member.partitions = found.partitions.into_keys().collect();
-        let start = check_subscription(&member.consumer, source, member.stored.as_deref()).await?;
-        *member.start() = start;
-        let joined = member.consumer.subscribe([topic]).await;
-        joined.map_err(|error| topic_failure(&error, topic))?;
-        Ok(member)
+            start: Mutex::new(start),
+        })
     }
 
     /// The next message, or nothing after `wait`.
@@ -314,22 +339,6 @@ impl<'a> Member<'a> {
             // Other errors are temporary, such as a partition without a leader.
             _ => Ok(()),
         }
-    }
-}
-
-impl Drop for Member<'_> {
-    fn drop(&mut self) {
-        // Without a runtime the member does not leave the group, and expires after its session timeout.
-        let Ok(runtime) = Handle::try_current() else {
-            return;
-        };
-        let consumer = Arc::clone(&self.consumer);
-        runtime.spawn(async move {
-            let options = CloseOptions::new().timeout(CLOSE_TIMEOUT);
-            if let Err(error) = consumer.close_with(options).await {
-                tracing::debug!(%error, "cannot leave the consumer group");
-            }
-        });
     }
 }
 
