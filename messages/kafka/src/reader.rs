@@ -68,7 +68,10 @@ impl Reader {
             for record in records {
                 let bytes = record.value.as_ref().map_or(0, |value| value.len());
                 let offset = member.stored_offset(&record);
-                let receipt = member.progress.deliver(record.partition, record.offset, bytes);
+                let position = (record.partition, record.offset);
+                let receipt = member
+                    .progress
+                    .deliver(position, record::fingerprint(&record), bytes);
                 // Skips a message that is redelivered while a handler works on it.
                 let Some(receipt) = receipt else {
                     continue;

@@ -1,9 +1,14 @@
 //! Converts messages to and from Kafka records, using the CloudEvents Kafka binding.
 
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
 use krafka::{ConsumerRecord, Record};
 use unanimo_messages::{Message, Unreadable};
 
 const PREFIX: &str = "ce_";
+
+/// A hash of a record's timestamp and content, equal in all its deliveries.
+pub(crate) type Fingerprint = u64;
 
 /// The record of a message. Its key selects the partition, so messages with the same key stay in order.
 ///
@@ -30,4 +35,11 @@ pub(crate) fn read(record: &ConsumerRecord) -> Result<Message, Unreadable> {
         topic: record.topic.to_string(),
         payload,
     })
+}
+
+/// The timestamp alone would not do, because producers may choose it.
+pub(crate) fn fingerprint(record: &ConsumerRecord) -> Fingerprint {
+    let mut hasher = DefaultHasher::new();
+    (record.timestamp, &record.key, &record.headers, &record.value).hash(&mut hasher);
+    hasher.finish()
 }

@@ -176,6 +176,31 @@ async fn a_running_subscriber_reads_a_recreated_topic_from_its_first_message() {
 }
 
 #[tokio::test]
+async fn a_new_record_at_the_offset_of_a_held_one_is_delivered() {
+    let (broker, options) = broker_with_one_message().await;
+    let publisher = KafkaPublisher::new(options.clone());
+    publish(&publisher, &message("orders", "a", 1)).await;
+    broker.create_topic("replacement", 1);
+    publish(&publisher, &message("replacement", "a", 2)).await;
+    let mut subscriber = subscribe(options, "orders");
+    let mut held = Vec::new();
+    for _ in 0..2 {
+        held.push(receive(&mut subscriber).await.receipt);
+    }
+    // The topic keeps its id, and the subscriber's position is beyond the end of the new log.
+    broker.with_state(|cluster| {
+        let replacement = cluster.topics.remove("replacement").unwrap();
+        cluster.topics.get_mut("orders").unwrap().partitions = replacement.partitions;
+    });
+    let new = receive(&mut subscriber).await;
+    assert_eq!(number(&new), 2);
+    // The old receipts do not acknowledge the new record, so dropping its own causes a redelivery.
+    subscriber.acknowledge(held).await.unwrap();
+    drop(new);
+    assert_eq!(number(&receive(&mut subscriber).await), 2);
+}
+
+#[tokio::test]
 async fn a_running_subscriber_whose_group_loses_its_offsets_skips_no_messages() {
     let (broker, mut options) = broker_with_one_message().await;
     // Leaves the group at offset 0.
