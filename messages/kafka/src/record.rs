@@ -31,7 +31,15 @@ pub(crate) fn read(record: &ConsumerRecord) -> Result<Message, Unreadable> {
     };
     Message::from_headers(PREFIX, &record.topic, payload.clone(), header).map_err(|reason| Unreadable {
         reason,
-        id: format!("{}/{}/{}", record.topic, record.partition, record.offset),
+        // With the position alone, a record at a reused offset would count as a duplicate of a dead letter. The hash may change between
+        // Rust releases, which at worst makes a redelivery a second dead letter.
+        id: format!(
+            "{}/{}/{} {:016x}",
+            record.topic,
+            record.partition,
+            record.offset,
+            fingerprint(record)
+        ),
         topic: record.topic.to_string(),
         payload,
     })

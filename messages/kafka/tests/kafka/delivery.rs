@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use krafka::Record;
 use krafka::consumer::AutoOffsetReset;
 use krafka::testing::{ApiKey, FakeBroker};
+use krafka::{Kafka, Record};
 use tokio::time::{sleep, timeout};
 use unanimo_messages::Subscriber as _;
 use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, KafkaSubscriber, Start};
@@ -195,15 +195,36 @@ async fn foreign_messages_are_parsed_or_delivered_as_unreadable() {
     producer.close().await.unwrap();
 
     let mut subscriber = subscribe(options(&network), name);
-    let delivery = receive(&mut subscriber).await;
-    assert_eq!(delivery.message.unwrap().key, "42");
+    let readable = receive(&mut subscriber).await;
+    assert_eq!(readable.message.unwrap().key, "42");
     let delivery = receive(&mut subscriber).await;
     let unreadable = delivery.message.unwrap_err();
-    assert_eq!(
-        (&*unreadable.id, &*unreadable.payload),
-        ("foreign/0/1", &b"hello"[..])
-    );
+    assert!(unreadable.id.starts_with("foreign/0/1 "), "{}", unreadable.id);
+    assert_eq!(&*unreadable.payload, &b"hello"[..]);
     assert!(unreadable.reason.contains("ce_id"), "{unreadable}");
+    drop(delivery.receipt);
+    assert_eq!(receive(&mut subscriber).await.message, Err(unreadable));
+}
+
+#[tokio::test]
+async fn unreadable_records_at_a_reused_offset_have_different_ids() {
+    let mut ids = Vec::new();
+    for payload in ["old", "new"] {
+        let broker = FakeBroker::start().await.unwrap();
+        broker.create_topic("orders", 1);
+        let client = Kafka::builder(broker.bootstrap_servers())
+            .connect()
+            .await
+            .unwrap();
+        let producer = client.producer().build().await.unwrap();
+        let _ = producer.send(Record::new("orders", payload)).await.unwrap();
+        producer.close().await.unwrap();
+        let mut options = KafkaOptions::new(broker.bootstrap_servers());
+        options.start = Some(Start::First);
+        let delivery = receive(&mut subscribe(options, "orders")).await;
+        ids.push(delivery.message.unwrap_err().id);
+    }
+    assert_ne!(ids[0], ids[1]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
