@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::mem::replace;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use async_nats::jetstream::AckKind;
 use async_nats::jetstream::consumer::pull::BatchConfig;
@@ -221,7 +221,10 @@ impl Reader {
         // Status messages have no such reply subject.
         let (info, acknowledge_at) = (message.info().ok()?, message.reply.clone()?);
         let (position, number) = ((info.stream_sequence, info.published), info.consumer_sequence);
-        let id = format!("{} {}", info.stream, info.stream_sequence);
+        // Without the time, an unreadable message of a recreated stream could count as a duplicate of a dead letter.
+        let published = SystemTime::from(info.published).duration_since(UNIX_EPOCH);
+        let nanos = published.unwrap_or_default().as_nanos();
+        let id = format!("{} {} {nanos}", info.stream, info.stream_sequence);
         let delivery = LatestDelivery {
             acknowledge_at,
             epoch: self.epoch,

@@ -292,14 +292,33 @@ async fn an_unreadable_message_is_delivered_as_such() {
     client.flush().await.unwrap();
     let delivery = receive(&mut subscriber).await;
     let unreadable = delivery.message.unwrap_err();
-    assert_eq!(
-        (&*unreadable.id, &*unreadable.payload),
-        ("foreign 1", &b"hello"[..])
-    );
+    assert!(unreadable.id.starts_with("foreign 1 "), "{}", unreadable.id);
+    assert_eq!(&*unreadable.payload, &b"hello"[..]);
     assert!(unreadable.reason.contains("ce-id"), "{unreadable}");
     subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
     publish(&NatsPublisher::new(options(&url)), &message(topic, "a", 2)).await;
     assert_eq!(number(&receive(&mut subscriber).await), 2);
+}
+
+#[tokio::test]
+async fn an_unreadable_message_of_a_recreated_stream_has_a_new_id() {
+    let (url, topic) = (SERVER.url(), "recreated");
+    let connecting = ConnectOptions::new().connection_timeout(TIMEOUT).connect(&url);
+    let mut jetstream = async_nats::jetstream::new(connecting.await.unwrap());
+    jetstream.set_timeout(TIMEOUT);
+    let mut ids = Vec::new();
+    for _ in 0..2 {
+        create_stream(&url, topic, Config::default()).await;
+        let stored = jetstream.publish(topic, "hello".into()).await.unwrap();
+        stored.await.unwrap();
+        for name in ["billing", "shipping"] {
+            let delivery = receive(&mut NatsSubscriber::new(options(&url), topic, name)).await;
+            ids.push(delivery.message.unwrap_err().id);
+        }
+        jetstream.delete_stream(topic).await.unwrap();
+    }
+    assert_eq!(ids[0], ids[1], "all deliveries of a message have one id");
+    assert_ne!(ids[0], ids[2]);
 }
 
 #[tokio::test]
