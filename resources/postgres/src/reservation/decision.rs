@@ -71,10 +71,17 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
                 )));
             };
             if let Err(failure) = applied {
+                let error = match failure {
+                    // A retry would commit the first part of the method again.
+                    Failure::Refused(reason) if session.was_ended().await => {
+                        ResourceError::promise_lost(format!("{ENDED}, and then failed: {reason}"))
+                    }
+                    failure => failure.into(),
+                };
                 // Rolls back immediately, because the next attempt needs the rows. If this fails, the connection is closed, and the
                 // server rolls back.
                 let _ = session.rollback().await;
-                return Err(failure.into());
+                return Err(error);
             }
         }
         let mark = match end {

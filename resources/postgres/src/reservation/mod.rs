@@ -104,7 +104,8 @@ pub trait Reservation<C = Sql>: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// The method is retried until it succeeds, because the transaction is committed.
+    /// The method is retried until it succeeds, because the transaction is committed. It must not end its SQL transaction: the
+    /// participant then sets the branch aside, or, if the library cannot detect it, repeats the committed part.
     fn confirm(
         &self,
         sql: &mut C,
@@ -115,7 +116,7 @@ pub trait Reservation<C = Sql>: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// The method is retried until it succeeds.
+    /// The method is retried until it succeeds. Like [`confirm`](Self::confirm), it must not end its SQL transaction.
     fn cancel(
         &self,
         sql: &mut C,

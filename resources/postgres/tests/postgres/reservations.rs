@@ -242,3 +242,20 @@ async fn a_confirmation_recovers_from_a_migration() {
     manager.commit(transaction(2), redo).await.unwrap();
     assert_eq!(world.lamps().await, (18, 2));
 }
+
+#[tokio::test]
+async fn a_decision_that_commits_and_then_fails_is_not_retried() {
+    let world = World::with_stock("commits_and_fails").await;
+    let manager = world.reserving().await;
+    let fail = "select 1/0";
+    let plan = Plan::new([&[TAKE], &[SELL, "commit", fail], &[PUT_BACK, "commit", fail]]).bytes();
+    let redo = yes(&manager, 1, plan.clone()).await;
+    yes(&manager, 2, plan).await;
+    let confirmed = manager.commit(transaction(1), redo).await.map(drop);
+    for ended in [confirmed, manager.abort(transaction(2), None).await] {
+        let error = ended.unwrap_err().to_string();
+        assert!(error.starts_with("a promise is lost"), "{error}");
+        assert!(error.contains("division by zero"), "{error}");
+    }
+    assert_eq!(world.lamps().await, (19, 1));
+}
