@@ -18,6 +18,13 @@ use crate::support::{
 /// Runs PgBouncer, and ends it when this process ends for any reason.
 const GUARD: &str = r#"PATH=$PATH:/usr/sbin; pgbouncer -q "$1" & read -r _; kill "$!"; wait"#;
 
+/// What puts the test's schema on the `search_path`. PgBouncer refuses the startup option that the other tests use.
+#[derive(Clone, Copy)]
+enum PathSource {
+    Role,
+    ConnectQuery,
+}
+
 /// PgBouncer in front of the common server. Dropping the value ends PgBouncer.
 pub(crate) struct Pooler {
     guard: Child,
@@ -27,14 +34,18 @@ pub(crate) struct Pooler {
 impl Pooler {
     /// Starts PgBouncer, and connects the test's participant through it, with a separate database user.
     pub(crate) async fn start(name: &str, mode: &str) -> (Self, World) {
-        Self::start_ignoring(name, mode, "extra_float_digits").await
+        Self::start_with(name, mode, "extra_float_digits", PathSource::Role).await
     }
 
-    /// Like [`start`](Self::start), for a pooler that drops these startup parameters instead of refusing them.
-    async fn start_ignoring(name: &str, mode: &str, ignored: &str) -> (Self, World) {
+    /// Like [`start`](Self::start), for a pooler that drops the `ignored` startup parameters instead of refusing them.
+    async fn start_with(name: &str, mode: &str, ignored: &str, source: PathSource) -> (Self, World) {
         let mut world = World::new(name).await;
-        // PgBouncer refuses the startup option with which the other tests set their schema. So here it is a setting of the user.
-        let user = format!("create role {name} superuser login; alter role {name} set search_path = {name}");
+        let (path, connect_query) = match source {
+            PathSource::Role => (name, String::new()),
+            // The server's default path would include the schema, because it has the user's name.
+            PathSource::ConnectQuery => ("public", format!(" connect_query='set search_path = {name}'")),
+        };
+        let user = format!("create role {name} superuser login; alter role {name} set search_path = {path}");
         world.client.batch_execute(&user).await.unwrap();
         let ports = PortBlock::claim().unwrap();
         let guard = {
@@ -42,7 +53,7 @@ impl Pooler {
             let file = |end: &str| server.folder().join(format!("{name}.{end}"));
             fs::write(file("users"), format!("\"{name}\" \"\"\n")).unwrap();
             let config = format!(
-                "[databases]\n* = host=127.0.0.1 port={}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {}\n\
+                "[databases]\n* = host=127.0.0.1 port={}{connect_query}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {}\n\
                  unix_socket_dir =\nauth_type = trust\nauth_file = {}\nlogfile = {}\npool_mode = {mode}\n\
                  default_pool_size = 30\nignore_startup_parameters = {ignored}\n\
                  # Each transaction gets another session than the one before.\nserver_round_robin = 1\n",
@@ -207,7 +218,8 @@ async fn the_last_of_two_poolers_may_be_down() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pooler_that_replaces_a_server_is_refused() {
     let ignored = "extra_float_digits, options";
-    let (pooler, mut world) = Pooler::start_ignoring("pooled_later", "transaction", ignored).await;
+    let (pooler, mut world) =
+        Pooler::start_with("pooled_later", "transaction", ignored, PathSource::Role).await;
     // Nothing listens on the first host yet.
     let [address, first] = [0, 1].map(|place| pooler.ports.address(place));
     world.url = url_with_first_host(&first, "pooled_later");
@@ -238,4 +250,21 @@ async fn an_operation_may_set_its_search_path_behind_a_pooler() {
     let redo = yes(&postgres, 1, Script::new(&script).bytes()).await;
     commit(&postgres, 1, redo).await;
     assert_eq!(world.taken().await, [1]);
+}
+
+/// `set search_path to default` returns to the role's path, which lacks the library's tables.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_search_path_may_come_from_the_poolers_connect_query() {
+    let (ignored, source) = ("extra_float_digits", PathSource::ConnectQuery);
+    let (_pooler, world) = Pooler::start_with("pooled_query", "transaction", ignored, source).await;
+    let postgres = world.start().await;
+    let script = [
+        "set local search_path = public",
+        "insert into pooled_query.seats values (2, 'a')",
+    ];
+    for (number, operation) in [(1, take_seat(1)), (2, Script::new(&script).bytes())] {
+        let redo = yes(&postgres, number, operation).await;
+        commit(&postgres, number, redo).await;
+    }
+    assert_eq!(world.taken().await, [1, 2]);
 }
