@@ -11,6 +11,7 @@ use super::start::StartCheck;
 use super::sweep::PromiseSweep;
 use crate::connections::connection::column;
 use crate::connections::driver::Driver;
+use crate::connections::pool::Lease;
 use crate::server::Server;
 use crate::{marks, reservation_table as table};
 
@@ -77,9 +78,22 @@ impl<D: Driver> FailoverCheck<D> {
         self.commits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Refuses a standby, and checks the server's data if its source has changed. Called before the service uses a connection that may
-    /// lead to a different server.
-    pub(crate) async fn check_data(&self, connection: &mut D::Connection) -> Result<(), ResourceError> {
+    /// Checks a connection before the service uses it, if it may lead to a different server. False if the caller has to take another
+    /// connection.
+    pub(crate) async fn check_lease(&self, lease: &mut Lease<D::Connection>) -> Result<bool, ResourceError> {
+        // A connection to a pooler may outlive the server behind it.
+        if !lease.is_new && !lease.is_pooled {
+            return Ok(true);
+        }
+        match self.check_data(&mut lease.connection).await {
+            // The connection may have been closed while it was idle. Only a new one shows whether the server is available.
+            Err(ResourceError::Unavailable { .. }) if lease.was_idle => Ok(false),
+            checked => checked.map(|()| true),
+        }
+    }
+
+    /// Refuses a standby, and checks the server's data if its source has changed.
+    async fn check_data(&self, connection: &mut D::Connection) -> Result<(), ResourceError> {
         let columns = D::run(connection, &read_source(self.marks().0)).await;
         let columns = columns.map_err(ResourceError::unavailable)?;
         let [timeline, is_standby, copy] = columns.as_slice() else {

@@ -147,16 +147,10 @@ impl<D: Driver> Sessions<D> {
                 return Ok(None);
             };
             let was_idle = lease.was_idle;
-            // A connection to a pooler may outlive the server behind it.
-            if let Some(failover) = &self.failover
-                && (lease.is_new || lease.is_pooled)
-            {
-                let checked = timeout_at(deadline, failover.check_data(&mut lease.connection)).await;
-                match checked.map_err(|_| self.too_slow())? {
-                    // The server may have closed this connection since the service started. The next attempt opens a new connection, which
-                    // shows whether the server is available.
-                    Err(ResourceError::Unavailable { .. }) if lease.is_new && was_idle => continue,
-                    checked => checked?,
+            if let Some(failover) = &self.failover {
+                let checked = timeout_at(deadline, failover.check_lease(&mut lease)).await;
+                if !checked.map_err(|_| self.too_slow())?? {
+                    continue;
                 }
             }
             let application = self.application_of(&lease);
@@ -213,14 +207,10 @@ impl<D: Driver> Sessions<D> {
                 Err(NoConnection::Failed(error)) => return Err(ResourceError::unavailable(error)),
             };
             let was_idle = lease.was_idle;
-            if let Some(failover) = failover
-                && (lease.is_new || lease.is_pooled)
-            {
-                let checked = timeout(TIMEOUT, failover.check_data(&mut lease.connection)).await;
-                match checked.map_err(ResourceError::unavailable)? {
-                    // The connection may have been closed while it was idle.
-                    Err(ResourceError::Unavailable { .. }) if was_idle => continue,
-                    checked => checked?,
+            if let Some(failover) = failover {
+                let checked = timeout(TIMEOUT, failover.check_lease(&mut lease)).await;
+                if !checked.map_err(ResourceError::unavailable)?? {
+                    continue;
                 }
             }
             let sets_timeout = lease.is_new && !lease.is_pooled;
