@@ -5,9 +5,8 @@ use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mysql_async::Conn;
-use mysql_async::consts::StatusFlags;
 use mysql_async::prelude::Queryable as _;
+use mysql_async::{Conn, Error};
 use tokio::runtime::Handle;
 use unanimo_core::error_chain;
 use unanimo_mariadb::{ConnectError, Connector, SessionKey, Sql as Branch};
@@ -15,6 +14,24 @@ use unanimo_mariadb::{ConnectError, Connector, SessionKey, Sql as Branch};
 use super::mysql_async::encode;
 use crate::database::{Column, Connection, Database, Row};
 use crate::sql::{BoxError, Dialect, Sql, Value};
+
+/// Disables autocommit, which would commit the statements that a handler runs after the server has rolled back. They begin another
+/// transaction instead, which lacks the savepoint.
+const BEGIN: &str = "begin not atomic set @unanimo_autocommit = @@autocommit; set autocommit = 0; \
+     start transaction; savepoint unanimo_transaction; end";
+
+/// As [`BEGIN`], if the session's `autocommit` is already saved.
+const BEGIN_AGAIN: &str =
+    "begin not atomic set autocommit = 0; start transaction; savepoint unanimo_transaction; end";
+
+const COMMIT: &str = "begin not atomic release savepoint unanimo_transaction; commit and no chain no release; \
+     set autocommit = @unanimo_autocommit; end";
+
+const ROLLBACK: &str =
+    "begin not atomic rollback and no chain no release; set autocommit = @unanimo_autocommit; end";
+
+/// The server's error code for a savepoint that does not exist.
+const NO_SAVEPOINT: u16 = 1305;
 
 impl Sql for Branch {
     fn dialect(&self) -> Dialect {
@@ -71,13 +88,15 @@ impl Database for MariaDbConnector {
 
 /// A connection of a [`MariaDbConnector`], in whose transactions a handler can also store its effects.
 ///
-/// [`commit`](Connection::commit) returns an error if the transaction has ended before, as after a deadlock or the implicit commit of DDL.
-/// It does not detect other errors of statements that run directly on the [`Conn`]: MariaDB commits the remaining statements.
+/// [`begin`](Connection::begin) disables autocommit until [`commit`](Connection::commit) or [`rollback`](Connection::rollback), so end the
+/// transaction with these, not with SQL. If the transaction has ended before, as after a deadlock or the implicit commit of DDL, `commit`
+/// rolls back the later statements, and returns an error. It does not detect other errors of statements that run directly on the [`Conn`]:
+/// MariaDB commits the remaining statements.
 pub struct MariaDbConnection {
     connection: Conn,
     connector: Arc<Connector>,
     key: SessionKey,
-    /// Whether `begin` was called since the last commit.
+    /// Whether `begin` was called since the last commit or rollback.
     has_begun: bool,
     /// Whether [`Sql::execute`] or [`Connection::query`] has failed since the transaction began: MariaDB would still commit the other
     /// statements. Statements that run directly on the [`Conn`] are not tracked.
@@ -92,18 +111,6 @@ impl MariaDbConnection {
             true => Err("the connection is closed, or a statement on it was cancelled in flight".into()),
             false => Ok(&mut self.connection),
         }
-    }
-
-    /// Whether the session has an open transaction. Asks the server unless the last reply says so, because the replies to
-    /// errors and to the preparation of a statement lack the status.
-    async fn is_in_transaction(&mut self) -> Result<bool, BoxError> {
-        let connection = self.checked_connection()?;
-        let status = connection.last_ok_packet().map(|reply| reply.status_flags());
-        if status.is_some_and(|status| status.contains(StatusFlags::SERVER_STATUS_IN_TRANS)) {
-            return Ok(true);
-        }
-        let is_open: Option<bool> = connection.query_first("select @@in_transaction").await?;
-        Ok(is_open == Some(true))
     }
 }
 
@@ -168,21 +175,41 @@ impl Connection for MariaDbConnection {
     }
 
     async fn begin(&mut self) -> Result<(), BoxError> {
+        let begin = if self.has_begun { BEGIN_AGAIN } else { BEGIN };
         self.has_begun = true;
         self.has_failed = false;
-        Ok(self.checked_connection()?.query_drop("begin").await?)
+        Ok(self.checked_connection()?.query_drop(begin).await?)
     }
 
     async fn commit(&mut self) -> Result<(), BoxError> {
-        let has_begun = take(&mut self.has_begun);
-        if !self.has_failed {
-            if has_begun && !self.is_in_transaction().await? {
-                return Err("the transaction has ended before its commit: a deadlock has rolled it back, or a statement has ended it".into());
-            }
-            return Ok(self.checked_connection()?.query_drop("commit").await?);
+        if self.has_failed {
+            self.rollback().await?;
+            return Err(
+                "a statement of the transaction has failed, so all of its changes are rolled back".into(),
+            );
         }
-        self.checked_connection()?.query_drop("rollback").await?;
-        Err("a statement of the transaction has failed, so all of its changes are rolled back".into())
+        let commit = if self.has_begun { COMMIT } else { "commit" };
+        let Err(error) = self.checked_connection()?.query_drop(commit).await else {
+            self.has_begun = false;
+            return Ok(());
+        };
+        // The rollback fails if the connection is lost, which the error of the commit already says.
+        let _ = self.rollback().await;
+        Err(match error {
+            Error::Server(error) if error.code == NO_SAVEPOINT => {
+                "the transaction has ended before its commit: a deadlock has rolled it back, or a statement has ended it".into()
+            }
+            error => error.into(),
+        })
+    }
+
+    async fn rollback(&mut self) -> Result<(), BoxError> {
+        let rollback = if take(&mut self.has_begun) {
+            ROLLBACK
+        } else {
+            "rollback"
+        };
+        Ok(self.checked_connection()?.query_drop(rollback).await?)
     }
 }
 

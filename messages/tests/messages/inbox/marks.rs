@@ -119,6 +119,35 @@ async fn a_commit_after_a_rollback_by_the_server_returns_an_error() {
     assert!(deliver(&inbox, &mut session, &message(1, 1)).await);
 }
 
+/// Otherwise the retry of the message would repeat them.
+#[tokio::test(flavor = "multi_thread")]
+async fn statements_after_a_rollback_by_the_server_are_not_committed() {
+    const MOVES: &str = "select count(*), cast(sum(amount) as signed) from moves";
+    let world = World::new(Dialect::MariaDb, "after_deadlocks").await;
+    world.run("create table moves (amount bigint not null)").await;
+    let mut session = world.connect().await;
+    session.begin().await.unwrap();
+    // MariaDB rolls back like this after a deadlock.
+    session.run("rollback").await.unwrap();
+    session.run("insert into moves values (100)").await.unwrap();
+    let error = session.commit().await.unwrap_err().to_string();
+    assert!(error.contains("ended before its commit"), "{error}");
+
+    // Each end of a transaction restores autocommit.
+    session.run("insert into moves values (1)").await.unwrap();
+    assert_eq!(world.integers(MOVES).await, [1, 1]);
+    session.begin().await.unwrap();
+    session.rollback().await.unwrap();
+    session.run("insert into moves values (1)").await.unwrap();
+    assert_eq!(world.integers(MOVES).await, [2, 2]);
+    session.begin().await.unwrap();
+    session.run("rollback").await.unwrap();
+    session.begin().await.unwrap();
+    session.commit().await.unwrap();
+    session.run("insert into moves values (1)").await.unwrap();
+    assert_eq!(world.integers(MOVES).await, [3, 3]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_directly_after_the_preparation_of_a_statement_succeeds() {
     let world = World::new(Dialect::MariaDb, "prepared_last").await;
