@@ -236,8 +236,15 @@ pub(super) async fn update(
         Value::Text(saga),
         Value::Text(&record.id),
     ];
-    sql.execute(UPDATE.text(sql.dialect()), &values).await?;
-    Ok(())
+    // Each update raises the revision, so MariaDB counts the row as changed.
+    match sql.execute(UPDATE.text(sql.dialect()), &values).await? {
+        0 => Err(
+            "the saga's row is missing after its step: a step must not delete it, and must restore the role, the search_path and the \
+             current database"
+                .into(),
+        ),
+        _ => Ok(()),
+    }
 }
 
 /// Reads a row that begins with the columns of [`LOCK`].

@@ -341,3 +341,27 @@ async fn concurrent_calls_begin_a_saga_once() {
         process.abort();
     }
 }
+
+/// The worker misses the row in the same way after a step has changed the role or the `search_path`.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_step_whose_saga_cannot_be_updated_is_rolled_back() {
+    for shop in Shop::both("saga_hidden").await {
+        let hide = async |sql: &mut CrashingSession, _: &mut Order| -> Result<Progress, BoxError> {
+            sql.run("update unanimo_sagas set id = 'hidden' where saga = 'orders' and id = '42'")
+                .await?;
+            Ok(Progress::Done)
+        };
+        let saga: Checkout = Saga::new("orders").step(Step::new("hide", hide));
+        let (saga, sagas) = (Arc::new(saga), shop.sagas("orders"));
+        let options = ConsumerOptions {
+            attempts: 1,
+            ..quick()
+        };
+        let process = shop.run(&saga, "orders", shop.database(), options);
+        assert!(shop.begin(&saga, "42").await);
+        wait_for(&sagas, "42", Status::NeedsOperator).await;
+        let error = sagas.state("42").await.unwrap().unwrap().error.unwrap();
+        assert!(error.contains("row is missing"), "{error}");
+        process.abort();
+    }
+}
