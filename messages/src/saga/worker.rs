@@ -117,24 +117,36 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
     }
 
     /// Runs the current step or its compensation, and commits the result.
-    async fn run(&self, message: &Message, sql: D::Connection, mut record: Record) -> Result<(), BoxError> {
+    async fn run(&self, message: &Message, sql: D::Connection, record: Record) -> Result<(), BoxError> {
         let plan = &self.saga.plan;
-        let (attempt, sql) = self.attempt(sql, &record).await?;
+        let (mut attempt, sql) = self.attempt(sql, &record).await?;
         let is_late = now() >= plan.deadline(&record);
+        if let Some(sql) = sql {
+            // A deferred constraint, or an SQL error that the step has ignored, fails only here.
+            match self.conclude(sql, record.clone(), attempt, is_late).await {
+                Ok(()) => return Ok(()),
+                Err(error) => attempt = Err(error),
+            }
+        }
         if attempt.is_err() && !is_late {
             return attempt.map(drop);
         }
-        let sql = match sql {
-            Some(sql) => sql,
-            None => match self.open(message).await? {
-                Some((sql, present)) => {
-                    record = present;
-                    sql
-                }
-                // A message or an operator has changed the saga, and has sent another command.
-                None => return Ok(()),
-            },
-        };
+        match self.open(message).await? {
+            Some((sql, present)) => self.conclude(sql, present, attempt, is_late).await,
+            // A message or an operator has changed the saga, or only the reply to the commit was lost.
+            None => Ok(()),
+        }
+    }
+
+    /// Applies the result of an attempt to a locked saga, and commits. An error as the result gives up the step.
+    async fn conclude(
+        &self,
+        sql: D::Connection,
+        mut record: Record,
+        attempt: StepResult,
+        is_late: bool,
+    ) -> Result<(), BoxError> {
+        let plan = &self.saga.plan;
         let is_waiting = matches!(attempt, Ok((Progress::Waiting, _))) && !is_late;
         match attempt {
             Ok((progress, state)) => {

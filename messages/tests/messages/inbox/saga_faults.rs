@@ -365,3 +365,24 @@ async fn a_step_whose_saga_cannot_be_updated_is_rolled_back() {
         process.abort();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_step_that_fails_only_at_commit_is_given_up_at_its_deadline() {
+    let shop = Shop::start(World::new(Dialect::Postgres, "saga_deferred").await).await;
+    let seats = "create table seats (number bigint unique deferrable initially deferred)";
+    shop.world.run(seats).await;
+    let book = async |sql: &mut CrashingSession, order: &mut Order| -> Result<Progress, BoxError> {
+        sql.run("insert into seats values (1), (1)").await?;
+        order.log.push("book".to_owned());
+        Ok(Progress::Done)
+    };
+    let book = Step::new("book", book).within(Duration::from_millis(200));
+    let saga: Checkout = Saga::new("bookings").step(book);
+    let (saga, sagas) = (Arc::new(saga), shop.sagas("bookings"));
+    let process = shop.run(&saga, "bookings", shop.database(), quick());
+    assert!(shop.begin(&saga, "42").await);
+    assert_eq!(wait_for(&sagas, "42", Status::Compensated).await, [""; 0]);
+    let reason = sagas.state("42").await.unwrap().unwrap().reason.unwrap();
+    assert!(reason.contains("seats_number_key"), "{reason}");
+    process.abort();
+}
