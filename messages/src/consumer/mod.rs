@@ -28,6 +28,8 @@ use background::{keep_cleaning_up, keep_retrying};
 pub(crate) use guard::guard;
 pub use options::ConsumerOptions;
 use reception::ReceiveLoop;
+#[cfg(feature = "sagas")]
+pub(crate) use work::PermanentError;
 use work::Work;
 
 /// Handles the messages of a subscription: those of one key in order, and those of different keys concurrently.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use thiserror::Error;
 use tokio::select;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep};
@@ -33,6 +34,12 @@ const MAX_OUTAGE_BACKOFF: Duration = Duration::from_secs(5);
 
 /// A service's handler.
 pub(super) type Handler = Arc<dyn Fn(Message) -> BoxFuture<'static, Result<(), BoxError>> + Send + Sync>;
+
+/// An error of a handler that a retry would make worse. The message waits for an operator immediately, even if it is marked.
+#[derive(Debug, Error)]
+#[error("{0}")]
+#[cfg_attr(not(feature = "sagas"), allow(dead_code))]
+pub(crate) struct PermanentError(pub(crate) String);
 
 /// Shared by the tasks of a consumer.
 pub(super) struct Work<D: Database> {
@@ -66,6 +73,8 @@ pub(super) enum Attempt {
     /// The effects are committed.
     Done,
     Failed(String),
+    /// The handler has returned a [`PermanentError`].
+    FailedPermanently(String),
     /// The consumer has stopped before the handler started.
     Stopped,
 }
@@ -141,7 +150,7 @@ impl<D: Database> Work<D> {
         if let Some(outcome) = self.settle_blocked(delivered).await? {
             return Ok(outcome);
         }
-        let (error, attempts) = match delivered {
+        let (error, attempts, may_retry) = match delivered {
             Ok(message) => {
                 let begun = Instant::now();
                 let (mut attempts, mut most) = (1, IN_MEMORY_ATTEMPTS.min(self.options.attempts));
@@ -150,6 +159,7 @@ impl<D: Database> Work<D> {
                         Attempt::Done => return Ok(Outcome::Handled),
                         Attempt::Stopped => return Ok(Outcome::Stopped),
                         Attempt::Failed(error) => error,
+                        Attempt::FailedPermanently(error) => break (error, attempts, false),
                     };
                     let is_last = attempts >= most || begun.elapsed() >= self.options.handler_timeout;
                     if !is_last {
@@ -165,20 +175,16 @@ impl<D: Database> Work<D> {
                         return Ok(outcome);
                     }
                     if is_last {
-                        break (error, attempts);
+                        break (error, attempts, true);
                     }
                     attempts += 1;
                 }
             }
-            Err(unreadable) => (unreadable.to_string(), 0),
+            Err(unreadable) => (unreadable.to_string(), 0, false),
         };
-        let reason = match delivered {
-            Ok(_) => self.reason(&error, attempts),
-            Err(_) => Reason {
-                error: &error,
-                attempts,
-                pause: None,
-            },
+        let reason = match may_retry {
+            true => self.reason(&error, attempts),
+            false => Reason::for_operator(&error, attempts),
         };
         if logged.add(&error) {
             match delivered {
@@ -225,23 +231,24 @@ impl<D: Database> Work<D> {
             return Ok(Attempt::Done);
         };
         self.metrics.fail();
+        if error.is::<PermanentError>() {
+            return Ok(Attempt::FailedPermanently(error.to_string()));
+        }
         // The attempt may have committed even if the handler failed, because the reply to the commit was lost. This is checked after the
         // last attempt: by the time an operator retries the message, its mark may have expired.
         if number >= self.options.attempts && self.queue.has_handled(&self.inbox, message).await? {
             return Ok(Attempt::Done);
         }
-        Ok(Attempt::Failed(error))
+        Ok(Attempt::Failed(error_chain(&*error)))
     }
 
-    async fn handle(&self, message: Message) -> Result<(), String> {
+    async fn handle(&self, message: Message) -> Result<(), BoxError> {
         let span = self.begin_span(&message);
         // Called within the future, because the handler may panic before it returns a future.
         let handling = span.scope(async { (self.handler)(message).await });
         let handled = guard("the handler", self.options.handler_timeout, handling).await;
         // The error text may contain parts of the message, so it is logged, but not added to the span.
-        handled
-            .map_err(|error| error_chain(&*error))
-            .inspect_err(|_| span.fail("the handler failed"))
+        handled.inspect_err(|_| span.fail("the handler failed"))
     }
 
     /// The span of one attempt, a child of the sender's span.

@@ -18,10 +18,10 @@ use super::plan::after;
 use super::record::{Record, Status, now};
 use super::step::{Action, Progress};
 use super::tables;
-use crate::consumer::guard;
-use crate::database::{Connection as _, Database};
+use crate::consumer::{PermanentError, guard};
+use crate::database::{Connection as _, Database, with_timeout};
 use crate::dead_letters::excerpt;
-use crate::inbox::Inbox;
+use crate::inbox::{Inbox, Mark};
 use crate::message::Message;
 use crate::outbox::MAX_PAYLOAD;
 use crate::sql::{BoxError, Dialect, Sql as _};
@@ -32,6 +32,9 @@ use crate::sql::{BoxError, Dialect, Sql as _};
 const WITHOUT_AUTOCOMMIT: &str = "set autocommit = 0";
 const SAVEPOINT: &str = "savepoint unanimo_step";
 const RELEASE: &str = "release savepoint unanimo_step";
+
+/// Timeout of the check whether a failed step has committed. The check waits for the step's session, which may still run a statement.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The result of an attempt at a step, with the saga's new state.
 type StepResult = Result<(Progress, Bytes), BoxError>;
@@ -73,10 +76,7 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         self.save(sql, record, false).await
     }
 
-    /// Begins an SQL transaction that marks the message and locks its saga. None if the message has been handled, or is an
-    /// outdated command.
-    async fn open(&self, message: &Message) -> Result<Option<(D::Connection, Record)>, BoxError> {
-        let (saga, id) = (&self.saga.name, &message.key);
+    async fn begin(&self) -> Result<D::Connection, BoxError> {
         let mut sql = self.database.connect().await?;
         if sql.dialect() == Dialect::MariaDb {
             sql.execute(WITHOUT_AUTOCOMMIT, &[]).await?;
@@ -85,6 +85,14 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         } else {
             sql.begin().await?;
         }
+        Ok(sql)
+    }
+
+    /// Begins an SQL transaction that marks the message and locks its saga. None if the message has been handled, or is an
+    /// outdated command.
+    async fn open(&self, message: &Message) -> Result<Option<(D::Connection, Record)>, BoxError> {
+        let (saga, id) = (&self.saga.name, &message.key);
+        let mut sql = self.begin().await?;
         if self.inbox.once(&mut sql, message).await? {
             let found = tables::lock(&mut sql, saga, id).await?;
             let command = Command::read(message);
@@ -119,6 +127,7 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
     /// Runs the current step or its compensation, and commits the result.
     async fn run(&self, message: &Message, sql: D::Connection, record: Record) -> Result<(), BoxError> {
         let plan = &self.saga.plan;
+        let is_call = matches!(plan.action(&record)?, Some(Action::Call(_)));
         let (mut attempt, sql) = self.attempt(sql, &record).await?;
         let is_late = now() >= plan.deadline(&record);
         if let Some(sql) = sql {
@@ -128,14 +137,57 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
                 Err(error) => attempt = Err(error),
             }
         }
-        if attempt.is_err() && !is_late {
-            return attempt.map(drop);
+        let is_retried = attempt.is_err() && !is_late;
+        if !is_retried && let Some((sql, present)) = self.open(message).await? {
+            return self.conclude(sql, present, attempt, is_late).await;
         }
-        match self.open(message).await? {
-            Some((sql, present)) => self.conclude(sql, present, attempt, is_late).await,
+        if !is_call
+            && let Ok(Some(sql)) = with_timeout(CHECK_TIMEOUT, self.lock_if_committed(message, &record)).await
+        {
+            return self.stop_committed(sql, record, is_late).await;
+        }
+        match is_retried {
+            true => attempt.map(drop),
             // A message or an operator has changed the saga, or only the reply to the commit was lost.
-            None => Ok(()),
+            false => Ok(()),
         }
+    }
+
+    /// Locks the saga if its step has committed the transaction itself: the command is marked, but the saga has not changed.
+    async fn lock_if_committed(
+        &self,
+        message: &Message,
+        record: &Record,
+    ) -> Result<Option<D::Connection>, BoxError> {
+        let mut sql = self.begin().await?;
+        if self.inbox.mark(&mut sql, &Mark::from(message)).await? {
+            return Ok(None);
+        }
+        let present = tables::lock(&mut sql, &self.saga.name, &record.id).await?;
+        let is_unchanged = present.is_some_and(|present| present.revision == record.revision);
+        Ok(is_unchanged.then_some(sql))
+    }
+
+    /// Stops a locked saga for an operator, because a retry would repeat the effects that its step has committed. After the deadline,
+    /// gives up the step instead.
+    async fn stop_committed(
+        &self,
+        sql: D::Connection,
+        mut record: Record,
+        is_late: bool,
+    ) -> Result<(), BoxError> {
+        let problem = format!(
+            "the step {} has committed its own transaction, for example with DDL on MariaDB",
+            record.step
+        );
+        if !is_late {
+            let (saga, id) = (&self.saga.name, &record.id);
+            let error =
+                format!("{problem}: check its effects and correct it, then skip or retry saga/{saga}/{id}");
+            return Err(PermanentError(error).into());
+        }
+        record.add_effect();
+        self.conclude(sql, record, Err(problem.into()), is_late).await
     }
 
     /// Applies the result of an attempt to a locked saga, and commits. An error as the result gives up the step.

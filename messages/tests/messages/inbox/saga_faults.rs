@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use unanimo_messages::saga::{CallKeys, Progress, Saga, Status, Step};
 use unanimo_messages::{
-    BoxError, Connection as _, ConsumerOptions, DeadLetters, Dialect, Event, MAX_PAYLOAD, Outbox,
+    BoxError, Connection as _, ConsumerOptions, DeadLetters, Dialect, Event, MAX_PAYLOAD, Outbox, Sql as _,
 };
 
 use super::consumers::quick;
@@ -385,4 +385,52 @@ async fn a_step_that_fails_only_at_commit_is_given_up_at_its_deadline() {
     let reason = sagas.state("42").await.unwrap().unwrap().reason.unwrap();
     assert!(reason.contains("seats_number_key"), "{reason}");
     process.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_step_that_commits_by_itself_stops_for_an_operator_or_at_its_deadline() {
+    const MOVES: &str = "select count(*) from moves";
+    for shop in Shop::both("saga_own_commit").await {
+        shop.world
+            .run("create table moves (amount bigint not null)")
+            .await;
+        let pay = async |sql: &mut CrashingSession, _: &mut Order| -> Result<Progress, BoxError> {
+            sql.run("insert into moves values (5)").await?;
+            sql.run("commit").await?;
+            match sql.dialect() {
+                Dialect::Postgres => Err("a later statement has failed".into()),
+                Dialect::MariaDb => Ok(Progress::Done),
+            }
+        };
+        let refund = async |_: &mut CrashingSession, order: &mut Order| -> Result<Progress, BoxError> {
+            order.log.push("refund".to_owned());
+            Ok(Progress::Done)
+        };
+        let saga: Checkout = Saga::new("payments").step(Step::new("pay", pay));
+        let (saga, sagas) = (Arc::new(saga), shop.sagas("payments"));
+        let process = shop.run(&saga, "payments", shop.database(), quick());
+        assert!(shop.begin(&saga, "42").await);
+        wait_for(&sagas, "42", Status::NeedsOperator).await;
+        assert_eq!(shop.world.integers(MOVES).await, [1]);
+
+        // A retry runs the step once.
+        sagas.retry("42").await.unwrap();
+        shop.world.wait_for(2, MOVES).await;
+        wait_for(&sagas, "42", Status::NeedsOperator).await;
+        let stopped = sagas.state("42").await.unwrap().unwrap();
+        let error = stopped.error.as_deref().unwrap();
+        assert!(error.contains("committed its own transaction"), "{error}");
+        sagas.skip(&stopped).await.unwrap();
+        wait_for(&sagas, "42", Status::Finished).await;
+        assert_eq!(shop.world.integers(MOVES).await, [2]);
+        process.abort();
+
+        let late = Step::new("pay", pay).compensate(refund).within(Duration::ZERO);
+        let saga: Arc<Checkout> = Arc::new(Saga::new("late").step(late));
+        let process = shop.run(&saga, "late", shop.database(), quick());
+        assert!(shop.begin(&saga, "42").await);
+        let log = wait_for(&shop.sagas("late"), "42", Status::Compensated).await;
+        assert_eq!(log, ["refund"]);
+        process.abort();
+    }
 }
