@@ -86,9 +86,11 @@ static UPDATE: Statement = Statement::new(
 pub(super) static SET_REVISION: Statement =
     Statement::new("update unanimo_sagas set revision = $1 where saga = $2 and id = $3");
 
-/// Sagas that have not ended, and are due.
+/// Sagas that have not ended, and are due. `is true` keeps PostgreSQL from using the index of statuses, with which it would read all
+/// running sagas of a name that the statistics lack.
 pub(super) static DUE: Statement = Statement::new(
-    "select id from unanimo_sagas where saga = $1 and due <= $2 and status in ('running', 'compensating') order by due limit $3",
+    "select id from unanimo_sagas where saga = $1 and due <= $2 and (status in ('running', 'compensating')) is true \
+     order by due limit $3",
 );
 
 /// Locks a saga that is due. Returns no row if another process has woken it, or has locked it for a step: the step checks its deadline at

@@ -275,14 +275,24 @@ async fn ended_sagas_are_forgotten_in_batches() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn forgetting_does_not_read_the_running_sagas_of_a_new_name() {
-    // With these statistics a generic plan for the due sagas would read the running ones, too.
-    const SAGAS: &str = "alter database saga_new_name set plan_cache_mode = force_custom_plan;
-        alter table unanimo_sagas set (autovacuum_enabled = off);
+    assert_running_sagas_are_not_read("saga_new_name", "force_custom_plan").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_generic_plan_for_due_sagas_does_not_read_the_running_ones() {
+    assert_running_sagas_are_not_read("saga_generic_plan", "force_generic_plan").await;
+}
+
+/// Runs a timer for sagas whose name the statistics lack, until it has deleted the one that has ended.
+async fn assert_running_sagas_are_not_read(database: &'static str, plans: &str) {
+    const SAGAS: &str = "alter table unanimo_sagas set (autovacuum_enabled = off);
         insert into unanimo_sagas select 'old', n, 'finished', '', 1, 1, '[]', null, '', n from generate_series(1, 10000) n;
         analyze unanimo_sagas;
         insert into unanimo_sagas select 'orders', n, 'running', '', 1, 1, '[]', null, '', 9e18 from generate_series(1, 1000) n;
         insert into unanimo_sagas values ('orders', 'ended', 'finished', '', 1, 1, '[]', null, '', 1)";
-    let shop = Shop::start(World::new(Dialect::Postgres, "saga_new_name").await).await;
+    let shop = Shop::start(World::new(Dialect::Postgres, database).await).await;
+    let setting = format!("alter database {database} set plan_cache_mode = {plans}");
+    shop.world.run(&setting).await;
     shop.world.run(SAGAS).await;
     let note =
         async |_: &mut CrashingSession, _: &mut Order| -> Result<Progress, BoxError> { Ok(Progress::Done) };
