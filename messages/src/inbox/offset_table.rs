@@ -55,6 +55,9 @@ static READ_RANGES: Statement = Statement::new(
 static DELETE_ALL: Statement =
     Statement::new("delete from unanimo_inbox_offsets where consumer = $1 and log = $2");
 
+/// A plan that was cached while the table was small would scan the rows of all partitions, until the next `analyze`.
+const POSTGRES_WITHOUT_SCAN: &str = "set local enable_seqscan = off";
+
 const POSTGRES_COMPACT: &str =
     "delete from unanimo_inbox_offsets where consumer = $1 and log = $2 and next_offset between 0 and $3";
 
@@ -140,6 +143,7 @@ impl<D: Database> OffsetTable for Pool<D> {
             match sql.dialect() {
                 Dialect::Postgres => {
                     begin_read_committed(sql).await?;
+                    sql.execute(POSTGRES_WITHOUT_SCAN, &[]).await?;
                     sql.execute(POSTGRES_COMPACT, &[consumer, log, Value::Integer(next)])
                         .await?;
                     sql.commit().await?;

@@ -90,6 +90,29 @@ async fn a_long_run_of_offsets_is_compacted_beside_an_open_transaction() {
 }
 
 #[tokio::test]
+async fn a_compaction_planned_for_a_small_table_does_not_read_other_partitions() {
+    const SMALL: &str = "alter database small_offsets set plan_cache_mode = force_generic_plan;
+        alter table unanimo_inbox_offsets set (autovacuum_enabled = off);
+        insert into unanimo_inbox_offsets values ('audit', 'orders/0', -1, 0);
+        analyze unanimo_inbox_offsets";
+    const GROWN: &str = "insert into unanimo_inbox_offsets select 'audit', 'orders/0', n, n - 1 from generate_series(1, 1000) n;
+        insert into unanimo_inbox_offsets values ('billing', 'orders/0', 1, 0)";
+    let world = World::new(Dialect::Postgres, "small_offsets").await;
+    world.run(SMALL).await;
+    let store = Inbox::new("billing").offsets(world.database.clone());
+    assert!(store.checkpoint(LOG, 0).await);
+    world.run(GROWN).await;
+    assert!(store.checkpoint(LOG, 1).await);
+    // The session reports its statistics when it ends.
+    drop(store);
+    let deleted = "select n_tup_del from pg_stat_user_tables where relname = 'unanimo_inbox_offsets'";
+    world.wait_for(1, deleted).await;
+    let read = "select seq_tup_read + idx_tup_fetch from pg_stat_user_tables where relname = 'unanimo_inbox_offsets'";
+    let read = world.integers(read).await[0];
+    assert!(read < 1000, "{read} rows");
+}
+
+#[tokio::test]
 async fn a_partition_resumes_beside_a_serializable_branch_in_doubt() {
     let world = World::new(Dialect::Postgres, "serial_offsets").await;
     world.expect_keys(0..1).await;
