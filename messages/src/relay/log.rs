@@ -138,7 +138,7 @@ impl Follower {
             }
             let error = error_chain(&*error);
             if reported != error {
-                tracing::warn!(%error, "the relay cannot follow PostgreSQL's log; it polls the outbox, and retries");
+                tracing::warn!(%error, "logical replication failed; the relay polls the outbox, and retries");
                 reported = error;
             }
             sleep(backoff.next_pause()).await;
@@ -147,7 +147,7 @@ impl Follower {
 
     async fn follow(&self) -> Result<Infallible, BoxError> {
         let mut log = with_timeout(START_TIMEOUT, start(&self.connector)).await?;
-        tracing::info!("the relay follows PostgreSQL's log");
+        tracing::info!("logical replication started with a temporary replication slot");
         let mut confirm = interval(CONFIRM_INTERVAL);
         confirm.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut unanswered, mut changes) = (0, Changes::default());

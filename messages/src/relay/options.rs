@@ -96,7 +96,7 @@ pub enum RelayError {
         problem: String,
     },
     /// [`follow_log`](RelayOptions::follow_log) is set for MariaDB.
-    #[error("the relay follows the log of PostgreSQL only: leave out follow_log for MariaDB")]
+    #[error("logical replication needs PostgreSQL: leave out follow_log for MariaDB")]
     NoLog,
     /// The connection string points to a pooler, but the relay needs a dedicated session.
     #[error(

@@ -50,7 +50,7 @@ async fn errors_name_the_remedy_and_no_password() {
             "mariadb://ann:hidden@db/shop",
             "relay --source shop --broker nats://db --follow-log",
             1,
-            "log of PostgreSQL only",
+            "logical replication needs PostgreSQL",
         ),
         (&empty, "list", 1, "no tables of an outbox or a consumer"),
         (&unreachable, "show 7", 2, "such as inbox/7"),

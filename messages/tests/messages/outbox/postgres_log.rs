@@ -94,7 +94,7 @@ async fn a_relay_without_the_log_polls_and_reports_why() {
     let _relay = Relay::start(options(&world), broker.clone()).await.unwrap();
     world.commit("a1").await;
     assert_eq!(broker.texts(1).await, ["a1"]);
-    wait_for_log(&["cannot follow PostgreSQL's log", "wal_level is replica: set it"]).await;
+    wait_for_log(&["logical replication failed", "wal_level is replica: set it"]).await;
     let world = TestOutbox::mariadb("log_mariadb").await;
     let error = Relay::start(options(&world), broker).await.unwrap_err();
     assert!(error.to_string().contains("leave out follow_log"), "{error}");
