@@ -52,6 +52,12 @@ pub trait Connection: Sql + 'static {
         async { Ok(()) }
     }
 
+    /// Makes the driver's own `begin` open a savepoint from here on, so that a handler cannot commit an enclosing transaction with it. Call
+    /// it outside of a transaction, before each handler. The default is for drivers that do not count open transactions.
+    fn nest_transactions(&mut self) -> impl Future<Output = Result<(), BoxError>> + Send {
+        async { Ok(()) }
+    }
+
     /// Begins an SQL transaction with some statements, and returns what [`Sql::execute`] would for each. Some drivers send all in one
     /// message, with the values as literals, which the server may log. Drop the connection after an error.
     fn begin_with(

@@ -58,6 +58,8 @@ pub(super) async fn take(
         None => (LOCK, &[lock][..]),
         Some(limit) => (LIMITED_LOCK, &[lock, Value::Text(limit)][..]),
     };
+    // An earlier handler's failed `begin` may have undone the nesting.
+    sql.nest_transactions().await?;
     let [locked, found] = sql.begin_with(&[lock, (FIND, &key[..])]).await?[..] else {
         return Err("`begin_with` did not return one row count per statement".into());
     };

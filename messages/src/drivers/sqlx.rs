@@ -1,6 +1,6 @@
 //! Adapters for sqlx 0.9 and 0.8 on PostgreSQL: connections, including `&mut *transaction`, and pools as a service's database.
 
-use crate::database::{Column, Connection, Database, Row, begin_in_steps};
+use crate::database::{Column, Connection, Database, Row};
 use crate::sql::{BoxError, Dialect, Sql, Value};
 
 /// A query with its parameters.
@@ -117,13 +117,9 @@ macro_rules! implement {
                 Ok($sqlx::Connection::clear_cached_statements(self).await?)
             }
 
-            async fn begin_with(
-                &mut self,
-                statements: &[(&'static str, &[Value<'_>])],
-            ) -> Result<Vec<u64>, BoxError> {
-                // The connection may have served an earlier handler.
+            async fn nest_transactions(&mut self) -> Result<(), BoxError> {
                 raise_count!($sqlx, *self);
-                begin_in_steps(self, statements).await
+                Ok(())
             }
 
             async fn commit_with(

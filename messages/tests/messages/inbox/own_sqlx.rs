@@ -29,3 +29,20 @@ async fn commit_twice(mut sql: impl Connection) {
     sql.commit_with(EFFECT, &[]).await.unwrap();
     assert!(sql.commit_with(EFFECT, &[]).await.is_err());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sqlx_begins_its_own_transaction_after_one_of_this_crate() {
+    let world = World::new(Dialect::Postgres, "sqlx_own_begin").await;
+    world.expect_keys(0..1).await;
+    let (mut new, mut old) = connect(&world).await;
+    commit_effect(&mut new).await;
+    commit_effect(&mut old).await;
+    assert_eq!(world.integers("select handled from effects").await, [2]);
+    drop(sqlx::Connection::begin(&mut new).await.unwrap());
+    drop(sqlx08::Connection::begin(&mut old).await.unwrap());
+}
+
+async fn commit_effect(sql: &mut impl Connection) {
+    assert_eq!(sql.begin_with(&[(EFFECT, &[][..])]).await.unwrap(), [1]);
+    sql.commit().await.unwrap();
+}
