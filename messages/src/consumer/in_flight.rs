@@ -151,7 +151,8 @@ fn without_nul(message: Message) -> MessageResult {
     }
     Err(Unreadable {
         reason: "a header has a NUL character".to_owned(),
-        id: message.id,
+        // An id is unique only within its source.
+        id: format!("{:?} {:?}", message.source, message.id),
         topic: message.topic,
         payload: message.payload,
     })

@@ -165,6 +165,24 @@ async fn a_retry_that_cannot_be_settled_is_logged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn messages_with_a_nul_and_one_id_from_two_sources_are_both_stored() {
+    let world = World::new(Dialect::Postgres, "nul_sources").await;
+    let broker = Broker::default();
+    broker.send(["north", "south"].map(|source| Message {
+        source: source.to_owned(),
+        kind: "paid\0".to_owned(),
+        ..message(1, 0)
+    }));
+    let billing = Billing::start(&world, &broker, &Arc::new(AtomicBool::new(true)));
+    broker.until_empty().await;
+    let letters = DeadLetters::new(world.database.clone());
+    let list = letters.list(0, 10).await.unwrap();
+    assert_eq!(list.len(), 2, "{list:?}");
+    assert!(list.iter().all(|letter| letter.error.contains("NUL")), "{list:?}");
+    billing.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_discarded_message_has_no_effect_and_frees_its_key() {
     log::start();
     for (world, logged) in World::both("discards").await.into_iter().zip(1..) {
