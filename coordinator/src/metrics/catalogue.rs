@@ -97,7 +97,7 @@ const ALL: [Metric; 38] = {
             LEADER_KNOWN,
             Gauge,
             Unit::Count,
-            "1 if this node knows a leader, itself included, else 0.",
+            "1 if this node hears from a leader, or leads with a majority, else 0.",
         ),
         metric(
             LEADER_CHANGES,

@@ -134,9 +134,12 @@ fn gauges(
         let watermark = horizon.watermark.timestamp();
         clock.now().since(watermark)
     });
+    let leads = driver.is_ready();
+    // A leader that has lost its majority keeps its role in Raft.
+    let is_elected = replica.leadership().borrow().this_node_leads;
     NodeGauges {
-        leads: driver.is_ready(),
-        leader_known: replica.has_live_leader(),
+        leads,
+        leader_known: leads || (!is_elected && replica.has_live_leader()),
         term: status.term,
         in_flight: load.in_flight,
         completing: load.completing,

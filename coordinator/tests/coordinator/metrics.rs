@@ -418,3 +418,21 @@ async fn a_gauge_shows_that_cluster_time_has_stalled() {
     cluster.clock(0).shift(0);
     until("cluster time advances again", |still| still < 3.0).await;
 }
+
+#[tokio::test]
+async fn a_leader_without_a_majority_shows_that_it_knows_no_leader() {
+    let metrics = TestMetrics::start();
+    let mut cluster = TestCluster::start(3).await;
+    let leader = cluster.leader().await;
+    for place in (0..3).filter(|place| *place != leader) {
+        cluster.stop_node(place).await;
+    }
+    // Discards the values of the stopped nodes.
+    metrics.gauges();
+    eventually("the gauges show no leader", async || {
+        let now = metrics.gauges();
+        let is_updated = now["term{}"] > 0.0;
+        (is_updated && now["is_leader{}"] == 0.0 && now["leader_known{}"] == 0.0).then_some(())
+    })
+    .await;
+}
