@@ -30,7 +30,7 @@ impl Metrics {
         describe_gauge!(
             OLDEST,
             Unit::Seconds,
-            "Time since the oldest of them began; 0 if there is none. An XA branch keeps its locks."
+            "Time since this process first listed the oldest of them; 0 if there is none. An XA branch keeps its locks."
         );
         describe_gauge!(
             LOST,

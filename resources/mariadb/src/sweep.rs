@@ -1,8 +1,8 @@
 //! Periodic check of the server: measures the promises, and reports those that were lost.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use unanimo_participant::{ResourceError, TransactionId};
 
@@ -59,12 +59,13 @@ pub(crate) fn spawn_sweeps(source: &Arc<impl PromiseSource>, pause: Duration) {
     let metrics = Metrics::new(&source.database().names().participant);
     let source = Arc::downgrade(source);
     tokio::spawn(async move {
+        let mut ages = PromiseAges::default();
         loop {
             tokio::time::sleep(pause).await;
             let Some(source) = source.upgrade() else {
                 return;
             };
-            if let Err(error) = sweep(&*source, &metrics).await {
+            if let Err(error) = sweep(&*source, &metrics, &mut ages).await {
                 let participant = &source.database().names().participant;
                 tracing::warn!(%participant, %error, "cannot check the promises; retrying");
             }
@@ -72,14 +73,17 @@ pub(crate) fn spawn_sweeps(source: &Arc<impl PromiseSource>, pause: Duration) {
     });
 }
 
-async fn sweep(source: &impl PromiseSource, metrics: &Metrics) -> Result<(), ResourceError> {
+async fn sweep(
+    source: &impl PromiseSource,
+    metrics: &Metrics,
+    ages: &mut PromiseAges,
+) -> Result<(), ResourceError> {
     let database = source.database();
     let before = database.branches().promised();
     source.abort_interrupted().await?;
     let listed: BTreeSet<TransactionId> = source.list().await?.into_iter().collect();
     let lost = count_lost(database, before, &listed).await?;
-    let oldest = listed.first().map(|oldest| age(*oldest));
-    metrics.set(listed.len(), oldest.unwrap_or_default(), lost);
+    metrics.set(listed.len(), ages.update(&listed), lost);
     Ok(())
 }
 
@@ -103,8 +107,19 @@ async fn count_lost(
     Ok(lost)
 }
 
-/// Time since the transaction's start, from the timestamp in its id.
-fn age(transaction: TransactionId) -> Duration {
-    let began = UNIX_EPOCH + Duration::from_millis(transaction.timestamp().unix_ms());
-    SystemTime::now().duration_since(began).unwrap_or_default()
+/// When a sweep first listed each promise. `XA RECOVER` gives no time, and the timestamp in an id may be far older than the promise: the
+/// request may be a retry, or the initiator's clock may lag.
+#[derive(Default)]
+struct PromiseAges(BTreeMap<TransactionId, Instant>);
+
+impl PromiseAges {
+    /// Keeps the listed promises, and returns the age of the oldest, or zero.
+    fn update(&mut self, listed: &BTreeSet<TransactionId>) -> Duration {
+        let now = Instant::now();
+        self.0.retain(|transaction, _| listed.contains(transaction));
+        for transaction in listed {
+            self.0.entry(*transaction).or_insert(now);
+        }
+        self.0.values().min().map_or(Duration::ZERO, |first| now - *first)
+    }
 }

@@ -1,6 +1,6 @@
 //! The periodic sweep for lost and old promises.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use metrics_util::debugging::DebuggingRecorder;
 use unanimo_participant::ResourceManager as _;
@@ -29,6 +29,24 @@ async fn promise_age_and_lost_promises_are_exported() {
     wait_for(&metrics, "unanimo_mariadb_lost_promises", |lost| lost == 0.0).await;
     world.run("delete from unanimo_branches where commits = 0").await;
     wait_for(&metrics, "unanimo_mariadb_lost_promises", |lost| lost == 1.0).await;
+}
+
+#[tokio::test]
+async fn a_new_promise_with_an_old_id_is_not_reported_as_old() {
+    let recorder = DebuggingRecorder::new();
+    let metrics = recorder.snapshotter();
+    let _installed = metrics::set_default_local_recorder(&recorder);
+    let world = World::new("old_id_age").await;
+    let mut options = world.options();
+    options.sweep_pause = Duration::from_millis(10);
+    let manager = world.reserving_with(options).await;
+    let begun = Instant::now();
+    // The ids of these tests are years old.
+    yes(&manager, 1, take_lamp()).await;
+    wait_for(&metrics, "unanimo_mariadb_oldest_promise_seconds", |age| {
+        age > 0.0 && age <= begun.elapsed().as_secs_f64()
+    })
+    .await;
 }
 
 #[tokio::test]
