@@ -98,9 +98,32 @@ impl ConsumerMetrics {
     }
 }
 
+impl Drop for ConsumerMetrics {
+    /// The process may outlive its consumer, and the recorder would export the last values forever.
+    fn drop(&mut self) {
+        self.set_blocked(0);
+        self.set_unavailable(false);
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use metrics_util::debugging::{DebugValue, DebuggingRecorder};
+
     use super::*;
+
+    #[test]
+    fn a_stopped_consumer_shows_no_waiting_messages() {
+        let recorder = DebuggingRecorder::new();
+        let _here = ::metrics::set_default_local_recorder(&recorder);
+        let metrics = ConsumerMetrics::new("billing");
+        metrics.set_blocked(2);
+        metrics.set_unavailable(true);
+        drop(metrics);
+        let values = recorder.snapshotter().snapshot().into_vec().into_iter();
+        let mut gauges = values.filter(|(.., value)| matches!(value, DebugValue::Gauge(_)));
+        assert!(gauges.all(|(.., value)| value == DebugValue::Gauge(0.0_f64.into())));
+    }
 
     #[test]
     fn the_readme_names_exactly_the_exported_metrics() {
