@@ -133,3 +133,31 @@ tests:
               action: >-
                 Its log names a caller. Find out who opens so many connections, or raise the limit of file descriptors
                 (`LimitNOFILE=` of systemd).
+  # Refusals and slow writes for a minute in one cluster, and without end in another. Their nodes have the same name.
+  - interval: 15s
+    input_series:
+      - series: 'unanimo_coordinator_refusals_total{cluster="burst", instance="a", call="submit", reason="OVERLOADED"}'
+        values: 0+0x39 1+1x3 4+0x40
+      - series: 'unanimo_coordinator_refusals_total{cluster="lasting", instance="a", call="submit", reason="OVERLOADED"}'
+        values: 0+0x39 1+1x44
+      - {series: 'unanimo_coordinator_log_sync_seconds_bucket{cluster="burst", instance="a", le="0.2"}', values: 1+1x39 40+0x3 41+1x40}
+      - {series: 'unanimo_coordinator_log_sync_seconds_bucket{cluster="burst", instance="a", le="0.5"}', values: 1+1x84}
+      - {series: 'unanimo_coordinator_log_sync_seconds_bucket{cluster="burst", instance="a", le="+Inf"}', values: 1+1x84}
+      - {series: 'unanimo_coordinator_log_sync_seconds_bucket{cluster="lasting", instance="a", le="0.2"}', values: 0+0x84}
+      - {series: 'unanimo_coordinator_log_sync_seconds_bucket{cluster="lasting", instance="a", le="0.5"}', values: 1+1x84}
+      - {series: 'unanimo_coordinator_log_sync_seconds_bucket{cluster="lasting", instance="a", le="+Inf"}', values: 1+1x84}
+    alert_rule_test:
+      - alertname: UnanimoOverloaded
+        eval_time: 15m15s
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: lasting, instance: a, call: submit}
+            exp_annotations:
+              summary: a refuses calls of submit, because a limit is reached.
+              action: Find what is slow or unreachable before you raise the limit.
+      - alertname: UnanimoDiskSlow
+        eval_time: 15m15s
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: lasting, instance: a}
+            exp_annotations:
+              summary: Forced writes of a take up to 497ms.
+              action: Transactions wait for the disks of a majority. Others may use this one, or it is failing.

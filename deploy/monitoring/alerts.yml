@@ -100,7 +100,8 @@ groups:
           summary: "{{ $labels.instance }} has seen a broken rule of the protocol, or a damaged journal."
           action: See "Alarms" in docs/operations/runbook.md before you restart anything.
       - alert: UnanimoOverloaded
-        expr: sum by (instance, call) (rate(unanimo_coordinator_refusals_total{reason="OVERLOADED"}[5m])) > 0
+        # The range is shorter than `for`, here and in UnanimoDiskSlow: otherwise a short burst fires the alert minutes after its end.
+        expr: sum by (cluster, instance, call) (rate(unanimo_coordinator_refusals_total{reason="OVERLOADED"}[2m])) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -115,7 +116,7 @@ groups:
           action: Make room, or shorten the retention window (`unanimo set-retention`).
       - alert: UnanimoDiskSlow
         expr: >-
-          histogram_quantile(0.99, sum by (instance, le) (rate(unanimo_coordinator_log_sync_seconds_bucket[5m]))) > 0.2
+          histogram_quantile(0.99, sum by (cluster, instance, le) (rate(unanimo_coordinator_log_sync_seconds_bucket[2m]))) > 0.2
         for: 5m
         labels: {severity: warning}
         annotations:
