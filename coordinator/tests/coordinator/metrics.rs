@@ -2,6 +2,7 @@
 //!
 //! Each test and its nodes run on one thread, which separates their metrics.
 
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::cluster::{
@@ -9,6 +10,7 @@ use crate::cluster::{
     request_hash, submit_request, undisturbed, until_known,
 };
 use crate::initiator::submit_until_decided;
+use serde_json::{Value, json};
 use tonic::Status;
 use unanimo_core::{Decision, Timestamp, TransactionId, Vote};
 use unanimo_proto::v1;
@@ -435,4 +437,39 @@ async fn a_leader_without_a_majority_shows_that_it_knows_no_leader() {
         (is_updated && now["is_leader{}"] == 0.0 && now["leader_known{}"] == 0.0).then_some(())
     })
     .await;
+}
+
+/// Checks the highest value in a panel of the dashboard after ten minutes. `series` has samples for each minute, in promtool's notation.
+fn check_panel(title: &str, series: &[(&str, &str)], expected: u32) {
+    let dashboard = include_str!("../../../deploy/monitoring/dashboard.json");
+    let dashboard: Value = serde_json::from_str(dashboard).unwrap();
+    let mut panels = dashboard["panels"].as_array().unwrap().iter();
+    let panel = panels.find(|panel| panel["title"] == title).unwrap();
+    let expression = format!("max({})", panel["targets"][0]["expr"].as_str().unwrap());
+    let input: Vec<Value> = series
+        .iter()
+        .map(|(series, values)| json!({"series": series, "values": values}))
+        .collect();
+    let samples = json!([{"labels": "{}", "value": expected}]);
+    let check = json!({"expr": expression, "eval_time": "10m", "exp_samples": samples});
+    let cases = json!({"tests": [{"interval": "1m", "input_series": input, "promql_expr_test": [check]}]});
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("cases.json");
+    std::fs::write(&file, cases.to_string()).unwrap();
+    let tested = Command::new("promtool")
+        .args(["test", "rules"])
+        .arg(file)
+        .output();
+    let tested = tested.unwrap();
+    assert!(tested.status.success(), "{title}: {tested:?}");
+}
+
+#[test]
+fn the_dashboard_shows_a_cluster_without_a_leader() {
+    let a = "unanimo_coordinator_is_leader{cluster='a'}";
+    let b = "unanimo_coordinator_is_leader{cluster='b'}";
+    check_panel("Leaders", &[(a, "1x10"), (b, "1x10")], 1);
+    check_panel("Leaders", &[(a, "1x10"), (b, "0+0x10")], 0);
+    // Without a value, Grafana shows the last one in its time range.
+    check_panel("Leaders", &[(a, "1x5 stale")], 0);
 }
