@@ -473,3 +473,16 @@ fn the_dashboard_shows_a_cluster_without_a_leader() {
     // Without a value, Grafana shows the last one in its time range.
     check_panel("Leaders", &[(a, "1x5 stale")], 0);
 }
+
+#[test]
+fn the_dashboard_counts_a_branch_once_although_every_process_has_adopted_it() {
+    for (title, metric) in [
+        ("Stuck branches", "stuck_branches"),
+        ("Branches in doubt", "in_doubt"),
+    ] {
+        let [a, b] = ["a", "b"].map(|process| {
+            format!("unanimo_participant_{metric}{{participant='stock',instance='{process}'}}")
+        });
+        check_panel(title, &[(a.as_str(), "1x10"), (b.as_str(), "1x10")], 1);
+    }
+}
