@@ -64,9 +64,8 @@ pub trait Reservation: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// The method is retried until it succeeds, because the transaction is committed. It must not end its SQL transaction, even in a
-    /// stored procedure: the participant then sets the branch aside. After a transient error, such as a deadlock or a lost connection, the
-    /// library cannot detect this, and the retry repeats the committed part.
+    /// The method is retried until it succeeds, because the transaction is committed. It must not commit, even in a stored procedure:
+    /// after an error the retry would repeat the committed part.
     fn confirm(
         &self,
         sql: &mut Sql,
@@ -77,7 +76,7 @@ pub trait Reservation: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// The method is retried until it succeeds. Like [`confirm`](Self::confirm), it must not end its SQL transaction.
+    /// The method is retried until it succeeds. Like [`confirm`](Self::confirm), it must not commit.
     fn cancel(
         &self,
         sql: &mut Sql,
@@ -279,15 +278,7 @@ impl<R: Reservation> Reservations<R> {
             (Request::Operation(operation), End::Cancel) => self.service.cancel(&mut sql, &operation).await,
             (Request::Holds(holds), end) => return self.end_holds(&mut sql, &holds, end).await,
         };
-        // Dropped, because the session cannot use the connection while an `Sql` exists.
-        drop(sql);
-        match applied.map_err(Failure::of_operation) {
-            Err(Failure::Refused(error)) if session.was_ended().await => {
-                tracing::warn!(%transaction, %error, "confirm or cancel failed after it ended its SQL transaction");
-                Err(Failure::Ended)
-            }
-            applied => applied,
-        }
+        applied.map_err(Failure::of_operation)
     }
 
     fn read(operation: &[u8]) -> Result<Request<R::Operation>, BoxError> {

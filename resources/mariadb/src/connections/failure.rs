@@ -118,7 +118,16 @@ enum ErrorClass {
 
 fn classify(error: &mysql_async::Error) -> ErrorClass {
     match error {
-        mysql_async::Error::Server(error) => classify_code(error.code),
+        mysql_async::Error::Server(error) => match error.code {
+            // Lock timeout, deadlock, a row that has changed since it was read, a statement that took too long or was killed.
+            1205 | 1213 | 1020 | 1969 | 1317 => ErrorClass::Busy,
+            // A resource is exhausted: connections (in total or per user), prepared statements, locks, transactions, memory or disk space.
+            1040 | 1203 | 1226 | 1461 | 1206 | 1637 | 1037 | 1038 | 1041 | 1021 | 1114 => ErrorClass::Busy,
+            // The server is shutting down, has killed the connection, is read-only, or is cut off from its Galera cluster, or the result of
+            // a commit is unknown.
+            1053 | 1927 | 1290 | 1836 | 1047 | 1180 => ErrorClass::Unavailable,
+            _ => ErrorClass::Refused,
+        },
         mysql_async::Error::Io(_)
         | mysql_async::Error::Driver(
             DriverError::ConnectionClosed
@@ -128,24 +137,6 @@ fn classify(error: &mysql_async::Error) -> ErrorClass {
         // Other errors come from the service's code, such as a value that cannot be converted.
         _ => ErrorClass::Refused,
     }
-}
-
-fn classify_code(code: u16) -> ErrorClass {
-    match code {
-        // Lock timeout, deadlock, a row that has changed since it was read, a statement that took too long or was killed.
-        1205 | 1213 | 1020 | 1969 | 1317 => ErrorClass::Busy,
-        // A resource is exhausted: connections (in total or per user), prepared statements, locks, transactions, memory or disk space.
-        1040 | 1203 | 1226 | 1461 | 1206 | 1637 | 1037 | 1038 | 1041 | 1021 | 1114 => ErrorClass::Busy,
-        // The server is shutting down, has killed the connection, is read-only, or is cut off from its Galera cluster, or the result of
-        // a commit is unknown.
-        1053 | 1927 | 1290 | 1836 | 1047 | 1180 => ErrorClass::Unavailable,
-        _ => ErrorClass::Refused,
-    }
-}
-
-/// Whether the server may have rolled back the whole SQL transaction with this error, as it does after a deadlock.
-pub(crate) fn may_roll_back(code: u16) -> bool {
-    !matches!(classify_code(code), ErrorClass::Refused)
 }
 
 fn text(error: &mysql_async::Error) -> String {

@@ -7,7 +7,7 @@ use mysql_async::{Conn, Params, Row};
 use tokio::sync::OwnedMutexGuard;
 use unanimo_participant::TransactionId;
 
-use super::failure::{Failure, may_roll_back};
+use super::failure::Failure;
 use super::pool::Lease;
 use super::sql::Sql;
 
@@ -84,17 +84,6 @@ impl Session {
     pub(crate) async fn run(&self, statements: &str) -> Result<(), Failure> {
         let done = self.connection()?.query_drop(statements).await;
         done.map_err(Failure::of_guard)
-    }
-
-    /// Whether a service's method that has failed has ended the SQL transaction itself. False if that is unknown. The caller has to roll
-    /// back, because this releases the guard.
-    pub(crate) async fn was_ended(&self) -> bool {
-        // A deadlock removes the guard, too. Asks the server, because the method may have replaced the driver's error with its own.
-        let Ok(errors) = self.rows::<(Vec<u8>, u16, Vec<u8>)>("show errors").await else {
-            return false;
-        };
-        let is_explained = errors.iter().any(|(_, code, _)| may_roll_back(*code));
-        !is_explained && matches!(self.run(RELEASE_GUARD).await, Err(Failure::Ended))
     }
 
     /// Executes a last change and commits. Returns an error if the operation has ended the SQL transaction. All of this is one compound

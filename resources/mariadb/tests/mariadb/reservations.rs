@@ -156,30 +156,6 @@ async fn a_failed_confirmation_is_retried_until_it_succeeds() {
 }
 
 #[tokio::test]
-async fn a_decision_that_commits_and_then_fails_is_set_aside() {
-    let world = World::new("commits_and_fails").await;
-    let manager = world.reserving().await;
-    let failing = |change: &str| {
-        [change, "commit", "signal sqlstate '45000'"]
-            .map(str::to_owned)
-            .to_vec()
-    };
-    let script = Script {
-        confirm: failing("insert into sold values ('lamp')"),
-        cancel: failing("update stock set free = free + 1 where item = 'lamp'"),
-        ..Script::new(&["update stock set free = free - 1 where item = 'lamp'"])
-    };
-    let redo = yes(&manager, 1, script.bytes()).await;
-    yes(&manager, 2, script.bytes()).await;
-    let confirmed = manager.commit(transaction(1), redo).await.map(drop);
-    for ended in [confirmed, manager.abort(transaction(2), None).await] {
-        let error = ended.unwrap_err().to_string();
-        assert!(error.starts_with("a promise is lost"), "{error}");
-    }
-    assert_eq!(world.lamps().await, (19, 1));
-}
-
-#[tokio::test]
 async fn a_reservation_that_was_deleted_by_hand_is_reported_as_lost() {
     let world = World::new("by_hand").await;
     let manager = world.reserving().await;

@@ -202,48 +202,6 @@ async fn a_deadlock_victim_votes_no_even_if_it_ignores_the_error() {
     }
 }
 
-/// Deadlocks in `confirm`, and replaces the driver's error with its text.
-struct DeadlockingConfirmation(Barrier);
-
-impl unanimo_mariadb::Reservation for DeadlockingConfirmation {
-    type Operation = serde_json::Value;
-
-    async fn reserve(&self, _: &mut Sql, _: &serde_json::Value) -> Result<Vote, BoxError> {
-        Ok(Vote::Yes)
-    }
-
-    async fn confirm(&self, sql: &mut Sql, operation: &serde_json::Value) -> Result<(), BoxError> {
-        let updated = update_both_rows(sql, &serde_json::to_vec(operation)?, &self.0).await;
-        updated.map(drop).map_err(|error| error.to_string().into())
-    }
-
-    async fn cancel(&self, _: &mut Sql, _: &serde_json::Value) -> Result<(), BoxError> {
-        Ok(())
-    }
-}
-
-/// A deadlock removes the guard, like a commit of the service.
-#[tokio::test]
-async fn a_deadlock_in_confirm_is_retryable_even_if_the_service_replaces_the_error() {
-    let world = World::new("confirm_deadlock").await;
-    let server = connected(|| MariaDb::connect_with(world.options())).await;
-    let manager = server.reservation(DeadlockingConfirmation(Barrier::new(2)));
-    let operation = |items: [&str; 2]| {
-        let update = |item| format!("update stock set free = free - 1 where item = '{item}'");
-        Bytes::from(serde_json::to_vec(&(items.map(update), false)).unwrap())
-    };
-    let redo = yes(&manager, 1, operation(["lamp", "sofa"])).await;
-    yes(&manager, 2, operation(["sofa", "lamp"])).await;
-    let [one, other] = [1, 2].map(|number| manager.commit(transaction(number), redo.clone()));
-    let (one, other) = join(one, other).await;
-    let errors: Vec<ResourceError> = [one.err(), other.err()].into_iter().flatten().collect();
-    assert!(
-        matches!(errors.as_slice(), [ResourceError::Unavailable { .. }]),
-        "{errors:?}"
-    );
-    assert_eq!(world.lamps().await, (19, 0));
-}
-
 fn check(votes: &[Preparation; 2], ignores_errors: bool) {
     let says = match ignores_errors {
         false => "busy: Deadlock found",
