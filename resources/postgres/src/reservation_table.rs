@@ -58,10 +58,10 @@ pub(crate) fn promise(names: &Names, transaction: TransactionId, request: Reques
     )
 }
 
-/// Reads whether the decision was applied, and the operation, and locks the row.
+/// Locks the row. Reads whether the decision was applied, the operation, and the server's id of this SQL transaction.
 pub(crate) fn lock(names: &Names, transaction: TransactionId) -> String {
     format!(
-        "select operation is null, encode(operation, 'hex') from {TABLE} where {} for update",
+        "select operation is null, encode(operation, 'hex'), pg_current_xact_id() from {TABLE} where {} for update",
         is(names, transaction)
     )
 }

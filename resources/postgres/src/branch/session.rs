@@ -244,14 +244,6 @@ impl<D: Driver> Session<D> {
         }
     }
 
-    /// Whether the service has ended the SQL transaction itself. False if the check fails, as it does in a failed transaction.
-    pub(crate) async fn was_ended(&mut self) -> bool {
-        let own = self.transaction.to_string();
-        let check = format!("select current_setting('{SETTING}', true)");
-        let checked = timeout(TIMEOUT, D::run(&mut self.lease.connection, &check)).await;
-        matches!(checked, Ok(Ok(columns)) if columns.first() != Some(&own))
-    }
-
     /// Rolls back within [`TIMEOUT`]. After an error the server may still have locks.
     pub(super) async fn run_rollback(&mut self) -> Result<(), ResourceError> {
         // Outside of a transaction this is only a warning.

@@ -9,6 +9,7 @@ use super::{Request, Reservation, Reservations, hold_table};
 use crate::branch::session::{Session, explain_error};
 use crate::connections::driver::{BoxError, Cause, Driver};
 use crate::connections::failure::Failure;
+use crate::names::literal;
 use crate::reservation_table as table;
 use crate::server::TIMEOUT;
 
@@ -52,8 +53,8 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         let names = &self.database.server().names;
         let mut session = self.database.sessions().begin_decision(transaction).await?;
         let locked = run(&mut session, &table::lock(names, transaction)).await?;
-        let (is_applied, operation) = match locked.as_slice() {
-            [is_applied, operation] => (is_applied == "t", operation),
+        let (is_applied, operation, xid) = match locked.as_slice() {
+            [is_applied, operation, xid] => (is_applied == "t", operation, xid),
             _ => {
                 session.rollback().await?;
                 return Ok(false);
@@ -71,17 +72,16 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
                 )));
             };
             if let Err(failure) = applied {
-                let error = match failure {
-                    // A retry would commit the first part of the method again.
-                    Failure::Refused(reason) if session.was_ended().await => {
-                        ResourceError::promise_lost(format!("{ENDED}, and then failed: {reason}"))
-                    }
-                    failure => failure.into(),
-                };
                 // Rolls back immediately, because the next attempt needs the rows. If this fails, the connection is closed, and the
                 // server rolls back.
                 let _ = session.rollback().await;
-                return Err(error);
+                return Err(match failure {
+                    // A retry would commit the first part of the method again.
+                    Failure::Refused(reason) if self.has_committed(xid).await? => {
+                        ResourceError::promise_lost(format!("{ENDED}, and then failed: {reason}"))
+                    }
+                    failure => failure.into(),
+                });
             }
         }
         let mark = match end {
@@ -103,6 +103,11 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             Err(Failure::Refused(reason)) if reason == ENDED => Err(ResourceError::promise_lost(ENDED)),
             Err(failure) => Err(failure.into()),
         }
+    }
+
+    async fn has_committed(&self, xid: &str) -> Result<bool, ResourceError> {
+        let check = format!("select 1 where pg_xact_status({}) = 'committed'", literal(xid));
+        Ok(!self.database.server().rows(&check).await?.is_empty())
     }
 
     async fn apply(

@@ -259,3 +259,18 @@ async fn a_decision_that_commits_and_then_fails_is_not_retried() {
     }
     assert_eq!(world.lamps().await, (19, 1));
 }
+
+#[tokio::test]
+async fn a_decision_that_rolls_back_and_then_fails_is_retried() {
+    let world = World::with_stock("rolls_back_and_fails").await;
+    let manager = world.reserving().await;
+    let plan = Plan::new([&[TAKE], &[SELL, "rollback", "select 1/0"], &[PUT_BACK]]).bytes();
+    let redo = yes(&manager, 1, plan).await;
+    let error = manager
+        .commit(transaction(1), redo)
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(!error.contains("a promise is lost"), "{error}");
+    assert!(error.contains("division by zero"), "{error}");
+}
