@@ -20,7 +20,7 @@ use super::step::{Action, Progress};
 use super::tables;
 use crate::consumer::{PermanentError, guard};
 use crate::database::{Connection as _, Database, with_timeout};
-use crate::dead_letters::excerpt;
+use crate::dead_letters::{command_ordering_key, excerpt, is_blocked};
 use crate::inbox::{Inbox, Mark};
 use crate::message::Message;
 use crate::outbox::MAX_PAYLOAD;
@@ -93,9 +93,9 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
     async fn open(&self, message: &Message) -> Result<Option<(D::Connection, Record)>, BoxError> {
         let (saga, id) = (&self.saga.name, &message.key);
         let mut sql = self.begin().await?;
+        let command = Command::read(message);
         if self.inbox.once(&mut sql, message).await? {
             let found = tables::lock(&mut sql, saga, id).await?;
-            let command = Command::read(message);
             match found {
                 Some(record) if command.is_none_or(|(command, of)| record.accepts(command, of)) => {
                     return Ok(Some((sql, record)));
@@ -119,6 +119,12 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
                     .into());
                 }
             }
+        } else if let Some((Command::Run, revision)) = command
+            && is_blocked(&mut sql, saga, &command_ordering_key(id)).await?
+        {
+            // The retry of a dead letter whose step may have committed the mark. An unmarked copy runs the step, unless it is outdated. A
+            // redelivery by the broker must not repeat the step, so it sends no copy.
+            Command::Run.send(&mut sql, saga, id, revision).await?;
         }
         sql.commit().await?;
         Ok(None)

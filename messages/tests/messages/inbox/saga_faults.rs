@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
+use tokio::task::JoinHandle;
 use unanimo_messages::saga::{CallKeys, Progress, Saga, Status, Step};
 use unanimo_messages::{
     BoxError, Connection as _, ConsumerOptions, DeadLetters, Dialect, Event, MAX_PAYLOAD, Outbox, Sql as _,
@@ -397,9 +398,10 @@ async fn a_step_that_fails_only_at_commit_is_given_up_at_its_deadline() {
     process.abort();
 }
 
+const MOVES: &str = "select count(*) from moves";
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_step_that_commits_by_itself_stops_for_an_operator_or_at_its_deadline() {
-    const MOVES: &str = "select count(*) from moves";
     for shop in Shop::both("saga_own_commit").await {
         shop.world
             .run("create table moves (amount bigint not null)")
@@ -441,6 +443,46 @@ async fn a_step_that_commits_by_itself_stops_for_an_operator_or_at_its_deadline(
         assert!(shop.begin(&saga, "42").await);
         let log = wait_for(&shop.sagas("late"), "42", Status::Compensated).await;
         assert_eq!(log, ["refund"]);
+        process.abort();
+    }
+}
+
+/// Runs the saga 42 until its step has committed a row of `moves` by itself, and needs an operator. The compensation deletes the rows.
+async fn stop_at_own_commit(shop: &Shop, name: &str) -> JoinHandle<()> {
+    shop.world
+        .run("create table moves (amount bigint not null)")
+        .await;
+    let pay = async |sql: &mut CrashingSession, _: &mut Order| -> Result<Progress, BoxError> {
+        sql.run("insert into moves values (5)").await?;
+        sql.run("commit").await?;
+        Err("a later statement has failed".into())
+    };
+    let refund = async |sql: &mut CrashingSession, _: &mut Order| -> Result<Progress, BoxError> {
+        sql.run("delete from moves where amount = 5").await?;
+        Ok(Progress::Done)
+    };
+    let saga: Arc<Checkout> = Arc::new(Saga::new(name).step(Step::new("pay", pay).compensate(refund)));
+    let process = shop.run(&saga, name, shop.database(), quick());
+    assert!(shop.begin(&saga, "42").await);
+    wait_for(&shop.sagas(name), "42", Status::NeedsOperator).await;
+    process
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_of_its_dead_letter_repeats_a_step_that_has_committed_by_itself() {
+    for shop in Shop::both("saga_letter_retried").await {
+        let process = stop_at_own_commit(&shop, "payments").await;
+        let wait_for_stop_after = async |runs: i64| {
+            shop.world.wait_for(runs, MOVES).await;
+            wait_for(&shop.sagas("payments"), "42", Status::NeedsOperator).await;
+            assert_eq!(shop.world.integers(MOVES).await, [runs]);
+        };
+        let letters = DeadLetters::new(shop.world.database.clone());
+        let letter = letters.list(0, 1).await.unwrap().remove(0);
+        letters.retry(letter.number).await.unwrap();
+        wait_for_stop_after(2).await;
+        assert_eq!(letters.retry_all("payments").await.unwrap(), 1);
+        wait_for_stop_after(3).await;
         process.abort();
     }
 }
