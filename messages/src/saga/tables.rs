@@ -82,6 +82,9 @@ static UPDATE: Statement = Statement::new(
      where saga = $9 and id = $10",
 );
 
+static SET_EFFECTS: Statement =
+    Statement::new("update unanimo_sagas set effects = $1 where saga = $2 and id = $3");
+
 /// Raises the revision, which makes earlier commands outdated.
 pub(super) static SET_REVISION: Statement =
     Statement::new("update unanimo_sagas set revision = $1 where saga = $2 and id = $3");
@@ -247,6 +250,18 @@ pub(super) async fn update(
         ),
         _ => Ok(()),
     }
+}
+
+/// Stores only the effects of a saga that is locked, and commits.
+pub(super) async fn commit_effects(
+    sql: &mut impl Connection,
+    saga: &str,
+    record: &Record,
+) -> Result<(), BoxError> {
+    let effects = serde_json::to_string(&record.effects)?;
+    let values = [Value::Text(&effects), Value::Text(saga), Value::Text(&record.id)];
+    sql.execute(SET_EFFECTS.text(sql.dialect()), &values).await?;
+    sql.commit().await
 }
 
 /// Reads a row that begins with the columns of [`LOCK`].

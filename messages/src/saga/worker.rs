@@ -178,7 +178,7 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
     /// gives up the step instead.
     async fn stop_committed(
         &self,
-        sql: D::Connection,
+        mut sql: D::Connection,
         mut record: Record,
         is_late: bool,
     ) -> Result<(), BoxError> {
@@ -186,14 +186,23 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
             "the step {} has committed its own transaction, for example with DDL on MariaDB",
             record.step
         );
-        if !is_late {
-            let (saga, id) = (&self.saga.name, &record.id);
-            let error =
-                format!("{problem}: check its effects and correct it, then skip or retry saga/{saga}/{id}");
-            return Err(PermanentError(error).into());
-        }
         record.add_effect();
-        self.conclude(sql, record, Err(problem.into()), is_late).await
+        if is_late {
+            return self.conclude(sql, record, Err(problem.into()), is_late).await;
+        }
+        let (saga, id) = (&self.saga.name, &record.id);
+        // The saga stops even if the database fails here.
+        let remedy = match tables::commit_effects(&mut sql, saga, &record).await {
+            Ok(()) => format!("skip, retry or compensate saga/{saga}/{id}"),
+            Err(error) => format!(
+                "skip or retry saga/{saga}/{id}; compensate may omit the step, because its effect could not be stored: {}",
+                error_chain(&*error)
+            ),
+        };
+        Err(PermanentError(format!(
+            "{problem}: check its effects and correct it, then {remedy}"
+        ))
+        .into())
     }
 
     /// Applies the result of an attempt to a locked saga, and commits. An error as the result gives up the step.

@@ -486,3 +486,15 @@ async fn a_retry_of_its_dead_letter_repeats_a_step_that_has_committed_by_itself(
         process.abort();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_compensates_a_step_that_has_committed_by_itself() {
+    for shop in Shop::both("saga_commit_undone").await {
+        let process = stop_at_own_commit(&shop, "payments").await;
+        let sagas = shop.sagas("payments");
+        sagas.compensate("42").await.unwrap();
+        wait_for(&sagas, "42", Status::Compensated).await;
+        assert_eq!(shop.world.integers(MOVES).await, [0]);
+        process.abort();
+    }
+}
