@@ -283,7 +283,7 @@ impl<D: Database> Work<D> {
             ),
             None => tracing::error!(
                 %consumer, message = %id, %key, %error, attempts,
-                "message retries exhausted; its key is blocked until the message is retried or dropped with `unanimo messages`"
+                "message needs an operator; its key is blocked until the message is retried or dropped with `unanimo messages`"
             ),
         }
     }

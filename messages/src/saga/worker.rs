@@ -147,10 +147,15 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         if !is_retried && let Some((sql, present)) = self.open(message).await? {
             return self.conclude(sql, present, attempt, is_late).await;
         }
-        if !is_call
-            && let Ok(Some(sql)) = with_timeout(CHECK_TIMEOUT, self.lock_if_committed(message, &record)).await
-        {
-            return self.stop_committed(sql, record, is_late).await;
+        if !is_call {
+            match with_timeout(CHECK_TIMEOUT, self.lock_if_committed(message, &record)).await {
+                Ok(Some(sql)) => return self.stop_committed(sql, record, is_late).await,
+                Ok(None) => {}
+                Err(error) => tracing::warn!(
+                    saga = %self.saga.name, id = %record.id, step = %record.step, error = %error_chain(&*error),
+                    "cannot check whether a failed step has committed its own transaction; if it has, the step repeats within twelve hours"
+                ),
+            }
         }
         match is_retried {
             true => attempt.map(drop),

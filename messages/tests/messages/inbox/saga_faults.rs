@@ -15,7 +15,8 @@ use unanimo_messages::{
 use super::consumers::quick;
 use super::crashing_database::CrashingSession;
 use super::sagas::{Checkout, Order, Shop, wait_for};
-use super::world::World;
+use super::world::{World, wait_until};
+use crate::log;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_step_that_cannot_end_is_compensated_at_its_deadline() {
@@ -497,4 +498,31 @@ async fn an_operator_compensates_a_step_that_has_committed_by_itself() {
         assert_eq!(shop.world.integers(MOVES).await, [0]);
         process.abort();
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_saga_that_stops_after_one_attempt_is_logged_as_needing_an_operator() {
+    log::start();
+    let shop = Shop::start(World::new(Dialect::Postgres, "saga_stop_logged").await).await;
+    let process = stop_at_own_commit(&shop, "stopped").await;
+    let line = ["message needs an operator", "consumer=stopped", "attempts=1"];
+    assert_eq!(log::lines(&line), 1);
+    process.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_check_for_a_commit_by_the_step_is_logged() {
+    log::start();
+    let shop = Shop::start(World::new(Dialect::Postgres, "saga_unchecked").await).await;
+    let hide = async |sql: &mut CrashingSession, _: &mut Order| -> Result<Progress, BoxError> {
+        sql.run("commit").await?;
+        sql.run("alter table unanimo_sagas rename to hidden").await?;
+        Err("a later statement has failed".into())
+    };
+    let saga: Arc<Checkout> = Arc::new(Saga::new("unchecked").step(Step::new("hide", hide)));
+    let process = shop.run(&saga, "unchecked", shop.database(), quick());
+    assert!(shop.begin(&saga, "42").await);
+    let line = ["cannot check whether", "saga=unchecked", "does not exist"];
+    wait_until("a warning", async || log::lines(&line) > 0).await;
+    process.abort();
 }
