@@ -28,7 +28,7 @@ use crate::sql::{BoxError, Dialect, Sql as _};
 
 /// After a deadlock MariaDB rolls back the whole transaction, but the step may ignore the error and continue. Without autocommit its next
 /// statement begins another transaction. The new transaction lacks the savepoint, so releasing the savepoint fails, and nothing is
-/// committed.
+/// committed. `MariaDbConnection` has the same guard; this one is for a service's own MariaDB driver.
 const WITHOUT_AUTOCOMMIT: &str = "set autocommit = 0";
 const SAVEPOINT: &str = "savepoint unanimo_step";
 const RELEASE: &str = "release savepoint unanimo_step";
