@@ -43,12 +43,13 @@ const PAGE_BYTES: i64 = 8 << 20;
 
 /// The table is empty at one moment and full at the next, so the server's statistics may be outdated. These settings force an index plan,
 /// which the server makes once. Parallel plans are disabled, because starting their workers takes ten times as long as a usual read. The
-/// relay's commits need not be durable: if one is lost, the messages that it has deleted are resent. Serializable reads would fail
-/// at the messages of branches in doubt, and abort the service's transactions.
+/// relay's commits need not be durable: if one is lost, the messages that it has deleted are resent.
 const SETTINGS: &str = "set enable_seqscan = off; set enable_bitmapscan = off; set enable_hashjoin = off; set enable_mergejoin = off; \
                         set jit = off; set max_parallel_workers_per_gather = 0; set plan_cache_mode = force_generic_plan; \
-                        set synchronous_commit = off; set statement_timeout = '60s'; set lock_timeout = '30s'; \
-                        set default_transaction_isolation = 'read committed'";
+                        set synchronous_commit = off; set statement_timeout = '60s'; set lock_timeout = '30s'";
+
+/// Serializable reads would fail at the messages of branches in doubt, and abort the service's transactions.
+const READ_COMMITTED: &str = "set default_transaction_isolation = 'read committed'";
 
 /// The lock that allows only one active relay for a table `unanimo_outbox`, of which each schema may have one. Returns the table's OID,
 /// or null if another relay has the lock.
@@ -153,8 +154,10 @@ impl PostgresDatabase {
     }
 
     pub(crate) async fn connect(&self) -> Result<PostgresOutbox, BoxError> {
+        let sql = with_timeout(TIMEOUT, self.connector.connect()).await?;
+        with_timeout(TIMEOUT, sql.client().batch_execute(READ_COMMITTED)).await?;
         Ok(PostgresOutbox {
-            sql: with_timeout(TIMEOUT, self.connector.connect()).await?,
+            sql,
             source: self.source.clone(),
         })
     }

@@ -123,6 +123,27 @@ async fn a_serializable_branch_in_doubt_delays_no_other_message() {
     assert_eq!(broker.texts(2).await, ["b2", "a1"]);
 }
 
+#[tokio::test]
+async fn refusals_are_listed_while_a_serializable_branch_is_in_doubt() {
+    let mut world = TestOutbox::postgres("serial_refusals").await;
+    let broker = RefusingBroker::default();
+    broker.answer("a1", Answer::Refusal);
+    let _relay = world.relay(&broker).await;
+    world.commit("a1 a2").await;
+    world.wait_for(STOPPED, 1).await;
+    world.url += "%20-cdefault_transaction_isolation%3Dserializable";
+    let (mut branch, mut other) = (world.connect().await, world.connect().await);
+    other.run("create table stock as select 20 as free").await;
+    branch.run("begin; select free from stock").await;
+    branch.send("a3").await.unwrap();
+    other.run("update stock set free = 19").await;
+    branch.run("prepare transaction 'serial_refusals'").await;
+    let mut refusals = world.refusals().await;
+    let (refused, behind) = (refusals.list(0, 10).await, refusals.count_behind_each().await);
+    branch.run("commit prepared 'serial_refusals'").await;
+    assert_eq!(behind.unwrap(), [(refused.unwrap()[0].number, 1)].into());
+}
+
 async fn a_refused_message_stops_only_its_key(world: TestOutbox) {
     let broker = RefusingBroker::default();
     broker.answer("a1", Answer::Refusal);
