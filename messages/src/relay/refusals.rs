@@ -100,10 +100,10 @@ impl Refusals {
     pub async fn count_behind_each(&mut self) -> Result<HashMap<i64, u64>, BoxError> {
         let counts: Vec<(i64, i64)> = match &mut self.outbox {
             #[cfg(feature = "mariadb")]
-            OutboxConnection::MariaDb(outbox) => outbox.rows(COUNT_BEHIND_EACH).await?,
+            OutboxConnection::MariaDb(outbox) => outbox.rows(MARIADB_COUNT_BEHIND_EACH).await?,
             #[cfg(feature = "postgres")]
             OutboxConnection::Postgres(outbox) => {
-                let rows = outbox.query(COUNT_BEHIND_EACH, &[]).await?;
+                let rows = outbox.query(POSTGRES_COUNT_BEHIND_EACH, &[]).await?;
                 let counts = rows.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
                 counts.collect::<Result<_, BoxError>>()?
             }
@@ -166,6 +166,14 @@ impl Refusals {
 /// The relay looks for released keys when it reads the outbox, on MariaDB once a second.
 const RELEASE: &str = "update unanimo_outbox_refused set is_released = true where not is_released";
 
-const COUNT_BEHIND_EACH: &str = "select refused.position, count(*) from unanimo_outbox one join unanimo_outbox_refused refused \
+#[cfg(feature = "postgres")]
+const POSTGRES_COUNT_BEHIND_EACH: &str = "select refused.position, count(*) from unanimo_outbox one join unanimo_outbox_refused refused \
+     on refused.aggregatetype = one.aggregatetype and refused.aggregateid = one.aggregateid \
+     where not refused.is_released and one.position > refused.position group by refused.position";
+
+/// Forces the order of the join: with outdated statistics the server would scan the outbox once for each stopped key.
+#[cfg(feature = "mariadb")]
+const MARIADB_COUNT_BEHIND_EACH: &str = "select refused.position, count(*) from unanimo_outbox one \
+     straight_join unanimo_outbox_refused refused force index (primary) \
      on refused.aggregatetype = one.aggregatetype and refused.aggregateid = one.aggregateid \
      where not refused.is_released and one.position > refused.position group by refused.position";

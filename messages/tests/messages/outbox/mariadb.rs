@@ -189,6 +189,32 @@ async fn a_relay_ignores_the_limits_that_a_server_sets_for_sessions() {
 }
 
 #[tokio::test]
+async fn waiting_messages_are_counted_in_one_scan_despite_outdated_statistics() {
+    let server = start("statistics", &[]).await;
+    let world = TestOutbox::in_database("outdated", server.url("")).await;
+    let mut sql = world.connect().await;
+    let stop = "insert into unanimo_outbox_refused (aggregatetype, aggregateid, position, reason) \
+                select aggregatetype, aggregateid, position, 'too large' from unanimo_outbox where position";
+    for statement in [
+        "insert into unanimo_outbox (id, aggregatetype, aggregateid, type) \
+         select uuid(), 'orders', seq % 500, 'Paid' from seq_1_to_1000",
+        format!("{stop} = 1").as_str(),
+        "analyze table unanimo_outbox, unanimo_outbox_refused persistent for all",
+        format!("{stop} between 2 and 500").as_str(),
+    ] {
+        sql.run(statement).await;
+    }
+    let reads = "select cast(sum(variable_value) as signed) from information_schema.global_status \
+                 where variable_name like 'handler_read%'";
+    let mut refusals = world.refusals().await;
+    let before = sql.number(reads).await;
+    let counts = refusals.count_behind_each().await.unwrap();
+    let rows = sql.number(reads).await - before;
+    assert!((1..=500).all(|number| counts.get(&number) == Some(&1)));
+    assert!(rows < 20_000, "{rows} rows read");
+}
+
+#[tokio::test]
 async fn keys_keep_their_characters_on_a_server_that_forces_latin1() {
     let settings = &[
         ("character-set-server", "latin1"),
