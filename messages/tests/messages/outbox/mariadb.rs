@@ -189,6 +189,18 @@ async fn a_relay_ignores_the_limits_that_a_server_sets_for_sessions() {
 }
 
 #[tokio::test]
+async fn a_backlog_above_max_join_size_is_sent() {
+    let server = start("join_size", &[]).await;
+    let world = TestOutbox::in_database("join_size", server.url("")).await;
+    let backlog = "insert into unanimo_outbox (id, aggregatetype, aggregateid, type) \
+                   select uuid(), 'orders', seq, 'Paid' from seq_1_to_20000; set global max_join_size = 5000";
+    world.connect().await.run(backlog).await;
+    let broker = RefusingBroker::default();
+    let _relay = world.relay(&broker).await;
+    assert_eq!(broker.messages(1).await[0].kind, "Paid");
+}
+
+#[tokio::test]
 async fn waiting_messages_are_counted_in_one_scan_despite_outdated_statistics() {
     let server = start("statistics", &[]).await;
     let world = TestOutbox::in_database("outdated", server.url("")).await;
