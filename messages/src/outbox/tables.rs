@@ -71,9 +71,12 @@ const MARIADB_TURNS: &str = "create table if not exists unanimo_outbox_turns (
 pub(super) const MARIADB_SLOTS: &str =
     "insert ignore into unanimo_outbox_turns select seq, 0 from seq_0_to_4095";
 
-/// Counts a row if all slots exist, and waits for no lock.
-pub(super) const MARIADB_HAS_SLOTS: &str =
-    "select 1 into @unanimo_found from unanimo_outbox_turns where slot < 4096 having count(*) = 4096";
+/// Counts a row if all slots exist, and waits for no lock. It has a transaction of its own, because a serializable session without
+/// autocommit locks the rows that it reads.
+pub(super) const MARIADB_HAS_SLOTS: &str = "begin not atomic commit and no chain no release; \
+     set transaction isolation level read committed; \
+     select 1 into @unanimo_found from unanimo_outbox_turns where slot < 4096 having count(*) = 4096; \
+     commit and no chain no release; end";
 
 const MARIADB_REFUSED: &str = "create table if not exists unanimo_outbox_refused (
     aggregatetype varchar(255) not null,

@@ -139,6 +139,18 @@ async fn a_process_starts_while_a_transaction_has_messages(world: TestOutbox) {
 }
 
 #[tokio::test]
+async fn a_serializable_process_starts_while_a_transaction_has_messages() {
+    let world = TestOutbox::mariadb("serial_start").await;
+    let mut sender = world.connect().await;
+    sender.run("begin").await;
+    sender.send("a1").await.unwrap();
+    let mut sql = Conn::from_url(&world.url).await.unwrap();
+    let settings = "set autocommit = 0, tx_isolation = 'serializable', innodb_lock_wait_timeout = 1";
+    sql.query_drop(settings).await.unwrap();
+    Outbox::create_tables(&mut sql).await.unwrap();
+}
+
+#[tokio::test]
 async fn missing_slots_are_restored() {
     let world = TestOutbox::mariadb("slots").await;
     let mut sql = world.connect().await;
