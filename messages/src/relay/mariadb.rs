@@ -122,7 +122,7 @@ impl MariaDbDatabase {
             source: self.source.clone(),
         };
         // A server may override the character set of the login, and refuse deletions by a join. Its `max_join_size` would refuse
-        // each read of a backlog, because the estimate of rows ignores `limit`.
+        // each read of a backlog, because the estimated cost ignores `limit`.
         outbox
             .run("set names utf8mb4, sql_safe_updates = 0, sql_big_selects = 1")
             .await?;

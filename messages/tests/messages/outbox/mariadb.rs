@@ -193,7 +193,7 @@ async fn a_backlog_above_max_join_size_is_sent() {
     let server = start("join_size", &[]).await;
     let world = TestOutbox::in_database("join_size", server.url("")).await;
     let backlog = "insert into unanimo_outbox (id, aggregatetype, aggregateid, type) \
-                   select uuid(), 'orders', seq, 'Paid' from seq_1_to_20000; set global max_join_size = 5000";
+                   select uuid(), 'orders', seq, 'Paid' from seq_1_to_20000; set global max_join_size = 1000";
     world.connect().await.run(backlog).await;
     let broker = RefusingBroker::default();
     let _relay = world.relay(&broker).await;
