@@ -1,5 +1,5 @@
 //! The `unanimo` command: runs a coordinator node, checks its configuration, sends an operator's command to a running one, or makes
-//! certificates. The program `unanimo-messages` executes the commands about messages.
+//! certificates. A separate program, `unanimo-messages`, executes the `messages` commands.
 
 mod command_line;
 
@@ -119,7 +119,7 @@ async fn execute(
             }
             let config = Config::load(&file)?;
             log_to(log, config.log_format, LOG_FILTER);
-            // Repeated for its warning: the first call precedes the subscriber.
+            // Called again to log its warning, because the first call ran before the log subscriber was installed.
             #[cfg(feature = "mutants")]
             unanimo_coordinator::mutants::plant_selected()?;
             tracing::info!(version = VERSION, commit = COMMIT, config = %file.display(), "unanimo starts");

@@ -9,8 +9,8 @@ use unanimo_proto::{ErrorReason, reason_of};
 /// The age from which a misdirected connection is replaced. Limits the rate of reconnects while an address stays wrong.
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Whether the call has reached another process than it was meant for. A host name is resolved only for a new connection, so this
-/// connection stays wrong after a stale name is corrected.
+/// Whether the call reached the wrong process. A host name is resolved only for a new connection, so the existing one stays misdirected
+/// even after a stale DNS record is corrected.
 pub(crate) fn is_misdirected(error: &Status) -> bool {
     matches!(
         reason_of(error),

@@ -32,8 +32,8 @@ impl Drop for PendingRegistration<'_> {
 }
 
 impl Driver {
-    /// Records the addresses of a participant and the end position of its journal (R11). `origin`, the host that sent the registration,
-    /// replaces an unspecified host.
+    /// Records the addresses of a participant and the end position of its journal (R11). A wildcard host, such as `0.0.0.0`, is replaced by
+    /// `origin`, the host that sent the registration.
     pub(crate) async fn register(
         &self,
         registering: RegisterMessage,
@@ -141,7 +141,8 @@ fn why_outdated(known: &Addresses, offered: &Addresses) -> String {
 }
 
 impl DriverState {
-    /// Refuses addresses that a node of an earlier version may not know: it would apply the registration without them.
+    /// Refuses a kind of addresses that the cluster's level does not support, because a node of an earlier version would apply the
+    /// registration without them.
     fn check_level(&self, participant: &ParticipantId, addresses: &Addresses) -> Result<(), DriverError> {
         let level = self.level();
         if level < addresses.level() {
@@ -164,8 +165,8 @@ impl DriverState {
             address: registered.to_owned(),
         };
         let address: Address = registered.parse().map_err(|_| unknown())?;
-        // A retry may come from another address of the same host, or through another node. The table would consider it a second copy of
-        // the data.
+        // A retry may come from another address of the same host, or through another node. It keeps the recorded address, or the table
+        // would mistake it for a second copy of the participant.
         let is_same = |known: &Address| {
             *known == address || (address.is_unspecified() && known.port() == address.port())
         };

@@ -1,4 +1,4 @@
-//! Leadership: a new leader catches up, then resumes the decisions that members have yet to acknowledge.
+//! Leadership: a new leader catches up, then resumes delivery of the decisions that members have yet to acknowledge.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -12,8 +12,8 @@ use crate::raft::{Leadership, Replica};
 
 /// Interval of the leader's quorum check.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Pause between two sweeps of the table for unacknowledged decisions that no task delivers. A sweep reads one page at each check, to bound
-/// its cost. It skips the pauses after a takeover, and when a member becomes reachable again.
+/// Pause between two sweeps of the table for unacknowledged decisions that no task delivers. A sweep reads one page per quorum check, to
+/// bound its cost. It skips the pauses after a takeover, and when a member becomes reachable again.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 /// Records in a page.
 const PAGE: usize = 256;
@@ -32,7 +32,7 @@ pub(super) async fn lead_whenever_elected(weak: Weak<DriverState>, quorum_timeou
             return;
         };
         let Some(shared) = weak.upgrade() else { return };
-        // A transaction would run again if its decision were not applied yet.
+        // Without the barrier, a transaction whose decision is not yet applied here would run again.
         if let Err(error) = shared.replica.read_barrier().await {
             tracing::debug!(term, ?error, "not ready to lead");
             drop(shared);
@@ -143,13 +143,14 @@ impl Sweep {
             };
         }
         for (transaction, record) in page {
-            // Exceeds the limit by one delivery: only above it are deliveries to unreachable members left to the sweep, which makes room.
+            // Deliberately exceeds the limit by one. Only above the limit do tasks leave their deliveries to unreachable members to the
+            // sweep, which makes room for other deliveries.
             if shared.usage.is_over_completing_limit() {
                 return CHECK_INTERVAL;
             }
             self.after = Some(transaction);
-            // The record is read again, because the page may be outdated: a transaction that was active then has recorded its
-            // acknowledgements before its task ended.
+            // The record is read again below, because the page may be stale: since the page was read, a task may have recorded its
+            // acknowledgements and ended.
             if shared.runs(transaction) || !shared.participants.windows.have_room(&record.unacknowledged) {
                 continue;
             }

@@ -15,8 +15,8 @@ pub(crate) struct TransactionUsage {
     in_flight: Usage,
     /// Number of transactions without a proposed decision, a part of `in_flight`.
     voting: AtomicUsize,
-    /// Transactions in flight with overdue votes. They may last as long as a voting phase, so they take no slots from transactions of other
-    /// members.
+    /// Transactions in flight with overdue votes. They may last until the voting deadline, so they are counted separately and do not crowd
+    /// out transactions with other members.
     stalled: Usage,
     /// Duplicate calls for an active request. Each keeps its operations in memory until the answer.
     repeated: Usage,
@@ -78,9 +78,9 @@ impl TransactionUsage {
         self.load().completing > self.limits().completing
     }
 
-    /// Reserves a slot for a transaction. The slots of stalled transactions count as free, up to twice the limit in total, unless a member
-    /// of the new transaction has overdue votes. To be called under the lock of the active transactions, because it checks before it
-    /// reserves.
+    /// Reserves a slot for a transaction. Stalled transactions do not count against the limit, unless a member of the new transaction has
+    /// overdue votes. The total, including stalled ones, never exceeds twice the limit. To be called under the lock of the active
+    /// transactions, because it checks before it reserves.
     pub(super) fn admit(
         self: &Arc<Self>,
         operation_bytes: usize,

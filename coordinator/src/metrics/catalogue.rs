@@ -273,8 +273,8 @@ const OUTCOMES: [(&str, &str); 5] = [
     ("aborted", "presumed"),
 ];
 
-/// Describes all metrics to the recorder and sets them to zero: a counter that appears with its first event hides that event from
-/// rates.
+/// Describes all metrics to the recorder and sets them to zero, because a rate query misses the first event of a counter that did not exist
+/// before it.
 pub(crate) fn describe() {
     for Metric {
         name,

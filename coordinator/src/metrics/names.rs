@@ -1,4 +1,4 @@
-//! The names of all metrics, which are public.
+//! The names of all metrics. They are part of the public interface.
 
 pub(super) const TRANSACTIONS: &str = "unanimo_coordinator_transactions_total";
 pub(super) const DECISION_TIME: &str = "unanimo_coordinator_decision_seconds";

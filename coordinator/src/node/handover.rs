@@ -8,8 +8,8 @@ use tokio::time::timeout;
 use crate::driver::Driver;
 use crate::raft::{MembershipError, NodeId, Replica};
 
-/// How long a stopping leader waits for transactions that are voting. Meanwhile it accepts no new transactions, so a member that hangs
-/// must not delay clients for longer than a crash would. Most transactions have their votes within milliseconds.
+/// How long a stopping leader waits for transactions that are voting. It accepts no new transactions meanwhile, so the wait is short: a
+/// hung participant must not delay clients longer than a leader crash would. Most transactions have their votes within milliseconds.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for this node's driver to notice that the successor leads.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);

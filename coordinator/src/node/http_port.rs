@@ -44,8 +44,8 @@ pub struct ExportError {
 /// Whether the process can serve calls.
 type ReadinessCheck = Arc<dyn Fn() -> Result<(), NotReady> + Send + Sync>;
 
-/// Installs the metrics recorder of this process, which can be done once, and serves its metrics until the handle is dropped. For a
-/// process that runs no node, so its readiness probe always succeeds.
+/// Installs the metrics recorder (possible only once per process), and serves the metrics until the handle is dropped. This function is for
+/// a process that runs no node, so the readiness probe always succeeds.
 ///
 /// # Errors
 ///

@@ -114,7 +114,7 @@ async fn run_node(
     shutdown: BoxFuture<'static, ()>,
 ) -> Result<(), RunError> {
     let (replica, raft) = Replica::start(replica_options(&config), parts.replica_parts()).await?;
-    // A rebuilt table is complete at this point: it records how far the replica has applied, and the log or the snapshot has the rest.
+    // A rebuilt table can now be marked complete: it records its last applied entry, and the log or the snapshot has all later ones.
     std::mem::replace(&mut parts.rebuilt, Box::new(|| Ok(())))()?;
     crate::metrics::describe();
     crate::metrics::plain_text_accepted(config.accepts_plain_text());

@@ -49,8 +49,8 @@ impl Parts {
         // First, because the table's lock keeps a second process out of the whole folder.
         let opened = SledTable::open(config.data.join(TABLE), SledOptions::new("packed decision"))?;
         let beneath = Arc::new(opened.table);
-        // Applying an entry changes memory only, because the log is applied again after a crash. Transactions arrive in the order of
-        // their ids, so packing them saves writes. Idempotency keys have no order, so each rewrites a block.
+        // Applying an entry changes only memory, which is safe because the log is replayed after a crash. Transactions arrive in id order,
+        // so packing their records into blocks saves writes. Idempotency keys arrive in random order, so each rewrites a block.
         let (table, writer) = WriteBackTable::new(Arc::new(PackedTable::new(beneath.clone())));
         let table = Arc::new(table);
         writer.spawn().map_err(StartError::Thread)?;

@@ -34,7 +34,7 @@ struct CollectedStatus {
     answering: Vec<String>,
     /// Whether one of the answering nodes was the leader.
     has_leader: bool,
-    /// All nodes of the latest data.
+    /// The addresses of all nodes that the latest data lists.
     known: BTreeSet<String>,
     participants: ParticipantCache,
     decisions: DecisionHistory,
@@ -72,7 +72,8 @@ impl Feed {
     async fn collect(&self, collected: &mut CollectedStatus) -> Result<Bytes, String> {
         let mut nodes = std::mem::take(&mut collected.answering);
         if !std::mem::take(&mut collected.has_leader) {
-            // Another cluster may have replaced the shown one, and the configured nodes may have been removed.
+            // Without a leader, also queries the configured nodes, because another cluster may have replaced the shown one, and all known
+            // nodes, because the configured ones may have been removed.
             for node in collected.known.iter().chain(&self.nodes) {
                 if !nodes.contains(node) {
                     nodes.push(node.clone());

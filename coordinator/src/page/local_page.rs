@@ -1,4 +1,4 @@
-//! `unanimo page`: serves the page on loopback, where a secret in the address replaces the client certificate.
+//! `unanimo page`: serves the page on loopback, where a secret in the URL replaces the client certificate.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -36,7 +36,7 @@ pub struct PageError {
 }
 
 impl LocalPage {
-    /// Listens on this port, or on any free one for 0. The nodes are of one cluster.
+    /// Listens on `port`, or on any free port if it is 0. All `nodes` must belong to one cluster.
     ///
     /// # Errors
     ///

@@ -1,9 +1,9 @@
 //! The page that shows a cluster in a browser: one document with its styles and its script, and the data that it asks for.
 //!
-//! The page is protected like the commands. Every [node](NodePage) serves it to operators beside its gRPC services, and checks the
-//! certificate of the browser. With [`unanimo page`](LocalPage) the browser needs none: the command queries the nodes with its own
-//! certificate, and serves the page on loopback at an address that others cannot guess. The port of the metrics does not serve the page,
-//! because it does not authenticate callers.
+//! The page has the same access control as the operator commands. Every [node](NodePage) serves it to operators beside its gRPC services,
+//! and checks the certificate of the browser. With [`unanimo page`](LocalPage) the browser needs none: the command queries the nodes with
+//! its own certificate, and serves the page on loopback at an address that others cannot guess. The port of the metrics does not serve the
+//! page, because it does not authenticate callers.
 
 mod decision_history;
 mod feed;

@@ -30,7 +30,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Retry interval of the flush while the queue is full.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The log of this process. Dropping it flushes the queue, for a second at most; so `main` keeps it.
+/// The log of this process. `main` holds it until exit, because dropping it flushes the queue (for a second at most).
 ///
 /// ```no_run
 /// let log = unanimo_coordinator::LogOutput::open();

@@ -18,7 +18,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// Installs the subscriber of this process, which can be done once. `writer` has to write to standard error.
+/// Installs the log subscriber (possible only once per process). `writer` has to write to standard error.
 ///
 /// The filter is `RUST_LOG`, or `default` if that is empty or missing. Only terminals get colours, and `NO_COLOR` turns
 /// them off.

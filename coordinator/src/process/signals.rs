@@ -35,7 +35,8 @@ pub fn until_terminated() -> io::Result<impl Future<Output = ()> + Send + 'stati
     })
 }
 
-/// Whether this process has inherited an ignored SIGHUP, which a handler would undo. Also true if the signal mask cannot be read.
+/// Whether this process was started with SIGHUP ignored. Installing a handler would override that. Also true if the signal mask cannot be
+/// read.
 fn is_hangup_ignored() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

@@ -14,8 +14,8 @@ use super::types::NodeId;
 pub(crate) struct AddressMismatch {
     pub(crate) listed: String,
     pub(crate) this_node_leads: bool,
-    /// Addresses of the other voters, the leader's first. All voters are listed, because this node may not know a new leader: that
-    /// leader calls it at its old address.
+    /// Addresses of the other voters, the leader's first. All are listed, because a new leader calls this node at its old address, so this
+    /// node may not know who leads.
     pub(crate) others: Vec<String>,
 }
 
@@ -48,7 +48,7 @@ impl Replica {
         self.shared.network.addresses().set_stale_copy(reason);
     }
 
-    /// Waits until this node has to stop as a copy. Returns the reason.
+    /// Waits until this node has to stop because it runs on a copy of a member's data folder. Returns the reason.
     pub(crate) async fn until_stale_copy(&self) -> String {
         self.shared.network.addresses().until_stale_copy().await
     }

@@ -10,11 +10,11 @@ use unanimo_table::MAX_BATCH_BYTES;
 use super::error::ProposeError;
 use super::table::layout::{KEY_BYTES, REGISTRATION_BYTES, SMALL_BYTES};
 
-/// Limits an entry, and the entries of one message. The other half of the message is ample for everything around them.
+/// Maximum size of one entry, and of all entries in one message. Half the message limit leaves ample room for the other fields.
 pub(super) const MAX_APPEND_BYTES: usize = unanimo_proto::transport::MAX_MESSAGE_BYTES / 2;
 /// Entries are applied in one batch until their changes exceed this.
 pub(super) const SHARED_BATCH_BYTES: usize = 1024 * 1024;
-/// The most bytes that one entry may change: it may be the last in a shared batch, and the applied position is added.
+/// The most bytes that one entry may change. Leaves room for the earlier entries of a shared batch, and for the applied position.
 const MAX_CHANGED_BYTES: usize = MAX_BATCH_BYTES - SHARED_BATCH_BYTES - 64 * 1024;
 /// Limits a command, because its record has to fit into one value of the table.
 const MAX_COMMAND_BYTES: usize = 48 * 1024;

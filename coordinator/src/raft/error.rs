@@ -35,7 +35,8 @@ pub enum StartError {
     /// The log of a restored node cannot be written.
     #[error("the raft log cannot be written: {0}")]
     LogWrite(#[source] std::io::Error),
-    /// The log is older than the decision table or the snapshot: it is an earlier copy, or a restore was interrupted before its vote.
+    /// The log is older than the decision table or the snapshot: it is an earlier copy, or a restore was interrupted before it wrote the
+    /// Raft vote.
     #[error(
         "the raft log is older than the decision table: its last vote is of term {vote_term}, but entry {index} of term {entry_term} is \
          applied. If `unanimo restore` or `recover` was interrupted here, empty the data folder and repeat the command. Otherwise the log \

@@ -15,7 +15,7 @@
 //! * A command that `propose` has confirmed survives any crash, as long as a majority keeps its disks.
 //! * Only [`ProposeError::NotLeader`], [`ProposeError::Busy`] and [`ProposeError::TooLarge`] are definite. After any other
 //!   error the commands may have been applied, or may still be.
-//! * A leader never resumes its term after a restart, because it would assign log positions twice. `raft_config` refuses
+//! * A leader never resumes its term after a restart, because it could assign the same log index to two entries. `raft_config` refuses
 //!   such a configuration.
 //! * A table that is lost or stale is rebuilt from the snapshot and the log. If they do not cover it, the node refuses to
 //!   start.
@@ -24,7 +24,7 @@
 //!
 //! openraft's types stay inside this module. Neither messages nor files depend on their layout: see `adapter::convert`.
 //!
-//! Left out: other nodes do not recognise a node that was emptied and returns under its old id. The id of a voter must not be reused;
+//! Left out: this module does not detect a node that was wiped and returns under its old id. The id of a voter must not be reused;
 //! [`Replica::add_node`] refuses the ids of removed voters.
 
 mod adapter;

@@ -1,7 +1,7 @@
 //! Parallel calls to the members of one transaction.
 //!
 //! The first attempt of each call goes over the stream to the member, batched with the calls of other transactions. A failed call is
-//! retried individually, also as a unary call.
+//! retried individually, and the retry may be a unary call.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,9 +27,10 @@ pub(crate) struct FanOut {
     /// When the first attempt of a delivery is sent.
     delivery_timing: SendTiming,
     replies: Arc<ReplySet>,
-    /// The first attempts, by their numbers in `replies`.
+    /// The first attempts, indexed by the call numbers that `replies` assigns.
     pending: Vec<PendingCall<exchange::Participants>>,
-    /// Each resolves to the reply, or to None if a delivery is left to the sweep. Created by the first retry, because it allocates.
+    /// Each resolves to the reply, or to None if a delivery is left to the sweep. The set is created at the first retry, because creating
+    /// it allocates.
     retries: Option<FuturesUnordered<BoxFuture<'static, Option<TransactionInput>>>>,
     /// Results of retries that were not taken yet.
     retried: Vec<TransactionInput>,
@@ -180,7 +181,7 @@ impl Drop for FanOut {
 }
 
 /// Deliveries of a one-shot transaction linger, to be batched with the next Prepare. Other deliveries are sent immediately, because an
-/// application may be waiting for the locks in a call that no coordinator sees.
+/// application's direct call to the participant, which no coordinator sees, may be waiting for the transaction's locks.
 fn delivery_timing(first: &[TransactionEffect]) -> SendTiming {
     let has_operation = |effect: &TransactionEffect| {
         matches!(

@@ -1,7 +1,7 @@
 //! Health of each participant, judged by the calls of this node.
 //!
 //! The log has one warning when calls start to fail, and one line when they succeed again; `unanimo status` and the metrics show the state
-//! in between. Health says nothing about whether a participant has promised.
+//! in between. Health says nothing about whether a participant has voted Yes.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -21,11 +21,11 @@ use crate::metrics::{self, ParticipantGauges, Reply};
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum length of an error in reports and logs, because a participant may send any text.
 const ERROR_CHARACTERS: usize = 500;
-/// How long a participant counts as failing after a missed vote, if it then acknowledges decisions and misses no other vote. Too short to
-/// fire an alert, and long enough that a participant that misses every vote does not seem to recover in between.
+/// How long a participant counts as failing after a missed vote, if it then acknowledges decisions and misses no other vote. Short enough
+/// that one missed vote fires no alert, and long enough that a participant that misses every vote stays marked as failing.
 const MISSED_VOTE_TTL: Duration = Duration::from_secs(10);
-/// If requests for a vote failed for less than this, the vote counts as missed, because the transaction may have been aborted before the
-/// next attempt. After longer failures, only a vote shows that the participant works.
+/// Prepare failures that last less than this expire like a missed vote, because the transaction may have aborted before a retry could
+/// succeed. After longer failures, only a vote shows that the participant works.
 const BRIEF_ERRORS: Duration = Duration::from_secs(2);
 
 /// Why a participant counts as failing.
@@ -112,8 +112,8 @@ pub(super) struct HealthRegistry(Mutex<LeadershipHealth>);
 #[derive(Default)]
 struct LeadershipHealth {
     known: BTreeMap<ParticipantId, Arc<ParticipantHealth>>,
-    /// Whether this node has stopped leading. Tasks may notice that late, for example after a process pause, and a failure that they record
-    /// afterwards would never be cleared.
+    /// Whether this node has stopped leading. Tasks may notice that late, for example after a process pause. Without this flag, a failure
+    /// that they record afterwards would never be cleared.
     has_ended: bool,
 }
 
@@ -133,7 +133,7 @@ impl HealthRegistry {
         health
     }
 
-    /// Begins the records of a leadership.
+    /// Starts recording health when this node becomes leader.
     pub(super) fn begin(&self) {
         self.lock().has_ended = false;
     }
@@ -211,7 +211,7 @@ enum HealthState {
         call: Reply,
         /// The time of the last failure.
         at: Instant,
-        /// Whether the participant has acknowledged a decision since.
+        /// Whether the participant has acknowledged a decision since the last failure.
         acknowledges: bool,
     },
     /// The leadership has ended.
@@ -252,8 +252,8 @@ impl ParticipantHealth {
         let mut record = self.lock();
         match &mut record.state {
             HealthState::Retired | HealthState::Answering => return,
-            // Any reply ends an outage. Other failures end when a call of the kind that failed succeeds: a participant that acknowledges
-            // decisions may miss the next vote, too.
+            // Any reply clears `Unavailable`. Other failures clear only when the kind of call that failed succeeds, because a participant
+            // that acknowledges decisions may still miss the next vote.
             HealthState::Failing {
                 failure,
                 call: failed,
@@ -279,7 +279,7 @@ impl ParticipantHealth {
         metrics::participant_failing(&self.participant, false);
     }
 
-    /// Clears the failure without waiting for a vote, because the participant may get no further transaction.
+    /// Clears an expired missed vote without waiting for a successful one, because the participant may get no further transaction.
     fn expire_missed_vote(&self) {
         let mut record = self.lock();
         let HealthState::Failing {

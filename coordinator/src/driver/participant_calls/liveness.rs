@@ -58,7 +58,7 @@ impl Drop for OpenCall {
 }
 
 impl Liveness {
-    /// A failing address is probed until it replies.
+    /// Starts watching the connection. If its address is `failing`, first probes it until it replies.
     pub(super) fn watch(channel: Channel, failing: Option<FailingAddress>) -> Self {
         let calls = Arc::new(Calls {
             open: AtomicUsize::new(0),
@@ -141,7 +141,7 @@ impl Calls {
     }
 }
 
-/// Resolves to `true` at any reply, and to `false` if the connection breaks: its calls then fail without this detector.
+/// Resolves to `true` at any reply, and to `false` if the connection breaks. Calls over a broken connection fail by themselves.
 async fn probe(mut channel: Channel) -> bool {
     let mut request = http::Request::new(Body::empty());
     *request.method_mut() = http::Method::POST;

@@ -45,8 +45,8 @@ pub(crate) struct Messages {
 }
 
 impl Messages {
-    /// Begins the span of one attempt of a call. Disabled if the transaction has no span, to save the search for a tracer provider at each
-    /// attempt.
+    /// Begins the span of one attempt of a call. Returns a disabled span if the transaction is not traced, which avoids looking up the
+    /// tracer provider at each attempt.
     pub(super) fn call_span(&self, participant: &ParticipantId, call: &MemberCall) -> Span {
         if !self.span.is_traced() {
             return Span::default();

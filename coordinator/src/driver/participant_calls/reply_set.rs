@@ -18,12 +18,12 @@ use super::liveness::OpenCall;
 use super::messages::MemberCall;
 use super::retry::FailedAttempt;
 
-/// A call without a reply.
+/// A sent call that awaits its reply.
 pub(super) struct SentCall {
     span: Span,
     participant: ParticipantId,
     call: MemberCall,
-    /// Held by deliveries.
+    /// The permit from the delivery window; None for a Prepare.
     permit: Option<Permit>,
     connection: Arc<ParticipantConnection>,
     sent: Instant,
@@ -173,8 +173,8 @@ impl ReplySet {
         self.lock().is_done()
     }
 
-    /// Empties the set for the calls of the next phase, if it [is done](Self::is_done). Otherwise a late reply could be matched to a new
-    /// call.
+    /// Empties the set for the calls of the next phase, if it [is done](Self::is_done). Emptying it earlier could match a late reply to a
+    /// new call.
     pub(super) fn reset_if_done(&self) -> bool {
         let mut state = self.lock();
         let is_done = state.is_done();
@@ -185,7 +185,7 @@ impl ReplySet {
         is_done
     }
 
-    /// Discards all replies, and cancels unsent calls. `pending` has the calls by their numbers.
+    /// Discards all replies, and cancels unsent calls. `pending` is indexed by call number.
     pub(super) fn close(&self, pending: &[PendingCall<exchange::Participants>]) {
         let (sent, _replies) = {
             let mut state = self.lock();
@@ -236,7 +236,7 @@ mod tests {
 
     #[test]
     fn a_set_is_reused_only_after_its_last_reply_was_taken() {
-        // `on_answer` has taken the call, and evaluates its reply.
+        // The state while `on_answer` has taken the call but is still evaluating its reply.
         let state = ReplySetState {
             sent: vec![None],
             ..ReplySetState::default()

@@ -18,7 +18,7 @@ use crate::metrics::{self, Alarm};
 
 /// An attempt that failed.
 pub(super) struct FailedAttempt {
-    /// Held by deliveries.
+    /// The permit from the delivery window; None for a Prepare.
     pub(super) permit: Option<Permit>,
     pub(super) error: Status,
 }
@@ -33,8 +33,8 @@ pub(super) struct Retry {
 }
 
 impl Retry {
-    /// Returns None if a delivery is left to the sweep. Requests a vote until the future is dropped at the end of the voting phase: an
-    /// error does not count as a No, because the member may have promised in an earlier call and reject only this one, for example after
+    /// Returns None if a delivery is left to the sweep. A Prepare is retried until the future is dropped at the end of the voting phase. An
+    /// error does not count as a No, because the member may have voted Yes in an earlier call and rejected only this one, for example after
     /// its limits were lowered.
     pub(super) async fn until_answered(
         self: Box<Self>,
@@ -65,7 +65,7 @@ impl Retry {
                 }
             };
             self.report(&error);
-            // The permit is dropped without a result, because the participant answers at another address.
+            // The failure is not reported to the delivery window, because the participant may answer at another address.
             if can_fail_over(&error) {
                 continue;
             }

@@ -10,7 +10,7 @@ use super::health::Failure;
 use super::messages::{MemberCall, Messages};
 
 impl Participants {
-    /// Delivers a decision that an operator has applied to the participant's data.
+    /// Delivers a decision that an operator has already applied to the participant's data by hand.
     pub(crate) async fn settle(
         &self,
         participant: &ParticipantId,

@@ -81,7 +81,7 @@ impl Driver {
         self.shared.deliver_without_votes(transaction, outcome, term)
     }
 
-    /// The decision in this node's table, read again after a read barrier if it is missing. None if the transaction is undecided.
+    /// Reads the decision from this node's table; if there is none, reads again after a read barrier. None if the transaction is undecided.
     pub(crate) async fn outcome(&self, transaction: TransactionId) -> Result<Option<Decision>, DriverError> {
         let mut freshness = Freshness::Applied;
         loop {

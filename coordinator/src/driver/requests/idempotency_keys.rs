@@ -11,7 +11,7 @@ use crate::driver::{Driver, DriverError};
 
 impl Driver {
     /// Runs a one-shot request under an idempotency key of this client. The first request binds the key to its transaction, and later ones
-    /// get the decision of that transaction. Returns the transaction and its decision. Without TLS the client is unknown.
+    /// get the decision of that transaction. Returns the transaction and its decision. Without TLS, the `ClientId` is None.
     pub(crate) async fn submit_with_key(
         &self,
         key: (IdempotencyKey, Option<ClientId>),

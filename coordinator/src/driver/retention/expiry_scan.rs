@@ -6,7 +6,7 @@ use unanimo_core::table::CommandResult;
 use crate::driver::DriverError;
 use crate::raft::ClosedPage;
 
-/// The average number of kept entries that a tick reads again.
+/// Target number of retained entries that are re-read per tick, on average. It sets the interval between full scans.
 const PER_TICK: usize = 1024;
 
 /// Maximum number of ticks between full scans. With a retention window of a day, that is a tenth of the window.
@@ -14,8 +14,8 @@ const MAX_TICKS: usize = 864;
 
 /// Scans the entries of closed transactions, page by page.
 ///
-/// A member that is unreachable for days may need a million commits and their keys. So the interval between full scans grows with the
-/// number of kept entries, while every tick reads what was closed since the last one.
+/// While a participant is unreachable for days, the table may retain a million commit records and their idempotency keys. So the interval
+/// between full scans grows with the number of retained entries. Every tick still reads the entries closed since the previous tick.
 pub(super) struct ExpiryScan<Cursor> {
     /// The end of the last page.
     after: Option<Cursor>,
@@ -131,7 +131,7 @@ mod tests {
             .borrow_mut()
             .extend((0..KEPT).map(|number| (number, true)));
         entries.tick(&mut scan).await;
-        // Entry 7 has expired meanwhile, and another entry is closed that no member needs.
+        // Meanwhile entry 7 expires, and a new entry that no member needs is closed.
         entries.entries.borrow_mut().extend([(7, false), (KEPT, false)]);
         assert_eq!(entries.tick(&mut scan).await, 1);
         assert!(!entries.has(KEPT));

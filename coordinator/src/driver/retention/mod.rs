@@ -18,7 +18,7 @@ use crate::driver::DriverError;
 use crate::driver::state::DriverState;
 use expiry_scan::ExpiryScan;
 
-/// Maximum delay of a new cluster's first cluster time, which waits until all first members have reported their levels.
+/// How long a new cluster's leader waits for all initial nodes to report their levels before it sets the first cluster time anyway.
 const FIRST_SETTINGS_TIMEOUT: Duration = Duration::from_secs(600);
 const SETTINGS_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which a leader polls the nodes' clocks until a majority has replied.
@@ -37,12 +37,12 @@ pub(super) async fn run(weak: &Weak<DriverState>, term: u64) {
     }
     loop {
         let Some(shared) = weak.upgrade() else { return };
-        // The first settings precede the first cluster time, because a cluster with a time does not count as new.
+        // The initial settings must be recorded before the first cluster time, because a cluster with a time no longer counts as new.
         if began.elapsed() < FIRST_SETTINGS_TIMEOUT
             && shared.is_new()
             && shared.try_initialize_settings().await.is_err()
         {
-            // The leader takes transactions meanwhile, and needs the time to check their ids.
+            // Meanwhile the leader accepts transactions, and needs a majority's clocks to check the timestamps of their ids.
             shared.time.read(&read_clocks(&shared).await);
             drop(shared);
             sleep(SETTINGS_RETRY_INTERVAL).await;
@@ -56,7 +56,7 @@ pub(super) async fn run(weak: &Weak<DriverState>, term: u64) {
             tracing::debug!(%error, "expired records were not dropped; retrying at the next step");
         }
         let step = time_step(shared.window());
-        // Before the first reading the leader refuses transactions whose ids are far ahead of the cluster time.
+        // Polls faster until a majority's clocks are read, because until then the leader refuses ids that are far ahead of cluster time.
         let pause = match shared.time.majority_time() {
             None => step.min(CLOCK_POLL_INTERVAL),
             Some(_) => step,

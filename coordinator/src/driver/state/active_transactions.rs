@@ -116,7 +116,7 @@ impl Inbox {
         self.received.notify_one();
     }
 
-    /// Passes on an acknowledgement that the task has not received itself.
+    /// Hands the task an acknowledgement that did not arrive through its own calls.
     pub(crate) fn acknowledge(&self, acknowledged: TransactionInput) {
         let mut acknowledgements = self
             .acknowledgements

@@ -11,7 +11,7 @@ use unanimo_proto::transport::Clock;
 
 use crate::config::RetentionConfig;
 
-/// The clocks of this node: its wall clock, and its [`ClusterClock`] with its monotonic clock and its configuration.
+/// This node's wall clock and [`ClusterClock`], with the monotonic clock and the retention configuration that go with them.
 pub(in crate::driver) struct ClusterTime {
     retention: RetentionConfig,
     wall_clock: Arc<dyn Clock>,
@@ -39,7 +39,7 @@ impl ClusterTime {
         self.retention.window()
     }
 
-    /// How far the timestamp of an id may be ahead.
+    /// How far the timestamp of a transaction id may lie in the future.
     pub(in crate::driver) fn tolerance(&self) -> Duration {
         Duration::from_millis(self.retention.future_tolerance_ms)
     }

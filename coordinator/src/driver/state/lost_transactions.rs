@@ -18,8 +18,8 @@ use crate::driver::DriverError;
 
 /// Maximum number of requests (R14). Further requests are ignored until entries expire, which happens when members stop inquiring.
 const MAX_REQUESTS: usize = 16_384;
-/// How long the driver leaves a transaction to the members' votes before it asks operators in the log for the decision. The members first
-/// have to register and to inquire.
+/// How long the driver waits for the members' votes to decide a transaction before it logs an error that asks an operator to decide. The
+/// members need this time to register and to inquire.
 const REPORT_AFTER: Duration = Duration::from_secs(60);
 
 /// The requests about which members have inquired. Several requests may share an id (R12), and the lost cluster has committed at most one
@@ -60,7 +60,7 @@ impl LostRequests {
 }
 
 impl LostTransactions {
-    /// Notes an inquiry. Returns the request once, when it is time to ask an operator for the decision.
+    /// Notes an inquiry. Returns the request only once, when an operator should be asked for the decision.
     fn add(&self, inquirer: &ParticipantId, inquiry: &Inquiry) -> Option<LostRequest> {
         let (mut known, now) = (self.lock(), Instant::now());
         let request = (inquiry.transaction, inquiry.request_hash);
@@ -82,7 +82,7 @@ impl LostTransactions {
         is_due.then(|| lost.clone())
     }
 
-    /// Notes what the votes behind a refused proposal have shown.
+    /// Notes which members hold no promise, according to the votes in a refused proposal.
     fn add_votes(&self, proposal: &Proposal) {
         let request = (proposal.transaction, proposal.request_hash);
         if let Some(lost) = self.lock().requests.get_mut(&request) {

@@ -19,8 +19,8 @@ use crate::raft::{NodeId, Replica};
 
 /// Timeout for the status of a node.
 const TIMEOUT: Duration = Duration::from_millis(500);
-/// Timeout for each further clock after a majority has replied, while the leader has no time yet. Short, because such a leader refuses some
-/// transactions, and a silent node may be down for long.
+/// Timeout for each further clock after a majority has replied, during the leader's first reading of the clocks. Short, because the leader
+/// refuses some transactions until that reading ends, and a silent node may stay down for a long time.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(50);
 /// Timeout for recording a command, which takes a forced write on a majority.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -66,11 +66,11 @@ impl PeerNodes {
 
     async fn clock(&self, voter: NodeId, address: &str) -> Option<Timestamp> {
         let status = self.status(address).await?;
-        // A node may have moved to the address of another one, and no clock may count twice.
+        // Another node may have moved to this voter's address, and its clock must not count twice.
         if status.node != voter.0 {
             return None;
         }
-        // A version without this field reports the Unix epoch.
+        // A node whose version lacks this field appears to report the Unix epoch.
         let clock = Timestamp::from_unix_ms(status.wall_clock_unix_ms);
         (clock != Timestamp::default()).then_some(clock)
     }

@@ -1,8 +1,8 @@
 //! Batches commands into Raft entries, so that concurrent decisions share one fsync.
 //!
 //! Whenever the pipeline has room for another entry, the queued commands form a batch (group commit). Up to four entries of 256 commands
-//! are in flight: enough to keep disk and network busy, and a decision waits for one round at most. Commands may linger for the next batch,
-//! and acknowledgements of the same members are merged into one command.
+//! are in flight: enough to keep disk and network busy, yet a decision waits for at most one replication round. Commands may linger for the
+//! next batch, and acknowledgements of the same members are merged into one command.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,12 +19,12 @@ use crate::raft::{ProposeError, Replica};
 
 /// Maximum number of commands in an entry; merged acknowledgements count as one. Larger entries take long to apply.
 const COMMANDS_PER_ENTRY: usize = 256;
-/// Batch size that ends a linger, not counting acknowledgements. It amortizes the cost of an entry, and waiting for more would raise tail
-/// latency.
+/// Batch size that ends a linger, not counting acknowledgements. A batch of this size amortizes the cost of an entry, and waiting for more
+/// would raise tail latency.
 const ENOUGH_COMMANDS: usize = 8;
 /// Maximum number of entries in flight.
 const ENTRIES_IN_FLIGHT: usize = 4;
-/// Capacity of the queue. Callers wait while it is full; admission control bounds them.
+/// Capacity of the queue. Callers wait while it is full; admission control bounds their number.
 const QUEUE: usize = 16 * 1024;
 /// Linger: how long an acknowledgement waits to be batched. Losing one only causes a redelivery.
 const ACKNOWLEDGEMENT_LINGER: Duration = Duration::from_millis(25);

@@ -20,7 +20,7 @@ pub(in crate::driver) struct RecentDecisions {
 }
 
 struct DecisionSamples {
-    /// The current interval. Its times are still in the histogram.
+    /// The current interval. Its latencies stay in `times` until it ends.
     sample: DecisionSample,
     /// In microseconds.
     times: Histogram<u32>,
@@ -65,8 +65,8 @@ impl RecentDecisions {
             .collect()
     }
 
-    /// The state, after starting a sample for this time if necessary. Samples start at multiples of [`SAMPLE_SECONDS`], so the samples of
-    /// all nodes align as far as their clocks agree.
+    /// Locks the state, and starts a new sample if `now` is outside the current one. Samples start at multiples of [`SAMPLE_SECONDS`], so
+    /// the samples of all nodes align as far as their clocks agree.
     fn at(&self, now: Timestamp) -> MutexGuard<'_, DecisionSamples> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let from_unix_ms = now.unix_ms() / SAMPLE_MS * SAMPLE_MS;

@@ -1,4 +1,4 @@
-//! This node's state for the rules of [`unanimo_core::coordinator`], and the errors for refused callers.
+//! Exposes this node's state to the rules in [`unanimo_core::coordinator`], and converts their refusals into driver errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -112,7 +112,7 @@ impl From<Refusal> for DriverError {
                 ahead,
                 tolerance,
             },
-            // The caller retries, and the leader reads the clocks within moments.
+            // `NotLeader` makes the caller retry, and the leader will have read a majority's clocks within moments.
             Refusal::TimeUnknown => Self::NotLeader,
             Refusal::Mismatch {
                 transaction,

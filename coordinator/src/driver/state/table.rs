@@ -67,7 +67,8 @@ impl DriverState {
         self.record_decision(proposal, linger).await
     }
 
-    /// Like [`decide`](Self::decide), but without its check, because an operator is responsible for the decision.
+    /// Like [`decide`](Self::decide), but skips the check against a lost cluster's decision, because an operator is responsible for this
+    /// one.
     pub(in crate::driver) async fn record_decision(
         &self,
         proposal: Proposal,

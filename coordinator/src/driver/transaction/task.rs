@@ -30,9 +30,9 @@ use crate::metrics::{self, Alarm, IgnoredReply, Reply};
 /// A vote is overdue after this time. The transaction's in-flight slot is then available to transactions of other members.
 const VOTE_OVERDUE: Duration = Duration::from_secs(2);
 
-/// The linger of a decision is the time that its votes took, divided by this.
+/// Divisor of the linger: a decision lingers for the duration of its voting phase divided by this.
 const LINGER_SHARE: u32 = 8;
-/// Bounds of the linger: timers have a resolution of a millisecond.
+/// Bounds of the linger. The minimum is the resolution of timers.
 const LINGER: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_millis(5);
 
 /// An input of a transaction's task.
@@ -153,7 +153,7 @@ impl TransactionTask {
         (task, active)
     }
 
-    /// Runs until every member has acknowledged, the rest is left to the sweep, or this node is no longer the leader.
+    /// Runs until every member has acknowledged, the remaining deliveries are left to the sweep, or this node is no longer the leader.
     pub(super) async fn run(mut self, effects: Vec<TransactionEffect>) {
         self.fan_out.begin(&effects);
         let (mut leading, term) = (self.shared.ready.subscribe(), self.term);
@@ -323,8 +323,8 @@ impl TransactionTask {
                     tracing::debug!(transaction = %tx, %decision, "decided");
                     self.answer(TransactionResult::Decided(decision));
                     if effects.len() > 0 {
-                        // Lets the initiator submit its next transaction, and lets other ready tasks run before the deliveries, for which
-                        // no caller waits. The runtime polls its connections before it resumes this task.
+                        // No caller waits for the deliveries, so the initiator's next transaction and other ready tasks go first. The
+                        // runtime polls its connections before it resumes this task.
                         yield_now().await;
                     }
                 }

@@ -11,7 +11,7 @@ use super::type_config::{
     Commands, Entry, LogId, Membership, Payload, SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };
 
-/// Terms from here on are refused: a node that adopted the highest term could never start another election.
+/// Terms at or above this limit are refused, because a node that adopted the highest term could never start another election.
 const TERM_LIMIT: u64 = 1 << 63;
 
 const fn missing(field: &'static str) -> MalformedMessage {

@@ -18,7 +18,7 @@ use crate::raft::table::layout::{BINDINGS, HORIZON, RECORDS, REGISTRATIONS};
 #[derive(Clone, Debug)]
 pub(crate) struct BackupContents {
     pub(crate) cluster: ClusterId,
-    /// None at the first level.
+    /// None if the cluster was at `Level::FIRST`, which has no settings.
     pub(crate) settings: Option<Settings>,
     /// The last applied entry.
     pub(crate) index: u64,
@@ -32,7 +32,7 @@ pub(crate) struct BackupContents {
     pub(crate) decisions: u64,
     /// Decisions that members have yet to acknowledge.
     pub(crate) unacknowledged: u64,
-    /// The latest decision, by its leader's clock.
+    /// The time of the latest decision, by the clock of the leader that made it.
     pub(crate) last_decision: Option<Timestamp>,
     pub(crate) participants: u64,
     pub(crate) keys: u64,

@@ -20,8 +20,8 @@ use crate::raft::table::applied_state::AppliedState;
 use crate::raft::table::layout::HORIZON;
 use crate::raft::{NodeId, StartError};
 
-/// Number of terms that the new cluster skips. Nodes of the lost cluster may have had later terms than the backup, and term and index
-/// identify an entry.
+/// Number of terms that the new cluster skips. The lost cluster may have reached later terms than the backup shows, and reusing one could
+/// give two different entries the same term and index.
 const SKIPPED_TERMS: u64 = 1_000_000;
 
 /// The first node of a cluster that is restored from a lost cluster's state.
@@ -39,7 +39,8 @@ pub(crate) struct FirstNode {
 }
 
 impl FirstNode {
-    /// Writes the log and the snapshot of the node into empty folders. The next start builds its table from them, and the node leads.
+    /// Writes the log and the snapshot of the node into empty folders. At its next start, the node builds its table from them and becomes
+    /// leader.
     ///
     /// The vote is written last: without it a node does not start on these folders.
     pub(crate) async fn write(
@@ -90,7 +91,7 @@ impl FirstNode {
             level: settings.level.max(Level::RECOVERY),
             identity: self.identity,
             predecessors: settings.predecessors.with(settings.identity),
-            // Set at the first start. The lost cluster may continue until then.
+            // Left unset until the node first starts, because the lost cluster may keep running until then.
             since: Timestamp::default(),
             ..settings
         });

@@ -25,12 +25,12 @@ const CACHED_BYTES: usize = 4 * 1024 * 1024;
 
 /// The state of a node whose cluster has lost its majority, with its whole log applied.
 ///
-/// A majority may never have confirmed the last entries, and later leaders may have decided otherwise. So entries after the commit position
-/// are applied without their decisions, and the members determine those outcomes.
+/// The last entries may never have reached a majority, and later leaders may have decided otherwise. So entries after the commit position
+/// are applied without their decisions, and the participants determine the outcomes of those transactions.
 pub(crate) struct Survivor {
     /// A backup of the state.
     pub(crate) backup: Arc<dyn DiskFile>,
-    /// The last entry that the node knew to be confirmed by a majority. There may be later ones.
+    /// The last entry that the node knew to be committed. Later entries may be committed, too.
     pub(crate) committed: u64,
 }
 

@@ -194,7 +194,7 @@ impl LogIndex {
         self.slots.get(usize::try_from(index.checked_sub(first)?).ok()?)
     }
 
-    /// The journal position of an entry; none if another term has this index.
+    /// The journal position of an entry; none if the entry at this index is missing or from another term.
     pub(super) fn sequence_of(&self, log_id: LogId) -> Option<Sequence> {
         self.slot(log_id.index)
             .filter(|slot| slot.log_id == log_id)
@@ -252,7 +252,7 @@ impl LogIndex {
         Some(after)
     }
 
-    /// Drops the entries up to `upto`. After an installed snapshot that may be beyond the last entry.
+    /// Drops the entries up to `upto`. After a snapshot is installed, `upto` may be beyond the last entry.
     pub(in crate::raft) fn purge(&mut self, upto: LogId) {
         while self
             .slots
@@ -288,7 +288,7 @@ impl LogIndex {
             .collect()
     }
 
-    /// Shortens `start..end` to entries of at most `bytes`, but to no less than one entry. Returns the new end.
+    /// Shortens `start..end` so that its entries total at most `bytes`, but keeps at least one entry. Returns the new end.
     pub(super) fn end_within(&self, start: u64, end: u64, bytes: usize) -> u64 {
         let mut sum = 0;
         for index in start..end {

@@ -138,7 +138,7 @@ impl LogStore {
         }
     }
 
-    /// Appends with a callback. If the journal refuses the record, the callback returns through `back`.
+    /// Appends with a callback. If the journal refuses the record, the callback is handed back in `back`, uncalled.
     fn append_with(
         &self,
         record: bytes::Bytes,

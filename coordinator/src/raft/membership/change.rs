@@ -48,8 +48,8 @@ impl Replica {
     }
 
     /// Adds an empty node as a learner, and makes it a voter once it has caught up. After an error it may remain a learner; another
-    /// call resumes. An existing member's address is updated; for a voter at this address the call is a no-op. The caller has to
-    /// check that the node answers, and which level it `speaks`.
+    /// call resumes. An existing member's address is updated; for a voter at this address the call is a no-op. The caller has to check that
+    /// the node answers, and pass the highest level that it supports as `speaks`.
     ///
     /// # Errors
     ///
@@ -265,7 +265,7 @@ impl Replica {
             .answering(|answering| quorum::check(&voters, answering).is_ok())
             .await?;
         quorum::check(&voters, &answering).map_err(MembershipError::NoMajority)?;
-        // Excludes leadership transfers.
+        // Keeps a leadership transfer from running during the change.
         let _proposing = self.shared.proposal_lock.read().await;
         match self.shared.raft.change_membership(changes, retain).await {
             Ok(changed) => {

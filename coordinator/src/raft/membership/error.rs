@@ -26,7 +26,7 @@ pub(crate) enum MembershipError {
     UsedBefore { node: NodeId },
     #[error("node {node} is not a member of the cluster")]
     NoMember { node: NodeId },
-    /// The new node stopped answering before it became a voter, and was removed. With its data folder it may be added again.
+    /// The new node stopped answering before it became a voter, and was removed. It may be added again if it keeps its data folder.
     #[error(
         "node {node} stopped answering before it had caught up, and is not a member. Start it with its own data folder, then \
          add it again"
@@ -34,7 +34,7 @@ pub(crate) enum MembershipError {
     LearnerRemoved { node: NodeId },
     #[error("node {node} is the last voter of the cluster and cannot be removed")]
     LastVoter { node: NodeId },
-    /// Fewer than a majority of the voters after the change answer. Nothing was changed.
+    /// The change would leave the cluster without a reachable majority of voters. Nothing was changed.
     #[error(
         "refused, because the cluster would have no quorum: {0}. Start the unreachable nodes first, or remove one of them \
          instead"
@@ -49,7 +49,7 @@ pub(crate) enum MembershipError {
     /// The node cannot lead yet. This node keeps leading.
     #[error("node {node} lacks {entries} entries of the log; try again when it has caught up")]
     Lagging { node: NodeId, entries: u64 },
-    /// The successor's vote is not the one for this leader. Nothing was changed.
+    /// The successor's current Raft vote differs from this leader's, because it has seen another election. Nothing was changed.
     #[error("node {node} refused the leadership because it has seen another election; try again")]
     VoteChanged { node: NodeId },
     /// No quorum confirmed the read barrier before a change, or the pending proposals before a transfer. Nothing was changed.

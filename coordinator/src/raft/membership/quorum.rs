@@ -82,7 +82,7 @@ mod tests {
             (&[1], &[1], None),
             (&[1], &[], Some(&[1])),
             (&[1, 2], &[1, 2], None),
-            // Three nodes, of which one is dead: a live node is removed.
+            // A live node is removed from a cluster of three in which one node is dead.
             (&[1, 3], &[1, 2], Some(&[3])),
             // Three live nodes: one of them is removed.
             (&[1, 2], &[1, 2, 3], None),

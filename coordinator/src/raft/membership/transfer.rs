@@ -88,7 +88,7 @@ impl Replica {
     }
 }
 
-/// Number of entries that a node lacks. `None` if it has not confirmed any entry.
+/// Number of entries that a node lacks. `None` if it has not acknowledged any entry.
 pub(super) fn lag(metrics: &Metrics, node: NodeId) -> Option<u64> {
     let matched = metrics.replication.as_ref()?.get(&node.0)?.as_ref()?;
     let last = metrics.last_log_index.map_or(0, |last| last + 1);
