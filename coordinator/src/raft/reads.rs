@@ -40,7 +40,7 @@ impl Replica {
         self.shared.storage.read(layout::horizon)
     }
 
-    /// The cluster's settings. None at the first level.
+    /// The cluster's settings. None while the cluster is at the first level, which has no settings.
     pub(crate) fn settings(&self) -> Option<Settings> {
         self.shared.storage.settings()
     }
@@ -55,7 +55,7 @@ impl Replica {
         self.shared.storage.lists().is_revoked(serial)
     }
 
-    /// The audit trail, the newest entry last, without blocking the calling task: a scan may wait for a write-back.
+    /// Reads the audit trail, newest entry last. Runs in the background, because a scan may wait for a write-back of the memtable.
     pub(crate) async fn audit_trail_async(&self) -> std::io::Result<Vec<AuditEntry>> {
         let replica = self.clone();
         let read = move || replica.shared.storage.read(layout::audit_trail);

@@ -39,7 +39,7 @@ const SNAPSHOT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Cheap to clone; clones share one replica.
 ///
-/// Reads are local and show what this node has applied. A record that is found holds everywhere, because decisions never change. The
+/// Reads are local and show what this node has applied. A record that is found is valid on every node, because decisions never change. The
 /// absence of a record is conclusive only after a [`read_barrier`](Self::read_barrier).
 #[derive(Clone)]
 pub(crate) struct Replica {
@@ -154,7 +154,8 @@ impl Replica {
     }
 
     /// Lets a new node answer other nodes, once the bootstrap has ruled out lost data. `write_marker` runs before the first vote or
-    /// acknowledgement and records it durably, outside of the log. No effect on a node that was part of a cluster.
+    /// acknowledgement, and durably records outside of the log that the node has taken part in a cluster. No effect on a node that was part
+    /// of a cluster.
     pub(crate) fn admit(&self, write_marker: impl FnOnce() -> std::io::Result<()> + Send + 'static) {
         self.shared.rejoin_guard.admit(Box::new(write_marker));
     }
@@ -184,8 +185,8 @@ impl Replica {
         applied.unwrap_or(Err(ProposeError::Unknown))
     }
 
-    /// Applies a command and waits for its outcome without a timeout. After an error nothing was proposed, or the next
-    /// leader shows the outcome after its [`read_barrier`](Self::read_barrier).
+    /// Applies a command and waits for its outcome without a timeout. After an error, either nothing was proposed, or the outcome can be
+    /// read at the next leader after its [`read_barrier`](Self::read_barrier).
     pub(crate) async fn propose_until_known(
         &self,
         command: Command,
@@ -245,8 +246,8 @@ impl Replica {
         self.shared.leadership.subscribe()
     }
 
-    /// Whether this node leads, or has heard from its leader within two election timeouts. [`leadership`](Self::leadership) names a
-    /// dead leader until another is elected.
+    /// Whether this node leads, or has heard from its leader within two election timeouts. In contrast, [`leadership`](Self::leadership)
+    /// keeps naming a dead leader until another is elected.
     pub(crate) fn has_live_leader(&self) -> bool {
         let silence = Duration::from_millis(2 * self.shared.options.election_max_ms);
         let leadership = self.shared.leadership.borrow();
@@ -292,7 +293,7 @@ impl Replica {
         )
     }
 
-    /// The cause, once the replica has failed. The process has to exit then (R10).
+    /// Yields the cause once the replica has failed. The process must then exit (R10).
     pub(crate) fn failed(&self) -> watch::Receiver<Option<Cause>> {
         self.shared.storage.failure().watch()
     }

@@ -1,10 +1,10 @@
 //! The decision table as Raft's state machine.
 //!
-//! The changes of an entry and the applied position are written in one atomic batch. So after a crash the table is in the state
-//! after some entry, and openraft applies the log from there. [`entry_size`](super::entry_size) limits entries to one batch.
+//! The changes of an entry and the applied position are written in one atomic batch. So a crash leaves the table at an entry boundary, and
+//! openraft applies the log from there. [`entry_size`](super::entry_size) ensures that each entry fits into one batch.
 //!
-//! A snapshot is consistent although entries are applied meanwhile: see [`read_view`](super::table::read_view). It holds decision records,
-//! horizon, idempotency keys, registrations, revoked certificates and the audit trail; its installation rebuilds the indexes.
+//! A snapshot is consistent even if entries are applied while it is written: see [`read_view`](super::table::read_view). It holds decision
+//! records, horizon, idempotency keys, registrations, revoked certificates and the audit trail; its installation rebuilds the indexes.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -106,8 +106,8 @@ impl Storage {
                 ),
             });
         }
-        // A node saves the leader's vote before it accepts its entries. So a last vote of an earlier term than an applied entry
-        // means that the log is a stale copy, which lacks later votes.
+        // A node saves the leader's vote before it accepts its entries. So if the saved vote has an earlier term than an applied entry, the
+        // log is a stale copy that lacks later votes.
         let reached = applied.max(self.snapshots.last_log_id());
         if let Some(reached) = reached {
             let (entry_term, vote_term) = (
@@ -185,7 +185,8 @@ impl Storage {
         found.inspect_err(|error| self.failure.report(error))
     }
 
-    /// Reads the table. An error fails the replica (R10): without entries to apply, a read may be the only operation that notices it.
+    /// Reads the table. An error fails the replica (R10), because on an idle node a read may be the only operation that notices a failed
+    /// table.
     pub(super) fn read<T>(
         &self,
         read: impl FnOnce(&dyn Table) -> Result<T, ReadTableError>,

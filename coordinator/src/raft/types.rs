@@ -52,8 +52,9 @@ pub(crate) struct ReplicaOptions {
     pub(crate) heartbeat_ms: u64,
     /// Shortest election timeout. Default 300.
     pub(crate) election_min_ms: u64,
-    /// Longest election timeout. A silent leader is replaced after this plus a random timeout between the shortest and the longest. Default
-    /// 600: a lower value lets a stalled disk depose leaders, and a higher one leaves the cluster without a leader for seconds.
+    /// Longest election timeout. A silent leader is replaced after this time plus a random timeout between `election_min_ms` and
+    /// `election_max_ms`. Default 600: a lower value lets a stalled disk depose leaders, and a higher one leaves the cluster without a
+    /// leader for seconds.
     pub(crate) election_max_ms: u64,
     /// Entries between snapshots. Default 100,000: some tens of MiB of log.
     pub(crate) snapshot_every_entries: u64,
@@ -99,7 +100,7 @@ impl ReplicaOptions {
 /// Storage and network of a replica. Passed in, so that the same code runs in a simulation.
 pub(crate) struct ReplicaParts {
     pub(crate) log_disk: Arc<dyn Disk>,
-    /// For snapshots only.
+    /// A disk that holds only snapshots.
     pub(crate) snapshot_disk: Arc<dyn Disk>,
     /// Holds the decision table. If it has lost data, the start of the replica rebuilds it.
     pub(crate) table: Arc<dyn Table>,
@@ -126,7 +127,7 @@ pub(crate) struct NodeStatus {
     /// As `host:port`.
     pub(crate) address: String,
     pub(crate) voter: bool,
-    /// The last entry that the node has confirmed. Known on the leader only.
+    /// The last entry that the node has acknowledged. Known on the leader only.
     pub(crate) matched: Option<u64>,
     /// Time since the node's last answer. Known on the leader only.
     pub(crate) since_reply_ms: Option<u64>,
@@ -151,8 +152,8 @@ pub(crate) struct ReplicaStatus {
     pub(crate) nodes: Vec<NodeStatus>,
     /// Every node that was ever a member, as of the last applied entry.
     pub(crate) known_nodes: Vec<NodeId>,
-    /// Whether a membership change is between its two steps. If this state persists, the change was interrupted, and the next change
-    /// finishes it.
+    /// Whether a membership change is between its two steps (joint consensus). If this state persists, the change was interrupted, and the
+    /// next change finishes it.
     pub(crate) changing: bool,
     /// Time since a majority last confirmed this leader. Known on the leader only.
     pub(crate) since_quorum_ms: Option<u64>,

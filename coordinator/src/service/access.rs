@@ -1,7 +1,7 @@
 //! Refuses calls that the caller's role does not allow, before their message is read. The handlers check the participants and the node
 //! that the message names, with [`check_participants`] and [`check_node`].
 //!
-//! Refused commands of operators go to the audit trail without their arguments, which this layer does not read.
+//! A refused operator command is recorded in the audit trail without its arguments, because this layer does not read the message.
 //!
 //! A follower adds the caller's principal to the calls that it forwards. Only nodes may name another caller.
 
@@ -62,7 +62,7 @@ impl AccessLayer {
                 metrics::forbidden(call, Some(RoleKind::Node));
                 return Err(no_leader());
             }
-            // The follower may not have applied the revocation yet.
+            // Checks the original caller's certificate again, because the forwarding node may not have applied the revocation yet.
             let serial = caller_serial.as_ref().and_then(|serial| serial.to_str().ok());
             has_revoked_serial = serial.is_some_and(is_revoked);
         }
@@ -123,7 +123,7 @@ impl AccessLayer {
     }
 }
 
-/// Warns once that a node that accepts plain text lets callers bypass the roles.
+/// Warns once that another node forwards plain-text calls, which bypass the role checks.
 fn warn_of_plain_text_forwarding(node: &Peer) {
     static WARNED: Once = Once::new();
     WARNED.call_once(|| {
@@ -136,14 +136,14 @@ fn warn_of_plain_text_forwarding(node: &Peer) {
     });
 }
 
-/// The principal of a caller, also of a forwarded call. None in plain text.
+/// The caller's principal; for a forwarded call, that of the original caller. None if that caller used plain text.
 fn caller(peer: &Peer, may_be_forwarded: bool, headers: &mut HeaderMap) -> Result<Option<Principal>, Status> {
     let named = headers.remove(CALLER);
     let Some(principal) = peer.principal() else {
         return Ok(None);
     };
     if principal.role().kind() != RoleKind::Node || !may_be_forwarded {
-        // Only nodes may claim that they have forwarded a call, and from where.
+        // Only nodes may claim that they have forwarded a call, or name its origin.
         headers.remove(FORWARDED);
         headers.remove(ORIGIN);
         return Ok(Some(principal.clone()));
@@ -181,8 +181,8 @@ pub(super) fn is_node(extensions: &Extensions) -> bool {
     principal(extensions).is_some_and(|caller| caller.role().kind() == RoleKind::Node)
 }
 
-/// Whether a gRPC client has made the request. Prevents cross-site request forgery: a browser presents an operator's certificate with the
-/// requests of every site, but lets sites set this content type only if the server allows it in a preflight.
+/// Whether a gRPC client has made the request. Prevents cross-site request forgery: a browser presents an operator's certificate no matter
+/// which site makes the request, but lets a site set the gRPC content type only if the server allows it in a CORS preflight.
 fn is_grpc(headers: &HeaderMap) -> bool {
     let kind = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
     kind.is_some_and(|kind| kind.starts_with(b"application/grpc"))
@@ -229,7 +229,7 @@ pub(super) fn check_node(call: Call, extensions: &Extensions, node: u64) -> Resu
     }
 }
 
-/// Refuses a node that adds itself: it may only correct its address.
+/// Refuses a node that tries to add itself to the cluster. A node may only correct its own address.
 pub(super) fn refuse_new_member(refusal: String) -> Status {
     metrics::forbidden(Some(Call::AddNode), Some(RoleKind::Node));
     forbidden(refusal)

@@ -19,11 +19,11 @@ use super::status::no_leader;
 use crate::misdirection::{ConnectionAge, is_misdirected};
 use crate::raft::{Leader, NodeId, Replica};
 
-/// gRPC rounds timeouts on the wire.
+/// Tolerance when checking whether a deadline has expired, because gRPC rounds timeouts on the wire.
 const ROUNDING: Duration = Duration::from_millis(2);
 
-/// Metadata of the refusal of a forwarded call: the node that does not lead. It distinguishes an election from a connection to the wrong
-/// node.
+/// Metadata key with the id of a node that refused a forwarded call because it does not lead. The id lets the forwarding node tell a change
+/// of leader from a connection to the wrong node.
 const REFUSED_BY: &str = "unanimo-refused-by";
 
 /// A connection to the leader.
@@ -31,7 +31,7 @@ pub(super) type LeaderClient = CoordinatorClient<Channel>;
 
 struct LeaderConnection {
     client: LeaderClient,
-    /// The value of [`Connector::renewals`] at its creation: a renewed certificate needs a new connection.
+    /// The value of [`Connector::renewals`] when the connection was made. A renewed certificate needs a new connection.
     renewals: u64,
     age: ConnectionAge,
 }
@@ -106,7 +106,7 @@ impl Forwarder {
         })
     }
 
-    /// The address of the leader, if it is known and another node.
+    /// The address of the leader, if the leader is known and is not this node.
     pub(super) fn other_leader(&self) -> Option<String> {
         let leadership = self.replica.leadership();
         let leadership = leadership.borrow();
@@ -132,7 +132,7 @@ impl Forwarder {
         Ok(leader)
     }
 
-    /// Drops a connection that leads to another node, so that the host name is resolved again. Pending calls keep their connection.
+    /// Drops a connection that reaches the wrong node, so that the host name is resolved again. Pending calls keep their connection.
     fn drop_misdirected(&self, address: &str, error: &Status) {
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         let is_old = |connection: &LeaderConnection| connection.age.allows_reconnect();

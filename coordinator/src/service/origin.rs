@@ -16,7 +16,7 @@ pub(super) fn origin<M>(request: &Request<M>, own: &Address) -> Option<String> {
         return Some(request.metadata().get(ORIGIN)?.to_str().ok()?.to_owned());
     }
     let ip = request.remote_addr()?.ip().to_canonical();
-    // A caller on this machine has the host of this node.
+    // A loopback caller runs on this machine, so other machines reach it at this node's host.
     let is_here = ip.is_loopback() && !own.is_loopback() && !own.is_unspecified();
     Some(if is_here {
         own.host().to_owned()

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Refills at a rate that may change, and holds the tokens of one second.
+/// A token bucket that holds one second's worth of tokens. Its rate may change between calls.
 pub(super) struct RateLimit {
     bucket: Mutex<Bucket>,
 }

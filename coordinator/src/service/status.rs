@@ -8,7 +8,7 @@ use unanimo_proto::{ErrorReason, refusal, with_retry_after};
 use super::rate_limit::RateExceeded;
 use crate::driver::DriverError;
 
-/// Retry hint without a leader. Much shorter than an election, so that the new leader gets its calls early.
+/// Retry hint while there is no leader. Much shorter than an election, so that the new leader gets its calls early.
 const NO_LEADER_RETRY: Duration = Duration::from_millis(50);
 /// Retry hint after an overload: long enough for some transactions in flight to finish.
 const OVERLOAD_RETRY: Duration = Duration::from_millis(100);
@@ -26,7 +26,7 @@ impl From<DriverError> for Status {
             DriverError::Overloaded { .. } => {
                 with_retry_after(ErrorReason::Overloaded, message, OVERLOAD_RETRY)
             }
-            // Not Overloaded, which says that nothing was started.
+            // Not `Overloaded`, which would promise that nothing was started: the transaction is already active.
             DriverError::TooManyRepeated { .. } => {
                 with_retry_after(ErrorReason::OutcomeUnknown, message, OVERLOAD_RETRY)
             }
@@ -43,7 +43,7 @@ impl From<DriverError> for Status {
             }
             DriverError::Expired { .. } => refusal(ErrorReason::Expired, message),
             DriverError::Premature { .. } => refusal(ErrorReason::Premature, message),
-            // Not Malformed, because another node may know the host.
+            // Not `Malformed`, because another node may be able to determine the participant's host.
             DriverError::UnknownHost { .. } => refusal(ErrorReason::BadState, message),
             // The participant retries until the upgrade is finished.
             DriverError::LevelTooLow { .. } => refusal(ErrorReason::BadState, message),

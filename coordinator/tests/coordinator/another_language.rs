@@ -1,6 +1,6 @@
-//! A participant on Python's `grpcio` with default options, a server that closes connections with too many pings.
+//! A participant that uses Python's `grpcio` with default options. Such a server closes a connection that is pinged too often.
 //!
-//! The first run installs `grpcio` into the target folder. The test idles for some seconds, in which such a server would close a
+//! The first run installs `grpcio` into the target folder. The test idles for some seconds, long enough for the server to close a
 //! connection that is pinged each second. To idle longer:
 //! `UNANIMO_IDLE_SECONDS=60 cargo test -p unanimo-coordinator --test coordinator grpcio`.
 

@@ -1,8 +1,8 @@
 //! The addresses of other nodes: the address in the membership is tried before the configured address.
 //!
 //! If all nodes restart at new addresses, the replicated membership is stale everywhere, and nodes find each other only through their
-//! configurations. A wrong address does no harm: messages name their receiver, and other nodes refuse them. A stale copy of a member that
-//! has moved refuses messages, too: see [`stale_copy`](super::stale_copy).
+//! configurations. A wrong address does no harm: messages name their receiver, and other nodes refuse them. If a member has moved and a
+//! stale copy runs at its old address, the copy refuses messages, too: see [`stale_copy`](super::stale_copy).
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -21,7 +21,7 @@ type MetricsReceiver = WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>
 pub(in crate::raft) struct Addresses {
     configured: BTreeMap<NodeId, String>,
     metrics: OnceLock<MetricsReceiver>,
-    /// By node id: the address at which a call failed last.
+    /// For each node id, the address of the most recent failed call.
     failed: Mutex<BTreeMap<u64, String>>,
     /// Why this node is a stale copy, once the leader has reported it.
     stale_copy: watch::Sender<Option<String>>,
@@ -37,7 +37,7 @@ impl Addresses {
         }
     }
 
-    /// Takes listed addresses from the membership in these metrics. Only the first call has an effect.
+    /// Sets the metrics whose membership supplies the listed addresses. Only the first call has an effect.
     pub(in crate::raft) fn follow(&self, metrics: MetricsReceiver) {
         let _ = self.metrics.set(metrics);
     }
@@ -47,7 +47,8 @@ impl Addresses {
         Listing::of(node, &metrics.membership_config)
     }
 
-    /// Every address of a node, the listed one first. `default` is used until a membership is known.
+    /// A node's address in the membership, then its configured address. `default` replaces the former if no known membership lists the
+    /// node.
     pub(in crate::raft) fn all(&self, node: u64, default: &str) -> Vec<String> {
         let listed = self.listing(node).map(|listing| listing.address);
         let mut all = vec![listed.unwrap_or_else(|| default.to_owned())];

@@ -19,7 +19,7 @@ use crate::raft::adapter::type_config::TypeConfig;
 type AppendResult = StreamAppendResult<TypeConfig>;
 pub(super) type Replies<'a> = BoxStream<'a, Result<AppendResult, RpcError>>;
 
-/// Sends the requests until one must not be sent. The replies end with the first error.
+/// Sends the requests until one fails `Network::check_append`. The stream of replies ends with the first error.
 pub(super) async fn replicate<S>(peer: &mut RaftPeer, mut input: S) -> Result<Replies<'_>, RpcError>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
@@ -76,7 +76,8 @@ where
             }
         });
     let requests = peer.request(requests);
-    // openraft's own timeout is one heartbeat. A busy machine may not even connect in that time, and would never receive a message.
+    // openraft's own timeout is one heartbeat. On a busy machine, connecting alone may take longer, so with that timeout no message would
+    // ever arrive.
     let timeout = peer.network.reply_timeout;
     let replies = peer
         .call(RPCTypes::AppendEntries, timeout, client.append(requests))

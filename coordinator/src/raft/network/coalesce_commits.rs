@@ -17,7 +17,7 @@ use crate::raft::adapter::type_config::TypeConfig;
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
-/// The delay affects only follower reads, and a follower asks the leader about decisions that it has not applied.
+/// The delay is harmless: it affects only reads at a follower, which asks the leader about any decision that it has not applied.
 const MAX_DELAY: Duration = Duration::from_millis(20);
 
 pub(in crate::raft) struct CoalesceCommits<S> {

@@ -28,7 +28,8 @@ pub(super) struct Connection {
 }
 
 pub(super) enum ConnectionState {
-    /// No reply so far. Connecting may take long on a busy machine, and a new connection would start over.
+    /// No reply so far. `is_dead` ignores this state, because connecting may take long on a busy machine, and a replacement would start
+    /// over.
     Connecting,
     Answering,
     /// The connection has worked before, but a later call has no reply yet.
@@ -38,7 +39,7 @@ pub(super) enum ConnectionState {
 }
 
 impl Connection {
-    /// To be called before each call, because openraft may cancel it.
+    /// Records the start of a call. Must run before the call, because openraft may cancel the call before it times out.
     pub(super) fn note_call(&mut self) {
         if matches!(self.state, ConnectionState::Answering) {
             self.state = ConnectionState::AwaitingReply {

@@ -1,9 +1,9 @@
 //! Failure detector for the leader's process: starts an election without waiting for Raft's timeouts.
 //!
-//! Raft waits for the leader's lease and an election timeout, about a second, because silence may have any cause. A dead process differs
-//! from a slow one: its connections break, and new ones are refused. So each follower keeps a health stream to the leader. When this
-//! stream or a stream of the leader's requests breaks, the follower probes the leader, and starts an election if the connection is
-//! refused. Any other result, such as a timeout, is left to Raft.
+//! Raft waits for the leader's lease to expire and then for an election timeout, about a second in all, because a silent leader may just be
+//! slow. A dead process differs from a slow one: its connections break, and new ones are refused. So each follower keeps a health stream to
+//! the leader. When this stream or a stream of the leader's requests breaks, the follower probes the leader, and starts an election if the
+//! connection is refused. Any other result, such as a timeout, is left to Raft.
 //!
 //! A false positive costs time, not safety. Every winner of an election has all committed entries, and a leader that was alive steps
 //! down. Ignoring the lease is safe because no read relies on it: see
@@ -42,7 +42,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 const LOG_TIMEOUT: Duration = Duration::from_millis(100);
 /// Maximum number of times that a voter reads the last log positions of the others.
 const LOG_READS: u32 = 5;
-/// Delay of an election for each voter that precedes this one, to avoid split votes.
+/// A voter delays its election by this much for each voter that precedes it, to avoid split votes.
 const STAGGER: Duration = Duration::from_millis(100);
 
 pub(in crate::raft) struct LeaderWatch {
@@ -69,8 +69,8 @@ struct Candidate {
 }
 
 impl Candidate {
-    /// The order of elections. The voter with the longest log starts first, because it refuses its vote to voters with shorter logs. If
-    /// they started first, they would vote for themselves, and it could lose its election in that term.
+    /// Whether this voter starts its election before `other`. The voter with the longest log goes first. A voter with a shorter log cannot
+    /// get its vote, and by starting first would spend its own vote on itself, so the term could end without a winner.
     fn precedes(self, other: Self) -> bool {
         (self.last_log, Reverse(self.node)) > (other.last_log, Reverse(other.node))
     }
@@ -183,7 +183,8 @@ impl LeaderWatch {
     /// Number of voters that precede this one in elections, without the leader.
     async fn voters_ahead(&self, leader: u64) -> u32 {
         let mut candidates = self.candidates(leader).await;
-        // Entries that the leader has sent may still arrive and change the order of elections, on which the voters have to agree.
+        // The voters must agree on the order of elections, and entries still in flight from the leader may change it. So the log positions
+        // are reread until they are stable.
         for _ in 1..LOG_READS {
             let before = std::mem::replace(&mut candidates, self.candidates(leader).await);
             if candidates == before {
@@ -195,7 +196,7 @@ impl LeaderWatch {
         u32::try_from(ahead.count()).unwrap_or(u32::MAX)
     }
 
-    /// This voter and the others, without the leader. The log of a voter that does not reply counts as equal.
+    /// This voter and the others, without the leader. A voter that does not reply is assumed to have a log as long as this node's.
     async fn candidates(&self, leader: u64) -> (Candidate, Vec<Candidate>) {
         let (node, last_log, membership) = {
             let metrics = self.raft.metrics();
@@ -238,7 +239,7 @@ impl LeaderWatch {
 
     /// None if there is no leader, or if this node leads or is not a voter.
     fn followed(&self) -> Option<WatchedLeader> {
-        // Server metrics do not change with every entry.
+        // Uses the server metrics because, unlike the full metrics, they do not change with every entry.
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let leader = metrics.current_leader.filter(|leader| *leader != metrics.id)?;

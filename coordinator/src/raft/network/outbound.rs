@@ -66,7 +66,7 @@ impl Network {
         }
     }
 
-    /// Adds the identity of this table's cluster to every call.
+    /// Makes every call carry the cluster identity that is stored in `machine`.
     pub(in crate::raft) fn of_cluster(self, machine: StateMachine) -> Self {
         let machine = Some(machine);
         Self { machine, ..self }
@@ -82,8 +82,8 @@ impl Network {
         &self.addresses
     }
 
-    /// Refuses to send under a vote that this node no longer holds. To be called after the request is built: openraft saves a vote
-    /// before it acts on it, so the check then detects any request with data from a later vote.
+    /// Refuses to send under a vote that this node no longer holds. Must run after the request is built: openraft saves a new vote before
+    /// it acts on it, so a request that contains data from a later vote then always fails this check.
     pub(super) fn check_vote(&self, vote: &Vote) -> Result<(), String> {
         let held = self.log.vote();
         if held.is_some_and(|held| held.leader_id == vote.leader_id) || mutants::is_on(Mutant::M34) {

@@ -1,8 +1,8 @@
 //! The connection to one node: timeouts, fallback to another address, and replacement of dead connections.
 //!
-//! A lost segment can leave an HTTP/2 connection dead while the channel keeps sending calls into it. So every wait has a timeout, channels
-//! have keep-alive, and a connection is replaced after a few timeouts in a row. openraft cancels heartbeats before they time out, so a
-//! connection that stays silent for the reply timeout is replaced, too. So is a connection that leads to another node.
+//! A lost TCP segment can leave an HTTP/2 connection dead while the channel keeps sending calls into it. So every wait has a timeout,
+//! channels have keep-alive, and a connection is replaced after a few timeouts in a row. openraft cancels heartbeats before they time out,
+//! so a connection that stays silent for the reply timeout is replaced, too. A connection that reaches the wrong node is also replaced.
 
 use std::future::Future;
 use std::time::Duration;
@@ -29,9 +29,9 @@ const TIMEOUTS_PER_CONNECTION: u32 = 3;
 pub(in crate::raft) struct RaftPeer {
     pub(in crate::raft) network: Network,
     pub(in crate::raft) target: u64,
-    /// The target's address in the membership when this was created.
+    /// The target's address in the membership when this client was created.
     listed: String,
-    /// The address that was called last, for the log. The connection may be gone.
+    /// The address that was called last. Kept for log messages, because the connection may have been dropped.
     address: String,
     connection: Option<Connection>,
 }
@@ -95,7 +95,8 @@ impl RaftPeer {
         &self.address
     }
 
-    /// Wraps a message for the connected address. The metadata name the cluster, and the address in the membership if it differs.
+    /// Wraps a message in a request. Its metadata carry the cluster's identity, and the target's listing if the membership lists the target
+    /// at another address than the one being called.
     pub(in crate::raft) fn request<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
         self.network.add_identity(request.metadata_mut());

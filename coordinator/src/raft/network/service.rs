@@ -1,7 +1,7 @@
 //! The gRPC service for Raft's messages from other nodes.
 //!
-//! Refuses messages for another cluster or node, everything before this node is [admitted](super::rejoin_guard), and everything if
-//! it is a [stale copy](super::stale_copy) of a member.
+//! Refuses messages for another cluster or node, everything before this node is [admitted](super::rejoin_guard), and everything if this
+//! node is a [stale copy](super::stale_copy) of a member.
 //!
 //! Two clusters may have one name and the same node ids, if they were restored from one backup. Their identities tell them apart.
 
@@ -47,7 +47,7 @@ pub(crate) struct RaftService {
     snapshots: SnapshotIntake,
     rejoin_guard: Arc<RejoinGuard>,
     leader_contact: Arc<LeaderContact>,
-    /// Ends the streams of idle leaders, which would keep the server from shutting down.
+    /// Ends the request streams at shutdown. Otherwise the open stream of an idle leader would keep the server running.
     stopping: CancellationToken,
 }
 
@@ -91,7 +91,7 @@ impl RaftService {
 
     /// Refuses a node of another cluster, and every call if this node is a stale copy.
     async fn check_caller(&self, metadata: &MetadataMap) -> Result<(), Status> {
-        // A new node has no settings before it has applied its cluster's settings.
+        // A new node cannot check the identity until it has applied its cluster's settings.
         if let Some(settings) = self.machine.settings() {
             check_identity(Some(settings), metadata)?;
         }
@@ -112,7 +112,8 @@ impl RaftService {
         self.check_target(&request.cluster, request.target)?;
         self.leader_contact.note_message();
         let request = append::from_wire(request)?;
-        // Otherwise this node would apply uncommitted entries of its own: see `outbound`.
+        // Refuses a commit position from a later term than the sender's vote. It could make this node apply uncommitted entries: see
+        // `outbound`.
         if let Some(committed) = request.leader_commit
             && **committed.committed_leader_id() > request.vote.leader_id.term
         {

@@ -20,7 +20,7 @@ pub(in crate::raft) struct SnapshotIntake {
     snapshots: Arc<SnapshotStore>,
     background: DiskExecutor,
     failure: NodeFailure,
-    /// A second snapshot would need as much disk space again (R14).
+    /// Admits one snapshot at a time, because a second one would double the disk space needed (R14).
     slot: Arc<Semaphore>,
 }
 
@@ -70,14 +70,14 @@ impl SnapshotIntake {
         Ok(snapshot)
     }
 
-    /// Runs a step on the file. `InvalidData` means that the snapshot is bad. Any other error, from the disk or an unsupported level, fails
-    /// the replica (R10).
+    /// Runs a blocking operation on the snapshot file. `InvalidData` means that the snapshot is bad. Any other error, from the disk or an
+    /// unsupported level, fails the replica (R10).
     async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> Result<T, Status> {
         let done = blocking::run(self.background, work).await;
-        // The step did not run, because the process is ending.
+        // The operation did not run, because the process is ending.
         let done = done.map_err(|error| refusal(ErrorReason::ShuttingDown, error.to_string()))?;
         done.map_err(|error| {
             if error.kind() == io::ErrorKind::InvalidData {

@@ -1,13 +1,13 @@
 //! Fences off a stale copy: a node started from the data folder that a member left behind when it moved.
 //!
 //! The log in that folder ends before the entry with the member's new address. So the copy acts as the member at the old address, which the
-//! configurations of other nodes may still have. A caller that uses another address than the listed one therefore sends the [`Listing`] in
-//! the metadata of its call. A node is a copy if its own log ends before that entry, and lists the node at the address where it runs. The
-//! copy refuses the call, so it neither votes nor confirms anything.
+//! configurations of other nodes may still have. Therefore, a caller that uses another address than the one in the membership sends the
+//! member's [`Listing`] in the metadata of its call. The receiver is a copy if its log ends before the listing's entry and it still runs at
+//! the address that its own log lists. The copy refuses the call, so it neither votes nor acknowledges anything.
 //!
 //! A member that has just moved is not mistaken for a copy, because its log lists the old address and it runs at the new one.
 //!
-//! Left out: a caller whose log lacks the entry as well does not detect the copy.
+//! Limitation: the copy is not detected if the caller's log also lacks the entry with the new address.
 
 use tonic::Status;
 use tonic::metadata::MetadataMap;
@@ -66,7 +66,8 @@ impl Listing {
             .ok_or_else(|| MalformedMessage::Missing { field: LISTED }.into())
     }
 
-    /// Refuses a call with the listing `sent`, if this node is a stale copy. `self` is its own listing, `address` where it serves.
+    /// Refuses a call if the caller's listing `sent` shows that this node is a stale copy. `self` is the listing in this node's own log,
+    /// and `address` is where this node serves.
     pub(in crate::raft) fn check(&self, address: &str, sent: &Self) -> Result<(), Status> {
         if !self.is_stale_copy(address, sent) {
             return Ok(());
@@ -115,7 +116,7 @@ mod tests {
     #[test]
     fn only_a_stale_copy_is_refused() {
         let cases = [
-            // The node's address, its listing, and the caller's.
+            // Where the node runs, where its own log lists it, and where the caller lists it.
             ("a:1", "a:1", "b:1", true, "its log ends before the move"),
             (
                 "127.0.0.1:1",

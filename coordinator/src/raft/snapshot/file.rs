@@ -7,7 +7,7 @@
 //! | chunks | entries of the table, sorted by key |
 //! | chunk | trailer: the number of entries, and a checksum over the checksums of the chunks before it |
 //!
-//! A chunk has a kind, a length, a CRC-32C over both and the payload, and the payload. Nothing follows the trailer.
+//! A chunk has a kind, a length, a checksum and a payload. The checksum is a CRC-32C over the other three. Nothing follows the trailer.
 
 use std::io;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ const PREAMBLE_BYTES: u64 = 16;
 const CHUNK_HEAD_BYTES: usize = 16;
 /// A chunk is written once it has this size.
 const CHUNK_BYTES: usize = 256 * 1024;
-/// Leaves room for a last entry: an entry of a table has at most 65 KiB.
+/// Leaves room for the entry that takes a chunk past `CHUNK_BYTES`. A table entry has at most 65 KiB.
 const MAX_CHUNK_BYTES: usize = CHUNK_BYTES + 128 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,7 +152,7 @@ impl SnapshotReader {
         let header = wire::SnapshotHeader::decode(payload.as_slice()).map_err(|error| wrong(&error))?;
         let state = header.state.ok_or_else(|| damaged("the header has no state"))?;
         let state = AppliedState::from_wire(state).map_err(|error| wrong(&error))?;
-        // Not `InvalidData`: a snapshot of a later version is intact and must not be quarantined as damaged.
+        // Not `InvalidData`, because a snapshot written by a later version is intact and must not be quarantined as damaged.
         state.check().map_err(io::Error::other)?;
         Ok(Self {
             chunks,

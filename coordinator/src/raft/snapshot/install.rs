@@ -1,8 +1,8 @@
 //! Replaces the contents of a table by a snapshot.
 //!
-//! The first batch sets a marker, the last one removes it and updates the applied position. After a crash in between, the marker shows that
-//! the installation has to be restarted; the snapshot is durable before the first batch. Keys that are in both table and snapshot are never
-//! missing meanwhile, so a readable decision stays readable.
+//! The first batch sets the `INSTALLING` marker; the last one removes it and updates the applied position. After a crash in between, the
+//! marker shows that the installation has to be restarted; the snapshot is durable before the first batch. A key that is in both the table
+//! and the snapshot stays present throughout the installation, so a readable decision stays readable.
 
 use std::io;
 
@@ -137,7 +137,7 @@ impl<'a> Changes<'a> {
         }
     }
 
-    /// Removes a key of [`BINDINGS`] with the entry derived from it.
+    /// Removes a key of [`BINDINGS`] and its index entry.
     fn remove_binding(&mut self, key: &[u8]) -> io::Result<()> {
         if let Some(value) = self.table.get(key).map_err(io::Error::other)? {
             let binding = decode_binding(&value).map_err(io::Error::other)?;

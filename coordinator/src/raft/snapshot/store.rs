@@ -1,7 +1,7 @@
 //! The folder of snapshots: the newest complete one, and temporary files of snapshots being written or received.
 //!
 //! A snapshot becomes visible atomically: it is written to a temporary file, synced and renamed, and the directory is synced.
-//! Older ones are removed after that, leftover temporary files at the next start. After a disk error the store writes nothing
+//! Older snapshots are then removed. Leftover temporary files are removed at the next start. After a disk error the store writes nothing
 //! more (R10), and the caller has to stop the replica.
 
 use std::io;
@@ -140,7 +140,7 @@ impl SnapshotStore {
         Err(io::Error::other(reason))
     }
 
-    /// Latches disk errors. A damaged or foreign snapshot does not count as one.
+    /// Marks the store as failed after a disk error. A snapshot that is damaged or belongs to another cluster is not a disk error.
     fn latch<T>(&self, result: io::Result<T>) -> io::Result<T> {
         result.inspect_err(|error| {
             if error.kind() != io::ErrorKind::InvalidData {
@@ -170,7 +170,7 @@ impl SnapshotStore {
         })
     }
 
-    /// The last entry that the newest snapshot covers, durably.
+    /// The last log entry that the newest durable snapshot covers.
     pub(in crate::raft) fn last_log_id(&self) -> Option<LogId> {
         self.lock().as_ref().and_then(|newest| newest.state.last_applied)
     }
@@ -286,7 +286,7 @@ impl SnapshotStore {
     }
 }
 
-/// Names sort by the last entry.
+/// The file name of a snapshot. Names sort by the last log entry that the snapshot covers.
 fn name_of(state: &AppliedState) -> String {
     let (index, term) = state
         .last_applied

@@ -20,7 +20,7 @@ pub(in crate::raft) struct AppliedState {
     pub(in crate::raft) membership: StoredMembership,
     /// Every node that was ever a member. The ids of removed voters must not be reused.
     pub(in crate::raft) known_nodes: BTreeSet<u64>,
-    /// None at the first level.
+    /// None while the cluster is at the first level, which has no settings.
     pub(in crate::raft) settings: Option<Settings>,
 }
 

@@ -137,7 +137,7 @@ impl<'a> IndexedBatch<'a> {
         }
     }
 
-    /// Reads a participant's registration, from the table only once.
+    /// Reads a participant's registration. Only the batch's first read of it goes to the cache or the table.
     fn read_registration<T>(
         &self,
         participant: &ParticipantId,

@@ -13,7 +13,8 @@
 //! | `m/applied` | applied position of the log, written in one batch with the changes of the entries |
 //! | `m/installing` | exists while a snapshot replaces the contents; if it exists at the start, the installation is repeated |
 //!
-//! A slot is the idempotency key. If another client used the key first, a zero byte and the client's name are appended.
+//! A slot is normally just the idempotency key. If another client used the same key first, the later client's slot is the key, a zero byte
+//! and that later client's name.
 //!
 //! `u` and `t` are indexes, derived from the records and the `k` keys, and not part of snapshots. With them a leader finds
 //! unfinished transactions and expired idempotency keys without a full scan.
@@ -39,7 +40,7 @@ use super::applied_state::NewerLevel;
 
 pub(in crate::raft) const APPLIED: &[u8] = b"m/applied";
 pub(in crate::raft) const INSTALLING: &[u8] = b"m/installing";
-/// Decision records. This and the following are half-open ranges of keys.
+/// Decision records. This constant and the pairs below are half-open key ranges.
 pub(in crate::raft) const RECORDS: (&[u8], &[u8]) = (b"d", b"e");
 pub(in crate::raft) const HORIZON: (&[u8], &[u8]) = (b"h", b"i");
 /// Idempotency keys.
@@ -60,7 +61,7 @@ pub(in crate::raft) const SMALL_BYTES: usize = 512;
 const ADDRESS_BYTES: usize = 260;
 /// Maximum size of a registration.
 pub(in crate::raft) const REGISTRATION_BYTES: usize = SMALL_BYTES + Addresses::LIMIT * ADDRESS_BYTES;
-/// Separates an idempotency key from its client. Keys are printable.
+/// Separates an idempotency key from the client's name. Keys are printable, so they never contain this byte.
 const BEFORE_CLIENT: u8 = 0;
 /// Maximum size of a change with a short key, such as a transaction id, and a small or empty value.
 pub(in crate::raft) const KEY_BYTES: usize = 64;

@@ -11,14 +11,14 @@ use unanimo_table::{Batch, Entry, Table, TableError};
 
 const PAGE: usize = 512;
 
-/// The before-images for the open view. Not limited: a snapshot is written in seconds, and the proposer limits how many keys
-/// change in that time.
+/// The before-images for the open view. Their number needs no limit of its own: a snapshot is written in seconds, and the proposer limits
+/// how many keys change in that time.
 #[derive(Default)]
 pub(in crate::raft) struct BeforeImages {
     open: Mutex<Option<Images>>,
 }
 
-/// None for a key that did not exist.
+/// Each changed key's value when the view was opened; `None` if the key did not exist.
 type Images = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
 /// The table at the time when the view was opened.
@@ -32,7 +32,7 @@ impl BeforeImages {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Applies a batch, and runs `then` before a view can be opened.
+    /// Applies a batch and runs `then` under one lock, so that no view opens between the two.
     pub(in crate::raft) fn apply(
         &self,
         table: &dyn Table,
@@ -52,7 +52,7 @@ impl BeforeImages {
         Ok(())
     }
 
-    /// Opens a view and calls `state` at the same point of the log. There is one view at a time.
+    /// Opens a view and calls `state` under one lock, so that both see the same log position. Only one view may be open at a time.
     pub(in crate::raft) fn open_view<'a, T>(
         &'a self,
         table: &'a dyn Table,

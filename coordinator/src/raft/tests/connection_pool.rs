@@ -89,7 +89,8 @@ fn heartbeat() -> AppendEntriesRequest<TypeConfig> {
     }
 }
 
-/// If dead connections stayed in use, a leader would lose its followers, and no other node would be elected, although new connections work.
+/// If dead connections stayed in use, a leader would lose its followers and no election could succeed, even though a new connection would
+/// work.
 #[tokio::test]
 async fn a_dead_connection_is_replaced_for_heartbeats_and_votes() {
     let (listener, address) = listen().await;
@@ -122,7 +123,7 @@ async fn a_dead_connection_is_replaced_for_heartbeats_and_votes() {
     retry_vote(&mut caller, interval).await;
 }
 
-/// Log messages name the address.
+/// The address must outlive the connection, because log messages name it.
 #[tokio::test]
 async fn the_address_of_an_unreachable_follower_outlives_its_connection() {
     let (_listener, address) = listen().await;

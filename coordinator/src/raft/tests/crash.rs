@@ -54,7 +54,7 @@ fn script() -> Vec<Step> {
         TruncateAfter(Some((2, 20))),
         Append(3, 21..40),
         Purge(3, 30),
-        // Also removes the record of the preceding purge, so the record of the truncation has to repeat the purged position.
+        // This truncation also removes the journal record of the preceding purge, so its own record has to repeat the purged position.
         TruncateAfter(Some((3, 35))),
         Vote(4),
         Append(4, 36..50),
@@ -318,7 +318,7 @@ async fn an_append_waits_while_the_journal_is_full() {
     writer.ended().await;
 }
 
-/// An error because of a full queue would stop the replica.
+/// These calls must wait for room in the queue, because returning an error would stop the replica.
 #[tokio::test]
 async fn a_vote_a_truncation_and_a_purge_wait_while_the_journal_is_full() {
     for what in ["vote", "truncation", "purge"] {

@@ -69,7 +69,7 @@ pub(super) fn decide(number: u64, count: u64, position: u64) -> Command {
     })
 }
 
-/// The slot of key `number` for one of a few clients; 0 is the first one.
+/// The slot of key `number` for a client. Client 0 gets the slot of the key's first user, which carries no client name.
 pub(super) fn slot(number: u64, client: u64) -> KeySlot {
     KeySlot {
         key: IdempotencyKey::new(&format!("key {number}")).unwrap(),
@@ -137,7 +137,7 @@ pub(super) fn membership(term: u64, index: u64, voters: impl IntoIterator<Item =
     }
 }
 
-/// Limits that lead to several segments, and to several writes for a few appends.
+/// Limits so small that a few appends need several writes, and a short log spans several segments.
 pub(super) fn small_journal() -> Options {
     Options {
         segment_bytes: 4096,

@@ -61,7 +61,7 @@ async fn the_log_of_another_node_or_cluster_is_refused_with_both_names() {
     }
 }
 
-/// The journal wraps the error, which has to be unwrapped.
+/// The journal wraps this error in its own, so the log store has to unwrap it.
 #[tokio::test]
 async fn a_foreign_log_is_reported_as_its_own_error_variant() {
     let disk = SimulatedDisk::new();

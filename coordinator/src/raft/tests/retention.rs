@@ -21,7 +21,7 @@ const WINDOWS: u64 = 20;
 const GROUP: usize = 64;
 /// Transactions per window, at a thousand a second.
 const WINDOW: u64 = 16_000;
-/// Transactions per tick. For so short a window, `time_step` is a tenth of it.
+/// Transactions per tick. For a window this short, `time_step` is a tenth of the window.
 const TICK: u64 = 1_600;
 /// Maximum records that one command forgets.
 const PAGE: usize = 1024;
@@ -119,7 +119,7 @@ async fn the_table_stays_bounded_over_many_windows() {
             .is_empty(),
         "unfinished transactions"
     );
-    // sled reuses space only once its log has several segments, so the first half of the run shows the usual size.
+    // sled reuses space only once its log has several segments, so the baseline is the largest size in the first half of the run.
     let (first_half, second_half) = sizes.split_at(sizes.len() / 2);
     let (usual, later) = (
         first_half.iter().max().unwrap(),

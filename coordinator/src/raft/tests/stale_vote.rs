@@ -1,4 +1,4 @@
-//! Requests that must not be sent: under a vote that the node no longer holds, and with gaps.
+//! Requests that must not be sent: those under a vote that the node no longer holds, and those that skip purged entries.
 
 use futures::StreamExt as _;
 use openraft::network::RPCOption;
@@ -73,7 +73,7 @@ async fn a_deposed_leader_sends_nothing_under_its_old_vote() {
     assert_eq!(other.received.lock().unwrap().last(), Some(&("pre-vote", 3)));
 }
 
-/// openraft may read purged entries for replication, and sends any result.
+/// openraft may ask the log for purged entries to replicate, and sends whatever the log returns.
 #[tokio::test]
 async fn purged_entries_are_never_skipped_in_replication() {
     let other = StubNode::default();

@@ -61,7 +61,7 @@ pub(super) fn kind(command: &Command) -> usize {
     }
 }
 
-/// Changes the settings. With settings, other rules for forgetting apply.
+/// Changes the settings. Once a table has settings, it forgets records by different rules.
 fn configure(rng: &mut SeededRng) -> Command {
     let identity = ClusterIdentity::from_u128(u128::from(rng.below(3)));
     let window = Duration::from_secs(rng.below(100));
@@ -129,7 +129,7 @@ pub(super) fn audit(time: u64, fails: bool) -> Command {
     })
 }
 
-/// Closes transactions, or forgets some that may be closed.
+/// Either advances the watermark, or tries to forget transactions, which may or may not be closed.
 fn close_and_forget(number: u64, rng: &mut SeededRng) -> Command {
     if rng.below(2) == 0 {
         return Command::Advance(Horizon {
@@ -214,7 +214,7 @@ async fn replay_after_a_crash_between_any_two_batches_yields_the_same_table() {
         for entry in &log {
             apply(&mut machine, [entry.clone()]).await.unwrap();
         }
-        // A scan waits for a write-back, and decisions would wait with it.
+        // Applying entries must not scan the table, because a scan waits for a write-back and would delay decisions.
         assert_eq!(table.scans.load(Ordering::Relaxed), scans, "seed {seed}");
         let states = table.states.lock().unwrap().clone();
         assert_eq!(states.len(), log.len(), "each entry is one batch");

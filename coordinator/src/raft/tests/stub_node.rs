@@ -119,7 +119,7 @@ impl StubNode {
     }
 }
 
-/// Node 1 with the vote of term 1, and the address of node 2.
+/// The calling side: node 1, which leads in term 1 and knows the address of node 2.
 pub(super) struct Caller {
     pub(super) log: LogStore,
     network: Network,
@@ -166,7 +166,7 @@ pub(super) async fn listen() -> (TcpListener, String) {
     (listener, address)
 }
 
-/// Forwards connections to a server. After a failover the established connections stay open without any traffic.
+/// Forwards connections to a server. After `fail_over`, the established connections stay open but carry no traffic.
 pub(super) struct Firewall {
     pub(super) address: String,
     failover: Arc<Notify>,

@@ -62,7 +62,8 @@ fn bad_state(error: impl Display) -> Status {
     refusal(ErrorReason::BadState, error.to_string())
 }
 
-/// Marks the status of a command that may have taken effect, for the audit trail. Callers learn it from the message.
+/// Attached to the error status of a command that may have taken effect, so that the audit trail records an unknown outcome. Callers do not
+/// receive the marker; the status message tells them.
 #[derive(Debug, Error)]
 #[error("the command may have taken effect")]
 struct IndefiniteMarker;
@@ -80,7 +81,7 @@ fn malformed(error: impl Display) -> Status {
     refusal(ErrorReason::Malformed, error.to_string())
 }
 
-/// The status for a setting of the cluster that was not changed.
+/// The status for a failed change of a cluster setting.
 fn setting_error_status(error: SettingError) -> Status {
     match error {
         SettingError::Driver(error) => error.into(),

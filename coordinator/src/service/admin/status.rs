@@ -24,8 +24,8 @@ use crate::version::{COMMIT, VERSION};
 /// Limit of the participants in one reply. With the longest names, addresses and errors they take 2.4 MiB of the 4 MiB that a
 /// message may have.
 const PARTICIPANTS_PAGE: usize = 1000;
-/// Limit of the address bytes in one reply. A reply repeats the addresses of processes with a shared journal up to three times. No single
-/// participant exceeds the limit.
+/// Limit of the address bytes in one reply. Each address counts once, although for processes with a shared journal it may appear in three
+/// fields. No single participant exceeds the limit.
 const ADDRESSES_PAGE_BYTES: usize = 512 * 1024;
 
 /// Reports the status of this node, its cluster and the participants.

@@ -16,7 +16,7 @@ use crate::driver::{
 };
 use crate::service::GrpcResult;
 
-/// Limit of the transactions in one reply. A message may have 4 MiB, and each transaction adds 150 KiB at most.
+/// Size in bytes after which a reply takes no more transactions. A message may have 4 MiB, and each transaction adds 150 KiB at most.
 const PAGE_BYTES: usize = 2 * 1024 * 1024;
 
 impl AdminService {
@@ -132,7 +132,7 @@ impl AdminService {
     }
 }
 
-/// The audit trail needs a reason.
+/// Refuses a command without a reason, which the audit trail needs.
 pub(super) fn check_reason(reason: &str) -> Result<(), Status> {
     match reason.trim() {
         "" => Err(malformed(

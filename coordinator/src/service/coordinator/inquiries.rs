@@ -45,7 +45,7 @@ impl CoordinatorService {
         }
         if !open.is_empty() {
             let request = Request::from_parts(metadata, extensions, open.clone());
-            // Matched by position, because a call may inquire about one id for two requests.
+            // Matched by position, because two inquiries in a call may have the same transaction id but refer to different requests.
             for (place, answer) in places.iter().zip(self.ask_leader(&inquirer, request).await?) {
                 answers[*place].1 = answer;
             }
@@ -131,8 +131,8 @@ impl CoordinatorService {
     }
 }
 
-/// Accepts as many members as any configuration allows, even if this node's limit is lower: the inquirer is prepared, and holds its locks
-/// until it learns the decision.
+/// Parses an inquiry. Accepts as many members as any configuration allows, even if this node's limit is lower, because the inquirer is
+/// prepared, and holds its locks until it learns the decision.
 fn parse(inquiry: v1::Inquiry, inquirer: &ParticipantId) -> Result<Inquiry, Status> {
     let inquiry = Inquiry::from_wire(inquiry, inquirer)?;
     let (found, limit) = (inquiry.members.len(), unanimo_core::Limits::default().members);

@@ -1,4 +1,4 @@
-//! The public service of initiators and participants: parses calls, passes them to the driver, and forwards to the leader what
+//! The public service for initiators and participants: parses calls, passes them to the driver, and forwards to the leader what
 //! only the leader can answer.
 
 mod counting;
@@ -82,7 +82,8 @@ impl CoordinatorService {
         timeout: Duration,
         caller: &Extensions,
     ) -> Result<(TransactionId, Decision), Status> {
-        // Parsed with the highest limits of any configuration: the driver applies this node's limits to new requests only.
+        // Parsed with the highest limits that any configuration allows, because this node's limits apply only to new requests, not to
+        // retries. The driver checks them.
         let request =
             unanimo_core::Request::new(operation_branches(branches)?, unanimo_core::Limits::default())
                 .map_err(|error| refusal(ErrorReason::Malformed, error.to_string()))?
@@ -267,7 +268,8 @@ impl Coordinator for CoordinatorService {
         .await
     }
 
-    /// Serves the calls of a stream. Each message of a follower names the leader, so that the client can connect to it.
+    /// Serves the calls of a stream. A follower names the leader in each message that it sends, so that the client can connect to the
+    /// leader.
     async fn exchange(
         &self,
         request: Request<Streaming<v1::InitiatorCalls>>,

@@ -131,7 +131,7 @@ impl Site {
     }
 }
 
-/// Retries while old connections hold the address.
+/// Binds the address, retrying while old connections still hold it.
 pub(super) async fn bind_again(address: &str) -> TcpListener {
     let bound = timeout(DEADLINE, async {
         loop {

@@ -334,7 +334,7 @@ async fn a_proposal_without_a_majority_has_an_unknown_outcome() {
             );
             match proposed {
                 Err(ProposeError::Unknown) => break,
-                // After a stall, the lease has expired before the proposal.
+                // A stall let the leader's lease expire before the proposal, so the test tries again.
                 Err(ProposeError::Busy) => {}
                 other => panic!("{other:?}"),
             }

@@ -125,7 +125,7 @@ async fn a_failed_read_of_the_table_stops_the_replica() {
     }
 }
 
-/// The table may reach the disk before the log. It is kept, and the log resumes after it.
+/// The table may reach the disk before the log. Such a table is kept, and the log resumes after the table's position.
 #[tokio::test]
 async fn a_table_ahead_of_the_log_is_kept() {
     let (log, table, snapshots) = (SimulatedDisk::new(), MemoryTable::new(), SimulatedDisk::new());
@@ -222,7 +222,7 @@ async fn a_stale_table_is_brought_up_to_date() {
         // A new table, because the shutdown has written a checkpoint of the old one.
         let stale_table = MemoryTable::new();
         if seed % 2 == 0 {
-            // Has some of the decisions in the snapshot.
+            // The stale table gets some of the decisions that the snapshot contains.
             let mut batch = Batch::new();
             for (key, value) in expected
                 .iter()

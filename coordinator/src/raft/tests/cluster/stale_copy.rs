@@ -72,7 +72,7 @@ impl MovedMember {
         }
     }
 
-    /// Starts the copy. The only other running node is a leader that the moved member has never answered.
+    /// Starts the copy. The only other running node is a new leader, elected after the moved member was stopped.
     async fn start_stale_copy(&mut self) -> RunningNode {
         self.cluster.stop(self.moved).await;
         let next = 6 - self.moved - self.leader;

@@ -37,7 +37,7 @@ pub(super) async fn start_at_first_level(propose_timeout_ms: u64) -> Replica {
     let time = Timestamp::from_unix_ms(1_700_000_000_000);
     let watermark = TransactionId::first_at(time.before(Duration::from_secs(86_400)));
     let advance = Command::Advance(Horizon { time, watermark });
-    // Without the timeout, which may be shorter than a stall.
+    // Proposes without a timeout, because `propose_timeout_ms` may be shorter than a stall of the machine.
     replica.propose_until_known(advance).await.unwrap();
     replica
 }
@@ -66,7 +66,7 @@ pub(super) async fn stop(driver: &Driver, replica: &Replica) {
     replica.shutdown().await;
 }
 
-/// Lists a learner that does not answer.
+/// Adds an unreachable learner to the membership.
 async fn list_silent_node(replica: &Replica) {
     let wait = replica.shared.raft.wait(Some(DEADLINE));
     // A change is refused until the first membership is committed.
@@ -92,7 +92,7 @@ async fn a_new_cluster_with_a_silent_member_accepts_transactions() {
     let aborted = timeout(DEADLINE, async {
         loop {
             match driver.abort(transaction, Members::new()).await {
-                // The leader has yet to read the clocks.
+                // The leader has not read the voters' clocks yet.
                 Err(DriverError::NotLeader) => sleep(Duration::from_millis(5)).await,
                 aborted => return aborted,
             }
