@@ -1,16 +1,16 @@
 //! Exhaustive model checking of the protocol for two participants: every order of every step within each scope.
 //!
-//! The steps are those of `Branch::step`, `Transaction::step`, `table::apply` and `participant::Recovery` as they are shipped, with one or
-//! two transactions: late and duplicate messages, lost records, processes sharing a journal, deposed leaders that keep running, deadlines
-//! at any moment. In every state R1-R7, R9, R11 and atomicity hold, and a key has one transaction. In every final state no branch is in
-//! doubt, nothing is held, and every member knows each decision. A scope also fails if it never reaches its expected outcomes.
+//! The model runs the shipped `Branch::step`, `Transaction::step`, `table::apply` and `participant::Recovery` on one or two transactions.
+//! It covers late and duplicate messages, lost records, processes sharing a journal, deposed leaders that keep running, deadlines at any
+//! moment. In every state R1-R7, R9, R11 and atomicity hold, and an idempotency key is bound to one transaction. In every final state no
+//! branch is in doubt, nothing is held, and every member knows each decision. A scope also fails if it never reaches its expected outcomes.
 //!
-//! The model leaves out interactive transactions, a request that is retried under its key with a new id, Raft, and durations: cluster time
-//! makes one step, and a branch in doubt may inquire at any moment.
+//! The model leaves out interactive transactions, a request that is retried under its key with a new id, Raft, and durations. Cluster time
+//! advances only once, and a branch in doubt may inquire at any moment.
 //!
 //! Without optimisation the scopes are narrower, so that they take seconds. `cargo test -p unanimo-core --release --test model` explores
 //! the wide ones and prints how many states there are. `UNANIMO_MODEL_THREADS` and `UNANIMO_MODEL` (part of a scope's name) choose threads
-//! and scopes. With the feature `mutants`, `UNANIMO_MUTANT=M6` prints the shortest path to a violation by that bug.
+//! and scopes. With the feature `mutants`, `UNANIMO_MUTANT=M6` plants that bug and prints the shortest path to a violation.
 
 #![allow(clippy::unwrap_used)]
 

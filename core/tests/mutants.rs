@@ -88,7 +88,7 @@ fn every_way_to_enable_planted_bugs_by_default_is_found() {
 fn without_the_feature_no_bug_can_be_enabled() {
     use unanimo_core::mutants::{Mutant, is_on};
 
-    // A constant, so that no code of a mutant is compiled.
+    // `is_on` is a compile-time constant, so the compiler drops the code of every mutant.
     const { assert!(!is_on(Mutant::M1) && !is_on(Mutant::M30)) };
 }
 

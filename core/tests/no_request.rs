@@ -1,5 +1,5 @@
-//! An abort that was requested while no leader ran the transaction: it is recorded without a request, and is the outcome of every
-//! request under its id (R12).
+//! An initiator may abort a transaction that no leader is running. The table records that abort without a request hash, and it is the
+//! outcome of every request under that id (R12).
 
 #![allow(clippy::unwrap_used)]
 
@@ -21,7 +21,7 @@ fn participant(name: &str) -> ParticipantId {
     ParticipantId::new(name).unwrap()
 }
 
-/// The record of an abort without a request that names this member.
+/// Records an abort that has no request hash and names only this member. Returns the record.
 fn aborted(member: &str, table: &mut DecisionTable) -> DecisionRecord {
     let members = Members::from([participant(member)]);
     let applied = table.apply(&Command::Decide(Proposal {
@@ -57,7 +57,8 @@ fn a_record_without_a_request_matches_every_request_only_if_aborted() {
     assert!(!commit.decision_for(RequestHash::from_bytes([9; 32])).is_commit());
 }
 
-/// A leader that was partitioned finds the abort when it proposes Commit. The abort need not name the members that promised.
+/// A leader that was partitioned finds the abort when it proposes Commit. It delivers the abort to the members that voted Yes, even if the
+/// record names other members.
 #[test]
 fn an_abort_without_a_request_is_delivered_to_the_actual_members() {
     let operation = |name| (participant(name), Operation::default());

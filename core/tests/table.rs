@@ -90,7 +90,7 @@ fn binding(number: u8, request: u8) -> Binding {
     }
 }
 
-/// As [`bind`], by this client.
+/// Like [`bind`], but the binding belongs to this client.
 fn bind_as(client: &str, key: &str, number: u8, request: u8) -> Command {
     Command::Bind {
         key: IdempotencyKey::new(key).unwrap(),
@@ -199,7 +199,8 @@ fn acknowledgements_only_remove_members() {
 
 #[test]
 fn a_registration_with_missing_records_or_from_a_copy_is_refused() {
-    // (address, generation, position) after g2@20 at "a", and whether it is accepted.
+    // The table holds generation 2, position 20 at address "a". Each case is the next registration (address, generation, position), and
+    // whether the table accepts it.
     let cases = [
         (("a", 2, 20), true),
         (("a", 2, 21), true),
@@ -320,7 +321,7 @@ fn a_commit_based_on_a_vote_of_an_earlier_generation_is_not_recorded() {
     assert!(matches!(recorded, CommandResult::Decided(_)), "{recorded:?}");
 }
 
-/// With a raised witness the participant would look like an old copy at its next start. The simulator has a script for this case
+/// If the Abort raised the witness, the participant would look like an old copy at its next start. The simulator has a script for this case
 /// (`simulation/tests/scripts`: a disk is replaced by a complete copy).
 #[test]
 fn an_abort_with_a_vote_of_an_earlier_generation_does_not_raise_the_registered_witness() {
@@ -475,7 +476,7 @@ fn keys_are_scoped_per_client() {
     assert!(table.bindings().is_empty());
 }
 
-/// The caller may be any client, some of whose processes already have certificates.
+/// A caller without a certificate may be any client, because that client's other processes may already have certificates.
 #[test]
 fn a_plaintext_caller_finds_its_binding_among_those_of_all_clients() {
     let mut table = applied(&DecisionTable::new(), &[at_level(Level::OWNERSHIP)]);
@@ -566,7 +567,7 @@ fn settings(window: Duration) -> Command {
     })
 }
 
-/// Advances cluster time to this many seconds, and closes all ids that are a window older.
+/// Advances cluster time to this many seconds, and closes all ids that are older than that time by more than the retention period.
 fn advance(seconds: u64, window: Duration) -> Command {
     let time = Timestamp::from_unix_ms(seconds * 1000);
     let watermark = TransactionId::first_at(time.before(retained_for(window)));
@@ -672,7 +673,7 @@ fn a_removed_participant_that_returns_with_missing_records_is_refused() {
     };
     assert_eq!(table.apply(&remove), CommandResult::Unregistered);
     assert!(registration_of(&table, 1).is_removed());
-    // The participant lost its disk, with its promises.
+    // The participant lost its disk, and with it its promises.
     let refused = table.apply(&register(1, "b", witness(1, 0)));
     assert!(matches!(refused, CommandResult::Outdated { .. }), "{refused:?}");
     // A participant with complete data is accepted.
@@ -840,8 +841,8 @@ fn closing_below(number: u8) -> Horizon {
 }
 
 /// Logs that a correct leader may write. They never acknowledge an undecided transaction, because a replay after a later decision would
-/// count the acknowledgement. They never forget an open or recent transaction, bind a bound key, or release a key whose binding is still
-/// valid. They never undo a revocation, because a replay would restore it.
+/// count the acknowledgement. They never forget an open or recent transaction, bind a key that is already bound, or release a key whose
+/// binding is still valid. They never undo a revocation, because a replay would restore it.
 fn logs() -> impl Strategy<Value = Vec<Command>> {
     let level = prop_oneof![
         Just(None),

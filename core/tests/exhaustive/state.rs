@@ -36,7 +36,7 @@ pub(crate) struct Raft {
 }
 
 impl Raft {
-    /// Sorted, so that the order of arrival does not multiply states.
+    /// Adds a proposal. The list stays sorted, so that the order of arrival does not multiply states.
     fn propose(&mut self, by: u8, command: Command) {
         let proposed = PendingProposal { by, command };
         if !self.pending.contains(&proposed) {
@@ -47,7 +47,7 @@ impl Raft {
     }
 }
 
-/// A state of the model. Unchanged parts are shared with the states before.
+/// A state of the model. It shares unchanged parts with its predecessor states.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct State {
     pub(crate) raft: Arc<Raft>,
@@ -98,7 +98,7 @@ impl State {
         horizon.has_closed(model.names.id(transaction))
     }
 
-    /// Whether this request commits; none while it is undecided. A transaction that is closed without a decision never commits.
+    /// Whether this request commits; `None` while it is undecided. A transaction that is closed without a decision never commits.
     pub(crate) fn commits(&self, model: &Protocol, transaction: u8, request: u8) -> Option<bool> {
         match self.facts.decided.get(&transaction) {
             Some(outcome) => Some(outcome.commits(request)),

@@ -24,7 +24,7 @@ impl Invariant for DecideBeforeSpeak {
     }
 }
 
-/// The outcome in the message of this event: its request, and whether it is Commit.
+/// The outcome that this event reports, if any: the transaction, the request hash, and whether the outcome is Commit.
 fn reported_outcome(event: &Event) -> Option<(TransactionId, RequestHash, bool)> {
     match event {
         Event::Sent(envelope) => {

@@ -7,7 +7,7 @@ use unanimo_core::{ParticipantId, Record, RequestHash, TransactionId, Vote};
 
 use crate::world::{Address, Event, Message};
 
-/// A branch of one request, because two requests may have the same id.
+/// Identifies a branch. It includes the request hash, because two requests may have the same transaction id.
 pub(crate) type RequestBranch = (ParticipantId, TransactionId, RequestHash);
 
 /// Facts that several invariants need.
@@ -60,7 +60,7 @@ impl History {
             .extend_from_slice(records);
     }
 
-    /// Whether the table has a decision for this request, and whether it is Commit.
+    /// Whether this request commits; `None` while the table has no decision for the transaction.
     pub(crate) fn commits(&self, transaction: TransactionId, request_hash: RequestHash) -> Option<bool> {
         let record = self.decided.get(&transaction)?;
         Some(record.decision_for(request_hash).is_commit())

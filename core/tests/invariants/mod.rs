@@ -19,7 +19,7 @@ trait Invariant {
     /// The name of the rule in `docs/protocol.md`.
     fn name(&self) -> &'static str;
 
-    /// Reads one event, which `history` includes.
+    /// Checks one event. `history` already includes that event.
     fn observe(&mut self, history: &History, event: &Event) -> Result<(), String>;
 
     /// Checks the world after a step.

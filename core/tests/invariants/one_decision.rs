@@ -1,4 +1,4 @@
-//! R1: the first applied decision is the only one, for its request and its members, and acknowledgements are never lost.
+//! R1: the first applied decision is final, as are its request hash and its members. Acknowledgements are never lost.
 
 use std::collections::BTreeMap;
 

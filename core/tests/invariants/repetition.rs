@@ -10,11 +10,11 @@ use crate::world::{Address, Envelope, Event, Message, Work, WorkResult};
 
 #[derive(Default)]
 pub(super) struct Idempotence {
-    /// The vote in this generation of the participant.
+    /// Each branch's latest vote in the participant's current generation.
     votes: BTreeMap<RequestBranch, Vote>,
     /// Commits requested from the resource manager in this generation of the participant.
     asked_to_commit: BTreeSet<(ParticipantId, TransactionId)>,
-    /// Effects, over all generations.
+    /// The branches whose effects were applied, in any generation.
     committed: BTreeSet<(ParticipantId, TransactionId)>,
 }
 
@@ -82,7 +82,7 @@ impl Idempotence {
             (None, _) => true,
             (Some(Vote::Yes), Vote::Yes) | (Some(Vote::ReadOnly), Vote::ReadOnly) => true,
             (Some(Vote::No { .. }), Vote::No { .. }) => true,
-            // The decision released the promise, and the tombstone answers.
+            // An Abort has released the promise, so the tombstone answers a duplicate Prepare with No.
             (Some(Vote::Yes), Vote::No { .. }) => aborted,
             (Some(_), _) => false,
         };
@@ -96,7 +96,7 @@ impl Idempotence {
     }
 }
 
-/// A Commit is acknowledged only when it is durable; a read-only branch has no record.
+/// Checks that a member acknowledges a Commit only once its Committed record is durable. Read-only branches write no record and are exempt.
 fn acknowledged(history: &History, at: &ParticipantId, envelope: &Envelope) -> Result<(), String> {
     let id = envelope.transaction;
     let Some(record) = history.decided.get(&id) else {

@@ -4,8 +4,8 @@
 //! must not import from its parent module (`mod.rs`, `lib.rs`) if that module uses the subfolder. A single file may import from its parent,
 //! for example the trait that it implements. So each part can be read, tested and moved without the parts that build on it.
 //!
-//! An import is a path into the crate, in a `use` or in other code, but not in a macro's arguments. An item that a module re-exports
-//! counts for the module that defines it. Tests are left out.
+//! An import is a path into the crate, in a `use` or in other code, but not in a macro's arguments. Importing a re-exported item counts as
+//! an import from the module that defines it. Tests are left out.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,8 @@ type Graph = BTreeMap<String, BTreeSet<String>>;
 /// The graph node for the parent module of a folder's parts.
 const CONTAINER: &str = "mod";
 
-/// The cycles in a crate with these sources (path below `src`, and text): the folder, and a cycle through its parts.
+/// Finds the import cycles of a crate. Each source is a path below `src` and its text; each result is a folder and a cycle through that
+/// folder's parts.
 pub(crate) fn cycles(sources: &[(&str, &str)]) -> Vec<(String, String)> {
     let uses = read(sources);
     let mut folders: BTreeMap<Path, Graph> = BTreeMap::new();
@@ -44,7 +45,7 @@ pub(crate) fn cycles(sources: &[(&str, &str)]) -> Vec<(String, String)> {
     found
 }
 
-/// Whether an import between a module and one that contains it concerns a subfolder, not a single file.
+/// Given a module and one of its ancestors, whether the module is or lies in a subfolder of the ancestor, rather than a single file.
 fn involves_subfolder(a: &Path, b: &Path, uses: &BTreeMap<Path, ModuleImports>) -> bool {
     let (container, inner) = if a.len() < b.len() { (a, b) } else { (b, a) };
     let part = &inner[..=container.len()];
@@ -198,7 +199,7 @@ impl<'ast> Visit<'ast> for Reader<'_> {
             .iter()
             .map(|segment| segment.ident.to_string())
             .collect();
-        // A single name may be a variable, even if a module has the same name.
+        // A path of one segment counts only if a `use` declares it: otherwise it may be a variable that is named like a module.
         if names.len() > 1 || self.uses.names.contains_key(&names[0]) {
             let path = self.absolute(&names);
             self.uses.paths.extend(path);
@@ -207,7 +208,7 @@ impl<'ast> Visit<'ast> for Reader<'_> {
     }
 }
 
-/// Disjoint cycles, at least one for each strongly connected component that has any. Each is a shortest one through its first part.
+/// Returns disjoint cycles, at least one per cyclic strongly connected component. Each is a shortest cycle through its starting node.
 fn cycles_in(graph: &Graph) -> Vec<String> {
     let mut found = Vec::new();
     let mut reported = BTreeSet::new();

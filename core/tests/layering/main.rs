@@ -54,7 +54,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 25] = [
             "unanimo-table",
         ],
     ),
-    // Their tests run a coordinator and a database server.
+    // The tests of the database crates run a coordinator and a database server.
     (
         "unanimo-postgres",
         &[
@@ -127,7 +127,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 25] = [
             "unanimo-http",
         ],
     ),
-    // The examples depend on it, so it may only use what they use anyway.
+    // The examples depend on this crate, so it may use only crates that they already use.
     ("local-processes", &["unanimo-coordinator", "unanimo-core"]),
     // This crate has no code.
     ("workspace-hack", &[]),
@@ -153,7 +153,7 @@ const TOP_LEVEL_FOLDERS: [&str; 4] = ["examples", "full-stack", "jepsen-style-te
 /// The external dependencies of `core`. None of them has a clock, IO or randomness.
 const CORE_DEPENDENCIES: [&str; 4] = ["bytes", "sha2", "smallvec", "thiserror"];
 
-/// Types of `std::net` without IO, which addresses use.
+/// The one import from `std::net` that `core` may have: these address types do no IO.
 const ADDRESS_TYPES: &str = "use std::net::{IpAddr, Ipv6Addr};";
 
 /// Names that are forbidden in `core`: IO, clocks, and maps without a deterministic order.
@@ -177,7 +177,7 @@ const FORBIDDEN_IN_CORE: [&str; 17] = [
     "uuid",
 ];
 
-/// Names that do not describe the content.
+/// Names that are forbidden for crates, because they do not describe the content.
 const VAGUE_NAMES: [&str; 7] = ["common", "helper", "helpers", "misc", "shared", "util", "utils"];
 
 /// The only folder that uses openraft.
@@ -277,7 +277,7 @@ fn raft_outside(one: &Crate) -> Vec<String> {
 
 fn tests_that_never_run(one: &Crate) -> Vec<String> {
     let is_untested = |path: &str| one.untested.iter().any(|untested| path.starts_with(untested));
-    // The tests of a program's file run where another target includes the file.
+    // A file's tests still run if another target includes the file with `#[path]`.
     let is_included = |path: &str| {
         let (_, file) = path.rsplit_once("/src/").unwrap_or_default();
         let include = format!("/src/{file}\"]");
@@ -337,7 +337,7 @@ fn read_crate(root: &Path, folder: &str) -> Crate {
             .replace('\\', "/");
         (below, fs::read_to_string(path).unwrap())
     };
-    // This test contains the forbidden names.
+    // Skips this test's own files, which contain the forbidden names.
     let sources = paths
         .into_iter()
         .map(source)
@@ -354,7 +354,7 @@ fn read_crate(root: &Path, folder: &str) -> Crate {
     }
 }
 
-/// The sources of targets with `test = false`. Without a library, all of them are the program's.
+/// The path prefixes of targets with `test = false`. In a crate without a library, all of `src/` belongs to the program.
 fn untested(manifest: &toml::Table, folder: &str, has_library: bool) -> Vec<String> {
     let disables_tests =
         |target: &toml::Value| target.get("test").and_then(toml::Value::as_bool) == Some(false);
@@ -370,7 +370,7 @@ fn untested(manifest: &toml::Table, folder: &str, has_library: bool) -> Vec<Stri
     found
 }
 
-/// The packages of one kind of dependency, including those of single platforms.
+/// The package names in one kind of dependency table, including its platform-specific variants.
 fn names_in(manifest: &toml::Table, kind: &str) -> Vec<String> {
     let platforms = manifest.get("target").and_then(|targets| targets.as_table());
     let platforms = platforms.into_iter().flat_map(|targets| targets.values());

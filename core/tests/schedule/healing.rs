@@ -61,7 +61,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Joined work is released at its deadline.
+    /// Expires the deadline of joined work that no Prepare has reached, which releases its holds.
     fn release_abandoned_work(&mut self, number: usize, transaction: u64) -> Result<(), String> {
         let id = crate::world::transaction(transaction);
         let entry = self.world.participant(&participant(number)).branches.get(&id);

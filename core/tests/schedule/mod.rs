@@ -1,5 +1,5 @@
-//! Random schedules: a world, requests, and a list of choices. A choice is a few numbers, which proptest can shrink. They select an
-//! [`Action`] for the current state of the world; an impossible one is skipped.
+//! Random schedules: a world, requests, and a list of choices. A choice is a few numbers, which proptest can shrink. The numbers select an
+//! [`Action`] for the current state of the world; an impossible action is skipped.
 
 mod coverage;
 mod healing;
@@ -314,7 +314,7 @@ impl Run<'_> {
             .collect()
     }
 
-    /// Half of the losses select a proposal of a crashed leader, the others a message.
+    /// The candidates for a loss: for half of the values of `which` the proposals of crashed leaders, otherwise the messages in flight.
     fn losable(&self, which: u16) -> Vec<String> {
         let (messages, proposals) = (self.messages(), self.world.orphaned_proposals());
         if messages.is_empty() || (which >= u16::MAX / 2 && !proposals.is_empty()) {
@@ -324,7 +324,7 @@ impl Run<'_> {
         }
     }
 
-    /// Half of the crashes select a participant with records that are not synced.
+    /// Picks a participant with unsynced records to crash, for half of the values of `which`.
     fn unsynced_participant(&self, which: u8) -> Option<usize> {
         let numbers = (1..=self.schedule.participants).filter(|number| {
             let journal = &self.world.participant(&participant(*number)).journal;
@@ -333,7 +333,7 @@ impl Run<'_> {
         Self::maybe_pick(&numbers.collect::<Vec<_>>(), which)
     }
 
-    /// Half of the crashes select a leader with a proposal in flight.
+    /// Picks a leader with a proposal in flight to crash, for half of the values of `which`.
     fn proposing_node(&self, which: u8) -> Option<usize> {
         let proposals = self.world.raft().pending().iter();
         let nodes = proposals

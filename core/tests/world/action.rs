@@ -5,7 +5,7 @@ use std::fmt;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// `submit c1 t1 p1=yes p2=no`; `submit-blind` by a leader that does not read the table first.
+    /// `submit c1 t1 p1=yes p2=no`: an initiator submits a request. With `submit-blind`, the leader does not read the table first.
     Submit {
         node: usize,
         transaction: u64,
@@ -54,7 +54,7 @@ pub(crate) enum Action {
         transaction: u64,
         node: usize,
     },
-    /// `do c1 → p1 Commit t1`: the oldest pending step that contains these words happens.
+    /// `do c1 → p1 Commit t1`: runs the first pending step whose description contains these words.
     Do(String),
     /// `repeat c1 → p1 Commit t1`: the message is delivered, and stays in flight.
     Repeat(String),
@@ -62,11 +62,11 @@ pub(crate) enum Action {
     Lose(String),
     /// `hold → p1 Commit`: `run` skips steps that contain these words.
     Hold(String),
-    /// `release`: ends all holds.
+    /// `release`: cancels all `hold` commands.
     Release,
-    /// `run`: all pending steps that are not held happen, until none is left.
+    /// `run`: runs pending steps until none is left, except those that a `hold` matches.
     Run,
-    /// `crash p1` or `crash p1 keep=1`, where that many records reach the disk without a sync.
+    /// `crash p1` or `crash p1 keep=1`: the participant crashes, and `keep` unsynced records survive.
     CrashParticipant { participant: usize, keep: usize },
     /// `restart p1`.
     RestartParticipant { participant: usize },
@@ -74,7 +74,7 @@ pub(crate) enum Action {
     CrashCoordinator { node: usize },
     /// `restart c1`.
     RestartCoordinator { node: usize },
-    /// `clock p1 5000`: its clock shows that many milliseconds.
+    /// `clock p1 5000`: sets the participant's wall clock, in milliseconds.
     SetParticipantClock { participant: usize, at_ms: u64 },
     /// `clock c1 5000`.
     SetCoordinatorClock { node: usize, at_ms: u64 },
@@ -94,7 +94,7 @@ pub(crate) enum Action {
         node: usize,
         address: String,
     },
-    /// `fall-back p1 2`: the disk of a stopped participant is an old copy with that many records.
+    /// `fall-back p1 2`: replaces the disk of a stopped participant with an old copy that has that many records.
     RestoreOldCopy { participant: usize, records: usize },
     /// `forge c1 p1 commit t1`: a message that violates the protocol.
     Forge {
@@ -108,9 +108,9 @@ pub(crate) enum Action {
 /// Kinds of forged messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ForgedMessage {
-    /// `commit`, of the request that the branch has.
+    /// `commit`: a Commit with the branch's own request hash.
     Commit,
-    /// `commit-other`, of another request.
+    /// `commit-other`: a Commit with a different request hash.
     CommitOther,
     /// `abort`.
     Abort,

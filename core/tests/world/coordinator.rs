@@ -67,7 +67,7 @@ impl Coordinator {
     }
 }
 
-/// A node as the `coordinator` rules see it. Ids are never too far ahead.
+/// A node as the `coordinator` rules see it. It never refuses an id for a timestamp too far in the future.
 pub(super) struct Rules<'a> {
     table: &'a DecisionTable,
     running: &'a BTreeMap<TransactionId, RunningTransaction>,
@@ -137,7 +137,8 @@ impl World {
         match coordinator::commit(&rules, request, Freshness::Applied) {
             Ok(CommitStep::Answer(decision)) => return self.answer(node_run, id, hash, Ok(decision)),
             Err(refusal) => return self.answer(node_run, id, hash, Err(refusal)),
-            // Unregistered members need a read barrier, but scripts register members only where generations matter.
+            // The rules ask for a read barrier if a member is unregistered. The world skips the barrier, because scripts register members
+            // only where generations matter.
             Ok(CommitStep::JoinOrStart | CommitStep::ReadBarrier) => {}
         }
         if let Some(running) = self.coordinator_mut(node).running.get_mut(&id) {
@@ -182,8 +183,8 @@ impl World {
         });
     }
 
-    /// The table with all these members registered. Scripts register members only where generations matter, but the rules refuse
-    /// transactions of unknown participants.
+    /// A copy of the table with all these members registered. The rules refuse transactions of unknown participants, and scripts register
+    /// members only where generations matter.
     pub(super) fn table_with(&self, members: &Members) -> DecisionTable {
         let mut table = self.raft.table().clone();
         for participant in members {
@@ -266,7 +267,7 @@ impl World {
 
     /// Delivers a recorded decision, unless the node is running the transaction.
     fn resume(&mut self, node: usize, id: TransactionId, record: DecisionRecord) {
-        // A transaction that ended here for another request under the id must not block the recorded one.
+        // This node may have run and ended a different request under the same id. That must not block delivery of the recorded decision.
         let running = self.coordinator(node).running.get(&id);
         let busy = running.is_some_and(|running| !running.has_ended());
         if record.is_ended() || busy {
@@ -369,7 +370,7 @@ impl World {
             return;
         }
         match (command, applied) {
-            // A proposal lacks a request only if an initiator aborts a transaction that the node did not run.
+            // A proposal lacks a request hash only if an initiator aborts a transaction that the node did not run.
             (Command::Decide(proposal), CommandResult::Decided(record))
                 if proposal.request_hash == RequestHash::NONE =>
             {

@@ -109,7 +109,7 @@ pub(crate) enum Event {
         transaction: TransactionId,
         violation: Violation,
     },
-    /// Appended to the journal; `lazily` if no effect waits for the sync.
+    /// A record was appended to the journal. `lazily` is true if no effect waits for the sync.
     Written {
         at: ParticipantId,
         record: Record,

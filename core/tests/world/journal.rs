@@ -2,7 +2,7 @@
 
 use unanimo_core::{Position, Record};
 
-/// The records on disk, and those that are not synced.
+/// A journal: a durable prefix of records, followed by an unsynced tail.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Journal {
     records: Vec<Record>,

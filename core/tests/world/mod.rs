@@ -2,8 +2,8 @@
 //!
 //! Any coordinator node may act as leader at any time, even two at the same time. One decision table models Raft: a proposal is applied
 //! later, or lost with its leader. A crash of a participant may lose the end of its journal, and the holds of its resource manager. The
-//! network is a multiset of messages, which may be delivered in any order, duplicated, lost or delayed. Each step needs an [`Action`].
-//! [`World::pending`] lists the steps that [`Action::Do`] can select.
+//! network is a multiset of messages, which may be delivered in any order, duplicated, lost or delayed. The world advances only through an
+//! [`Action`]. [`World::pending`] lists the steps that [`Action::Do`] can select.
 //!
 //! [`World::events`] has all events, for transcripts and invariants.
 
@@ -72,7 +72,7 @@ impl World {
         &self.events
     }
 
-    /// The names of the ids.
+    /// The short names that transcripts use for transactions and their requests.
     pub(crate) fn names(&self) -> &Names {
         &self.names
     }
@@ -267,7 +267,7 @@ impl World {
         &self.network
     }
 
-    /// Whether this run of the node is active.
+    /// Whether the node is up and has not restarted since this incarnation began.
     pub(crate) fn is_running(&self, node_run: NodeRun) -> bool {
         let coordinator = self.coordinator(node_run.node);
         coordinator.up && coordinator.node_run == node_run

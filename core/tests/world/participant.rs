@@ -77,7 +77,7 @@ pub(crate) struct Participant {
     pub(crate) uptime: Duration,
     pub(crate) watermark: Watermark,
     pub(crate) in_doubt: InquirySchedule,
-    /// The generation, and the end of the journal with which it registers.
+    /// The generation and journal position with which the participant registers.
     pub(crate) start: Witness,
     pub(crate) journal: Journal,
     pub(crate) resource: Resource,
@@ -264,7 +264,7 @@ impl World {
         let participant = self.participant_mut(at);
         participant.start = Witness {
             generation,
-            // The record of the new start follows, and does not change the position if an earlier start is unconfirmed.
+            // The end of the journal before the first start that the cluster has not confirmed, which may be this start.
             position: state.registered_position(participant.journal.end()),
         };
         participant.presence = ParticipantState::Recovering;
@@ -350,7 +350,7 @@ impl World {
             (Some(_), Some(_)) | (None, None) => {}
         }
         entry.branch = branch;
-        // A refused call has its answer; the others wait for a vote or an acknowledgement.
+        // A refused call gets no further reply; any other call waits for a vote or an acknowledgement.
         let refused = effects
             .iter()
             .any(|effect| matches!(effect, BranchEffect::Refuse(_)));

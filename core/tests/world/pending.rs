@@ -1,5 +1,5 @@
-//! Possible next steps: delivery of messages, work of resource managers, syncs, proposals. A script selects one by some of its
-//! words.
+//! Possible next steps: delivery of messages, work of resource managers, syncs, proposals. A script selects a step by a substring of its
+//! description.
 
 use unanimo_core::ParticipantId;
 
@@ -8,8 +8,8 @@ use super::event::{Event, command_line};
 use super::message::{Address, Envelope};
 use super::participant::ParticipantState;
 
-/// A pending step, in the order in which `run` prefers them: messages first, the table last. Messages, proposals and the work
-/// of one participant are each ordered oldest first.
+/// A pending step. `run` prefers the variants in this order: messages first, proposals last. Messages, proposals and the work of one
+/// participant are each ordered oldest first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Step {
     Message(usize),
@@ -19,12 +19,12 @@ enum Step {
 }
 
 impl World {
-    /// The pending steps, in the words of a script.
+    /// The descriptions of the pending steps, which scripts match against.
     pub(crate) fn pending(&self) -> Vec<String> {
         self.steps().iter().map(|step| self.describe(step)).collect()
     }
 
-    /// Proposals without a waiting leader, which may be lost.
+    /// The proposals whose leader has crashed. Only these may be lost.
     pub(crate) fn orphaned_proposals(&self) -> Vec<String> {
         let pending = self.raft.pending().iter().enumerate();
         let orphaned = pending.filter(|(_, proposal)| !self.is_running(proposal.by));
@@ -108,7 +108,7 @@ impl World {
         })
     }
 
-    /// Runs the oldest pending step that contains these words.
+    /// Runs the first pending step whose description contains these words.
     pub(super) fn do_oldest(&mut self, words: &str) -> Result<(), String> {
         let step = self.find(words)?;
         self.run_step(step);

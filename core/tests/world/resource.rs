@@ -79,9 +79,9 @@ impl fmt::Display for WorkResult {
 
 /// One resource manager.
 ///
-/// An operation contains its answer: `yes`, `read` (read-only) or `no`; `no|yes` is refused the first time and promised the second, as if
-/// the resource manager's state had changed. `unfit` and `idle` take holds like `yes`: the vote on `unfit` is No, and on `idle` it is
-/// ReadOnly.
+/// An operation's text dictates the answer: `yes`, `read` (read-only) or `no`. `no|yes` is refused the first time and promised the second,
+/// as if the resource manager's state had changed. `unfit` and `idle` take holds like `yes`, but the vote is then No for `unfit` and
+/// ReadOnly for `idle`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Resource {
     holds: BTreeSet<TransactionId>,

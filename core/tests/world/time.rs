@@ -61,7 +61,8 @@ impl World {
         self.remark(format!("{at} receives the watermark: {raise:?}"));
     }
 
-    /// Whether a coordinator's message reaches its branch. Participants of scripts forget nothing, so no watermark is durable.
+    /// Whether a coordinator's message reaches its branch. In scripts, participants never forget a branch, so they have no durable
+    /// watermark.
     pub(super) fn admits(
         &mut self,
         at: &ParticipantId,
