@@ -120,7 +120,7 @@ fn number(text: &str) -> Result<Digits, AmountError> {
     }
 }
 
-/// Parses a number with a decimal point or comma, and a different thousands separator.
+/// Parses a number with a decimal point or comma. A thousands separator, if present, must be a different character.
 fn decimal(text: &str) -> Option<Digits> {
     let at = text.rfind(['.', ','])?;
     let (before, fraction) = (&text[..at], &text[at + 1..]);
@@ -147,8 +147,8 @@ fn whole(text: &str) -> Option<String> {
     are_groups.then(|| groups.concat())
 }
 
-/// Parses exponent notation such as `1.2345E+02`, which spreadsheets show in narrow columns. Exact only if the digits reach the
-/// cents.
+/// Parses exponent notation such as `1.2345E+02`, which spreadsheets show in narrow columns. Refuses a number whose digits stop short of
+/// the cents, because it may be rounded.
 fn scientific(mantissa: &str, exponent: &str) -> Result<Digits, AmountError> {
     let (first, others) = mantissa.split_once(['.', ',']).unwrap_or((mantissa, ""));
     if first.len() != 1 || !is_digits(first) || !(others.is_empty() || is_digits(others)) {

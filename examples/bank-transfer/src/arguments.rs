@@ -16,19 +16,19 @@ use crate::harness::tls_change::TlsChange;
 use crate::workload::input::MAX_ROWS;
 use crate::{AccountError, BankName};
 
-/// One hour: the audit keeps a few hundred bytes in memory for every transfer.
+/// Limits a run to one hour, because the audit keeps a few hundred bytes in memory for every transfer.
 const MAX_SECONDS: usize = 3600;
-/// Restarting a killed process takes a second.
+/// Allowed intervals between kills. Restarting a killed process takes a second, hence the minimum.
 const KILL_EVERY: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(3600);
-/// All processes of a run share one [`PortBlock`](local_processes::PortBlock).
+/// Maximum processes per bank, because all processes of a run share one [`PortBlock`](local_processes::PortBlock).
 const MAX_PROCESSES: i64 = 8;
-/// An audit takes tens of milliseconds and blocks new transfers.
+/// Allowed intervals between audits. An audit blocks new transfers for tens of milliseconds, hence the minimum.
 const AUDIT_EVERY: RangeInclusive<Duration> = Duration::from_millis(20)..=Duration::from_secs(3600);
 
 /// Transfers between two banks, each applied at both or at neither, while processes are killed.
 ///
-/// Starts three coordinators and two banks, runs transfers, kills the leader and a bank under load, and audits the result. Exit
-/// codes: 0 if the audit holds, 1 if it does not or there was none, 2 on bad input, 130 if interrupted.
+/// Starts three coordinators and two banks, runs transfers, kills the leader and a bank under load, and audits the result. Exit codes: 0 if
+/// the audit passes, 1 if it fails or did not run, 2 on bad input, 130 if interrupted.
 #[derive(Debug, Parser)]
 #[command(name = "bank-transfer", version, args_conflicts_with_subcommands = true)]
 pub(crate) struct Arguments {
@@ -89,7 +89,7 @@ pub(crate) struct RunArguments {
     /// Where bank-south keeps its accounts.
     #[arg(long, value_name = "STORAGE", default_value = "embedded")]
     pub(crate) bank_south: Storage,
-    /// Run this many equal processes for each bank that uses a database. Their journal is in the database, too.
+    /// Run this many identical processes for each bank that uses a database. They share a journal in that database.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=MAX_PROCESSES))]
     pub(crate) bank_processes: Option<u16>,
     /// Kill no process. Without this and the next three options, the leader is killed after 25% of the transfers, a bank after
@@ -109,8 +109,8 @@ pub(crate) struct RunArguments {
     /// Audit the sum of all accounts at this interval, such as 200ms, each time in a transaction.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = duration(AUDIT_EVERY))]
     pub(crate) audit_every: Option<Duration>,
-    /// Watch the processes with a private Prometheus server and these alert rules, such as deploy/monitoring/alerts.yml. The run
-    /// fails if one fires.
+    /// Watch the processes with a private Prometheus server and these alert rules, such as deploy/monitoring/alerts.yml. The run fails if
+    /// an alert fires.
     #[arg(
         long,
         value_name = "FILE",
@@ -118,15 +118,15 @@ pub(crate) struct RunArguments {
         conflicts_with_all = ["other_coordinator", "other_bank"]
     )]
     pub(crate) alerts: Option<PathBuf>,
-    /// Another version of this program, which coordinators run at every second start: a rolling upgrade and downgrade under
+    /// Another version of this program, which each coordinator runs on alternate starts, to test a rolling upgrade and downgrade under
     /// load.
     #[arg(long, value_name = "PROGRAM")]
     pub(crate) other_coordinator: Option<PathBuf>,
-    /// Another version of this program, which banks run at every second start.
+    /// Another version of this program, which each bank runs on alternate starts.
     #[arg(long, value_name = "PROGRAM")]
     pub(crate) other_bank: Option<PathBuf>,
-    /// Change the TLS setup of all connections, and kill no process: from-plain-text is a rolling restart with
-    /// TLS, authority replaces all certificates by those of a new authority. Transfers are generated until it is done.
+    /// Change the TLS setup of all connections, and kill no process. The value from-plain-text enables TLS in a rolling restart; the value
+    /// authority replaces all certificates with those of a new authority. Transfers are generated until the change is complete.
     #[arg(
         long,
         value_name = "CHANGE",

@@ -2,22 +2,21 @@
 //!
 //! # Why a committed audit has seen a consistent cut
 //!
-//! This is strict two-phase locking with one lock for each bank. Transfers hold it in one shared mode, from prepare until they
-//! are applied or aborted there; audits hold it in another shared mode, from their read until their decision. The two modes
-//! exclude each other. A committed audit held *both* banks from its later read until its decision, because each Yes follows the
-//! lock and the decision follows both votes.
+//! This is strict two-phase locking with one lock for each bank. Transfers hold it in one shared mode, from prepare until they are applied
+//! or aborted there; audits hold it in another shared mode, from their read until their decision. The two modes exclude each other. A
+//! committed audit held the locks of *both* banks from the later of its two reads until its decision, because a bank votes Yes only after
+//! taking the lock, and the decision follows both votes.
 //!
-//! Consider a transfer that one bank had applied before the audit read there. It had committed, so both banks had prepared it
-//! earlier. The other bank had prepared it before the audit took that bank's lock. Otherwise the prepare would have waited for
-//! the audit's decision, which follows the commit, although the commit needs the prepare. So the audit waited there until the
-//! transfer was applied. An audit never sees half a transfer.
+//! Suppose bank A applied a transfer before the audit read at A. The transfer had committed, so bank B had prepared it before that read,
+//! and thus before the audit's decision. B prepares no transfer between the audit's lock and its decision, so B prepared this one before
+//! the audit took B's lock. The audit therefore waited until B had applied the transfer, too. An audit never sees half a transfer.
 //!
 //! # Deadlocks
 //!
-//! A transfer may be prepared at one bank and arrive at the other after the audit has locked it: each waits for the other. So
-//! both have a timeout, after which the bank votes No. To make this rare, an audit names a time in the near future, its cut:
-//! both banks let transfers pass that started before the cut, make later ones wait, and take the lock after the cut. Clock skew
-//! makes deadlocks more frequent and affects nothing else.
+//! A transfer may be prepared at one bank and arrive at the other after the audit has locked that bank. The transfer and the audit then
+//! wait for each other, so both have a timeout, after which the bank votes No. To make this rare, an audit names a time in the near future,
+//! its cut. Both banks admit transfers that started before the cut, make later ones wait, and take the lock after the cut. Clock skew makes
+//! deadlocks more frequent and affects nothing else.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,7 +40,7 @@ pub(crate) struct AuditLocks {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AuditLock {
-    /// Waits for transfers that started before its cut.
+    /// The audit does not hold the lock yet, and waits for transfers that started before its cut.
     Announced { cut: Timestamp },
     /// Holds the lock.
     Held,

@@ -16,13 +16,13 @@ use super::books::{Books, MAX_PAGE, Totals};
 use super::holds::{Holds, Refusal};
 use crate::{AccountId, BankError, BankName, Cents, Operation};
 
-/// Deadlock timeout: an audit votes No if no transfer finishes for this long, several times a transfer's duration. A prepared
-/// transfer then probably waits for the audit at the other bank.
+/// Deadlock timeout: a waiting audit votes No if no transfer finishes for this long. This is several times a transfer's duration, so a
+/// transfer prepared here is then probably waiting for the audit at the other bank.
 const AUDIT_TIMEOUT: Duration = Duration::from_millis(250);
 /// Maximum wait of an audit. Half of the default voting timeout, so that its No arrives in time.
 const AUDIT_MAX_WAIT: Duration = Duration::from_secs(5);
-/// Maximum wait of a transfer for an audit's decision, which usually takes milliseconds unless a bank or the leader has failed.
-/// Half of the default voting timeout, so that its No arrives in time.
+/// How long a transfer waits for an audit's decision: half of the default voting timeout, so that the transfer's No arrives in time. The
+/// decision usually takes milliseconds, unless a bank or the leader has failed.
 pub(crate) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One bank. A clone is another handle.
@@ -80,7 +80,7 @@ impl Bank {
         self.name
     }
 
-    /// Opens accounts, all or none, and returns when they are on disk. Idempotent for equal balances.
+    /// Opens accounts, all or none, and returns when they are on disk. Reopening an account with its current balance has no effect.
     pub async fn load(&self, accounts: &[(AccountId, Cents)]) -> Result<(), BankError> {
         let refused = |what: String| Err(BankError::Refused { what });
         if accounts.len() > MAX_PAGE {
@@ -156,7 +156,8 @@ impl Bank {
         self.books.audits(after, limit)
     }
 
-    /// Prepares an operation once no audit blocks it. If a credit that is not yet on disk may suffice, waits for it.
+    /// Prepares an operation once no audit blocks it. Before it refuses the operation, it waits once for pending changes of the operation's
+    /// accounts to reach the disk, because such a credit may cover the amount.
     pub(crate) async fn prepare_move(
         &self,
         transaction: TransactionId,
@@ -248,7 +249,7 @@ impl Bank {
         }
     }
 
-    /// Takes the lock and reads the sum of all accounts. None, without the lock, while a transfer is prepared.
+    /// Takes the lock and reads the sum of all accounts. While a transfer is prepared, returns `None` and does not take the lock.
     fn lock_and_read(&self, audit: TransactionId) -> Result<Option<u128>, BankError> {
         let mut promises = self.promises();
         self.check_new(audit)?;
@@ -319,7 +320,7 @@ impl Bank {
         Ok(())
     }
 
-    /// A Prepare for a transaction that has committed here violates the protocol.
+    /// Fails if the transaction has already committed at this bank, because a Prepare for it then violates the protocol.
     fn check_new(&self, transaction: TransactionId) -> Result<(), BankError> {
         if self.books.has_applied(transaction)? || self.books.has_audit(transaction)? {
             let what = format!("transaction {transaction} receives a Prepare after its commit");

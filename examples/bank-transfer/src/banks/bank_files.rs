@@ -14,7 +14,7 @@ use super::decision_log;
 
 /// The participant's data folder within a bank's folder.
 pub(crate) const PARTICIPANT: &str = "participant";
-/// The file of promises within a bank's folder, if its participant has no data folder.
+/// The log of promises within a bank's folder. It exists only if the participant has no data folder.
 pub(crate) const PROMISES: &str = "promises";
 /// The file of received decisions within a bank's folder.
 pub(crate) const DECISIONS: &str = "decisions";
@@ -22,7 +22,7 @@ pub(crate) const DECISIONS: &str = "decisions";
 /// Evidence from a bank's files, independent of the coordinators.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BankFiles {
-    /// Every prepared branch, with the time directly before its promise was recorded.
+    /// Every prepared branch, with the time just before its promise was recorded.
     pub promised: BTreeMap<TransactionId, Timestamp>,
     /// The time at which the bank first received the decision of each transaction.
     pub decided_at: BTreeMap<TransactionId, Timestamp>,
@@ -65,8 +65,8 @@ impl BankFiles {
         Ok(Self { promised, decided_at })
     }
 
-    /// The branches that were promised before any bank received a decision. Later promises do not count: a process of a bank may
-    /// promise a branch that another process of the bank has refused.
+    /// The branches that this bank promised before any bank received their decision. Later promises are left out, because one process of a
+    /// bank may promise a branch after another process of that bank has refused it.
     pub(crate) fn before_decisions<'a>(
         &self,
         banks: impl Iterator<Item = &'a Self> + Clone,

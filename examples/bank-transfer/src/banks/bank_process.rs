@@ -34,9 +34,9 @@ pub struct BankConfig {
     pub certificates: Option<PathBuf>,
     /// The folder for the state that survives a restart.
     pub data: PathBuf,
-    /// The connection string of the PostgreSQL server with its accounts. Without a database they are in the data folder.
+    /// The connection string of the PostgreSQL server that stores the accounts. Without a database, the accounts are in the data folder.
     pub postgres: Option<String>,
-    /// The connection string of the MariaDB server with its accounts.
+    /// The connection string of the MariaDB server that stores the accounts.
     pub mariadb: Option<String>,
     /// Whether the participant's journal is in that database, too, so that several processes can serve the bank.
     pub shares_journal: bool,
@@ -97,7 +97,7 @@ pub enum BankProcessError {
     Reflection(#[from] tonic_reflection::server::Error),
 }
 
-/// Runs a bank until `shutdown` resolves or it fails.
+/// Runs a bank until `shutdown` resolves or the bank fails.
 pub async fn run(
     config: BankConfig,
     shutdown: impl Future<Output = ()> + Send,
@@ -147,7 +147,7 @@ pub async fn run_on(
     }
 }
 
-/// Runs the participant with this resource manager. `bank` serves the accounts, unless they are in a database.
+/// Runs the participant with this resource manager. `bank` answers queries about the accounts; it is `None` if they are in a database.
 async fn run_with(
     listener: TcpListener,
     config: &BankConfig,

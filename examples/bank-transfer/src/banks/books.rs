@@ -7,7 +7,7 @@ use unanimo_table::{Batch, Table};
 
 use crate::{AccountId, BankError, Cents, Operation};
 
-/// Maximum entries in a page, and accounts in one call that opens them: less than a megabyte.
+/// The maximum number of entries in a page, and of accounts that one call may open. It keeps a message below a megabyte.
 pub const MAX_PAGE: usize = 10_000;
 
 /// Sums over all accounts.
@@ -73,7 +73,7 @@ impl Books {
         Ok(self.table.apply(batch)?)
     }
 
-    /// The number of accounts and the sum of their balances. The caller excludes writers.
+    /// The number of accounts and the sum of their balances. The caller must prevent concurrent writes.
     pub(crate) fn balances(&self) -> Result<(u64, u128), BankError> {
         let (mut accounts, mut sum) = (0, 0);
         let mut after = None;
@@ -223,7 +223,7 @@ fn successor(mut key: Vec<u8>) -> Vec<u8> {
     key
 }
 
-/// The first key that does not begin with this prefix, which ends in a slash.
+/// The first key after all keys with this prefix. The prefix must end in a slash.
 fn end_of(prefix: &[u8]) -> Vec<u8> {
     [&prefix[..prefix.len() - 1], b"0"].concat()
 }

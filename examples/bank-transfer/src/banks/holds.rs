@@ -1,4 +1,4 @@
-//! Holds of prepared and of not yet durable operations.
+//! Holds of operations that are prepared, or applied but not yet durable.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +9,9 @@ use crate::{AccountId, Cents, Operation};
 
 /// The holds of one bank. In memory only; at recovery they are restored from the participant's journal.
 ///
-/// Part of a balance can be *held* for a prepared transaction, or *applied* but not yet on disk: a crash restores the old
-/// balance and the hold. So a debit may not rely on credits that are prepared or not yet durable, and a credit may not rely on
-/// room from debits that are prepared or not yet durable.
+/// Part of a balance can be *held* for a prepared transaction, or *applied* but not yet on disk. In the second case a crash restores the
+/// old balance and the hold. So a debit may not rely on credits that are prepared or not yet durable, and a credit may not rely on such
+/// debits to stay within the maximum balance.
 #[derive(Debug, Default)]
 pub(crate) struct Holds {
     accounts: BTreeMap<AccountId, AccountHolds>,
@@ -24,8 +24,8 @@ struct AccountHolds {
     applied: Flow,
 }
 
-/// Sums of cents. Each checked amount is at most [`Cents::MAX`], and there are at most a few thousand, so the sums do not
-/// overflow.
+/// The sums of an account's debits and credits, in cents. They cannot overflow: each adds up at most a few thousand amounts of at most
+/// [`Cents::MAX`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Flow {
     out: u128,
@@ -140,7 +140,7 @@ impl Holds {
         self.promises.is_empty()
     }
 
-    /// Takes the holds of an operation without checks: at recovery it is already prepared.
+    /// Takes the holds of an operation without checking balances. Recovery calls this directly, because the operation is already prepared.
     pub(crate) fn hold(&mut self, transaction: TransactionId, operation: Operation) {
         self.release(transaction);
         self.promises.insert(transaction, operation);
@@ -206,7 +206,7 @@ impl AccountHolds {
             .unwrap_or(Cents::ZERO)
     }
 
-    /// Whether a credit fits, whatever the outcome of other transactions.
+    /// Whether the balance stays within its maximum after this credit, whatever the outcome of other transactions.
     fn has_room(&self, balance: Cents, amount: Cents) -> bool {
         let most = u128::from(balance.get()) + self.promised.r#in + self.applied.out;
         most + u128::from(amount.get()) <= u128::from(Cents::MAX.get())

@@ -25,7 +25,8 @@ use crate::{AccountId, Cents, Operation, Refusal};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_EVERY: Duration = Duration::from_millis(100);
 
-/// An audit votes No after this time: a prepared transfer may wait for the audit at the other bank.
+/// Deadlock timeout: an audit votes No after waiting this long, because a transfer prepared here may be waiting for the audit at the other
+/// bank.
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(1);
 const AUDIT_RETRY_EVERY: Duration = Duration::from_millis(5);
 
@@ -36,8 +37,8 @@ const TRANSFERS_BUSY: &str = "busy: transfers are in flight";
 pub(crate) struct MariaDbBank {
     reservations: Reservations<Accounts>,
     url: String,
-    /// This process's audits that wait for transfers or hold the gate, a row in the database. The gate alone would suffice, but
-    /// transfers would have to poll it.
+    /// This process's audits that wait for transfers or hold the gate. The gate is a database row that serves as the audit lock. It would
+    /// suffice alone, but transfers would have to poll it.
     audits: Mutex<AuditLocks>,
     audit_ended: Notify,
 }
@@ -74,8 +75,7 @@ impl MariaDbBank {
         }
     }
 
-    /// Publishes the cut in the database: until the audit's timeout all processes of the bank refuse transfers that started
-    /// after it.
+    /// Publishes the cut in the database. Until the audit times out, all processes of the bank refuse transfers that started after the cut.
     async fn announce(&self, cut: Timestamp) -> Result<(), mysql_async::Error> {
         let mut connection = Conn::from_url(&self.url).await?;
         // The server's default may be off.

@@ -1,4 +1,4 @@
-//! The participants: a bank with a journal, on PostgreSQL or on MariaDB, and its gRPC service.
+//! The participants: three implementations of a bank (embedded storage, PostgreSQL and MariaDB), and the bank's gRPC service.
 
 pub(crate) mod audit_locks;
 pub(crate) mod bank;

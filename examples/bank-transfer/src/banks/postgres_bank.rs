@@ -28,8 +28,8 @@ const RETRY_EVERY: Duration = Duration::from_millis(100);
 /// A bank whose accounts are in PostgreSQL.
 pub(crate) struct PostgresBank {
     postgres: Postgres,
-    /// Audits that wait for the table's lock or hold it. The table's lock alone would suffice, but most audits would deadlock
-    /// with a transfer that is prepared here and waits for the audit at the other bank.
+    /// Audits that wait for the table's lock or hold it. The table's lock alone would be correct, but most audits would then deadlock with
+    /// a transfer that is prepared here and waits for the audit at the other bank.
     audits: Mutex<AuditLocks>,
     audit_ended: Notify,
 }
@@ -265,7 +265,7 @@ mod tests {
         commit(bank, transaction, prepared).await
     }
 
-    /// Like [`answer`], for an operation that has run.
+    /// Like [`answer`], for an operation on which `prepare` has already been called.
     async fn commit(bank: &PostgresBank, transaction: TransactionId, prepared: Preparation) -> String {
         let Preparation::Yes { redo } = prepared else {
             return format!("{prepared:?}");

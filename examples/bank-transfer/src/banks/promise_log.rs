@@ -9,8 +9,8 @@ use unanimo_core::{Generation, RequestHash, TransactionId};
 use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
 use unanimo_proto::transport::{Clock as _, SystemClock};
 
-/// Decorator that records each promise in the format of the [decision log](crate::DecisionLog), with the time directly before
-/// it.
+/// Decorator that records each promise in the format of the [decision log](crate::DecisionLog), with the time just before the journal
+/// recorded the promise.
 pub(crate) struct PromiseLog {
     pub(crate) inner: Arc<dyn SharedJournal>,
     pub(crate) promises: Arc<EventLog>,

@@ -35,8 +35,8 @@ impl ResourceManager for Bank {
         };
         let (sender, durable) = oneshot::channel();
         let bank = self.clone();
-        // The callback settles the operation, because the future may be dropped before it completes. Lingering is safe: the
-        // participant's journal has the redo, and the initiator has its outcome.
+        // The callback, not this future, marks the operation as durable, because the future may be dropped before it completes. The
+        // checkpoint may safely linger: the participant's journal has the redo, and the initiator has its outcome.
         self.checkpointer.durable_soon(move |result| {
             if let (Some(operation), Ok(())) = (newly_applied, &result) {
                 bank.settle(operation);

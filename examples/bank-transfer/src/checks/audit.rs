@@ -17,9 +17,9 @@ use crate::operation::operations;
 use crate::workload::load::{SubmitOutcome, SubmittedTransfer};
 use crate::{AccountId, BankName, Operation, Transfer};
 
-/// A branch that is prepared within this time of the transaction's start counts as timely: the voting timeout is at least 10
-/// seconds, so its vote arrives in time unless a disk stalls. Later promises excuse a `DeadlinePassed` abort, because a bank whose
-/// database was down may prepare just before the deadline.
+/// A branch that is prepared within this time of the transaction's start counts as timely: the voting timeout is at least 10 seconds, so
+/// its vote arrives in time unless a disk stalls. If a branch is prepared later, a `DeadlinePassed` abort is not a violation, because a
+/// bank whose database was down may prepare just before the deadline.
 const TIMELY_PREPARE: Duration = Duration::from_secs(5);
 
 /// The result of the audit.
@@ -27,9 +27,9 @@ const TIMELY_PREPARE: Duration = Duration::from_secs(5);
 pub struct Audit {
     /// All violations.
     pub violations: Vec<Violation>,
-    /// The sum of all accounts before, in cents.
+    /// The sum of all accounts before the run, in cents.
     pub total_before: u128,
-    /// The sum of all accounts after, in cents.
+    /// The sum of all accounts after the run, in cents.
     pub total_after: u128,
     /// Transactions that were aborted after every member had prepared.
     pub aborted_fully_prepared: u64,
@@ -105,7 +105,7 @@ fn audit_transfer(evidence: &Evidence, submitted: &SubmittedTransfer, violations
             recorded: describe_recorded(recorded),
         });
     }
-    // If the two sources disagree, a commit reported by either requires its effects.
+    // If either the initiator or the coordinators report a commit, the ledgers must contain its effects.
     let committed =
         recorded.is_some_and(Decision::is_commit) || *received == SubmitOutcome::Decided(Decision::Commit);
     if committed {

@@ -1,4 +1,4 @@
-//! Time in doubt of all branches, and of those affected by a leader's death.
+//! How long branches were in doubt: all branches, and separately those that were in doubt when a leader died.
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
