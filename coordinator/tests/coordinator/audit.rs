@@ -16,7 +16,7 @@ use unanimo_proto::{ErrorReason, definite, reason_of};
 use crate::authority::Authority;
 use crate::cluster::{TIMEOUT, TestCluster, eventually, new_transaction, registration, until_known};
 
-/// Caller, node, command, and the beginning of the failure.
+/// An expected audit entry: the caller, the node, the command, and a prefix of the failure message.
 type Entry = (String, u64, String, Option<String>);
 
 async fn trail(cluster: &TestCluster, place: usize) -> Option<Vec<v1::AuditEntry>> {
@@ -71,7 +71,7 @@ async fn every_node_has_the_commands_of_operators_and_their_results() {
     )];
     // One of these nodes leads. The others forward the entry to the leader.
     for place in 0..3 {
-        // A node retries this call while the cluster lists it at another address.
+        // A node retries this call for as long as the cluster lists it at another address, so the trail does not record the refusal.
         let moved = v1::AddNodeRequest {
             cluster: "test".to_owned(),
             node: 2,
@@ -109,7 +109,7 @@ async fn every_node_has_the_commands_of_operators_and_their_results() {
         member.add_node(listed.clone()).await.ok()
     })
     .await;
-    // A node with a certificate needs an operator to become a member.
+    // A node certificate is not enough to join the cluster: an operator must add the node.
     let itself = v1::AddNodeRequest {
         cluster: "test".to_owned(),
         node: 9,
@@ -162,7 +162,7 @@ async fn every_node_has_the_commands_of_operators_and_their_results() {
     })
     .await;
 
-    // Callers cannot block the trail with entries from the far future: the leader sets the time of each entry.
+    // An entry dated far in the future cannot block the trail, because the leader replaces the caller's timestamp with its own.
     let forged = AuditEntry {
         time: Timestamp::from_unix_ms(u64::MAX),
         number: 0,
@@ -231,7 +231,7 @@ async fn entries_have_the_right_date_although_cluster_time_is_far_behind() {
     .await;
 }
 
-/// A call that a node has forwarded for `client/leaked`, whose certificate has this serial number.
+/// Sends a `Begin` as a node that forwards it for `client/leaked`. `serial` is the serial number of that client's certificate.
 async fn forward(
     node: &TlsConnector,
     address: &str,
@@ -304,7 +304,7 @@ async fn a_revoked_certificate_is_refused_by_all_nodes_and_its_connections_end()
     });
     let registered = registered.await.unwrap().into_inner();
     assert_eq!(registered.revoked, [request.serial.as_str()]);
-    // A follower that has not applied the revocation forwards calls.
+    // A follower that has not applied the revocation yet still forwards the client's calls, so the leader must refuse them.
     let node = authority.connector("node/2");
     let refused = eventually("a refusal of a forwarded call", async || {
         let forwarded = forward(&node, &addresses[cluster.leader().await], &request.serial);
@@ -340,7 +340,7 @@ async fn a_revoked_certificate_is_refused_by_all_nodes_and_its_connections_end()
         .await;
     }
 
-    // The holder of a revoked operator's certificate cannot undo the revocation over an open connection.
+    // An operator whose certificate is revoked cannot undo the revocation, even over a connection that was already open.
     let folder = authority.folder("operator/mallory");
     let mallory = TlsConnector::new(Credentials::open(&folder).unwrap(), PlainText::Refused);
     let request = revocation(&folder);

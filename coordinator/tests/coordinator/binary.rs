@@ -11,7 +11,7 @@ use crate::cluster::{SHORT_ELECTION_MS, free_port};
 pub(crate) use crate::until::until;
 use tempfile::TempDir;
 
-/// Three nodes as processes with TLS, with the sample configurations but other ports.
+/// Three node processes with TLS. They use the sample configurations, but other ports.
 pub(crate) struct Processes {
     folder: TempDir,
     ports: Vec<u16>,
@@ -84,7 +84,7 @@ impl Processes {
         self.operator_command(arguments).output().unwrap()
     }
 
-    /// The command of [`operate`](Self::operate), which is not run yet.
+    /// Builds the command that [`operate`](Self::operate) runs, without running it.
     pub(crate) fn operator_command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_unanimo"));
         command
@@ -236,7 +236,8 @@ fn four_commands_form_a_cluster_with_tls_that_operators_can_inspect_and_change()
 #[test]
 fn a_leader_whose_process_dies_is_replaced_without_waiting_for_a_timeout() {
     const SHORTEST_MS: u64 = 10_000;
-    // Votes may be split if a forced write takes longer than the stagger between candidates. The next election then waits for the timeout.
+    // Some failovers may be slow: if a forced write takes longer than the delay that staggers the candidates, the Raft vote may split, and
+    // the next election waits for the timeout.
     let immediate = (0..16).filter(|_| {
         let took = failover_time((SHORTEST_MS, 2 * SHORTEST_MS));
         eprintln!("failover took {took:?}");
@@ -306,7 +307,7 @@ fn a_node_can_be_replaced_by_a_new_one_under_a_new_id() {
     assert!(refused.contains("the cluster is not lost"), "{refused}");
     let newcomer = cluster.spawn(&cluster.file("node4.toml"));
     cluster.nodes.push(newcomer);
-    // The port is added before the node is a member, because the node may lead from then on.
+    // The test lists the port before it adds the node, because the node may become the leader as soon as it is a member.
     cluster.ports.push(port);
     let own = format!("127.0.0.1:{port}");
     until("the new node answers", || {
@@ -435,7 +436,7 @@ fn a_node_serves_every_documented_metric_and_names_a_port_in_use() {
         std::fs::write(&config, text).unwrap();
     };
     let arguments = ["serve", "--config", config.to_str().unwrap()];
-    // The node later serves at another port, because a child process of another test may hold this listener until its `exec`.
+    // The second start does not reuse this port, because a child process of another test may hold the listener until its `exec`.
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = listener.local_addr().unwrap().to_string();
     serve_metrics_at(&taken);

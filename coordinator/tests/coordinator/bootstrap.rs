@@ -17,7 +17,7 @@ async fn leader(cluster: &TestCluster) -> AdminClient<tonic::transport::Channel>
     admin(&cluster.address(cluster.leader().await)).await
 }
 
-/// A proxy of a member that counts the requests for its status.
+/// A proxy that forwards status requests to a member and counts them.
 #[derive(Clone)]
 struct CountingProxy {
     address: String,
@@ -115,7 +115,7 @@ impl Admin for CountingProxy {
         &self,
         _: Request<v1::RemoveParticipantRequest>,
     ) -> Result<Response<v1::RemoveParticipantReply>, Status> {
-        // Like an earlier version, which ignores the report of lost data.
+        // Replies like a node of an earlier version, which ignores the request's statement that the participant's data is lost.
         Ok(Response::new(v1::RemoveParticipantReply::default()))
     }
 
@@ -190,7 +190,7 @@ async fn a_node_joins_only_if_the_leader_confirms_it() {
     let data = TempDir::new().unwrap();
     let mut config = joining(&cluster, 4, data.path());
     let proxy = CountingProxy::start(&cluster.address(left)).await;
-    // Like a node of an earlier version, the proxy lacks other calls.
+    // The proxy implements few calls, so it also serves as a node of an earlier version.
     let operator = ClusterOperator::of(vec![proxy.address.clone()]);
     let all = TransactionQuery {
         participant: None,
@@ -211,7 +211,7 @@ async fn a_node_joins_only_if_the_leader_confirms_it() {
     let member = unanimo_coordinator::NodeId(left as u64 + 1);
     config.peers.insert(member, proxy.address.clone());
     let joiner = Joiner::start(config);
-    // A follower may have missed that the id was used, so the new node keeps polling.
+    // A follower may not know that the node id was used before, so the new node keeps polling until a leader answers.
     let mut polls = proxy.polls.subscribe();
     let before = *polls.borrow();
     let polled_often = polls.wait_for(|polls| *polls >= before + 5);
@@ -268,10 +268,10 @@ async fn a_removed_id_cannot_rejoin_with_an_empty_folder() {
     assert!(error.contains("disk was lost") && error.contains("n4"), "{error}");
 }
 
-/// If the leader knows that the node has confirmed log entries, the node is refused although its own marker says that it is new.
+/// If the leader knows that the node has acknowledged log entries, the node is refused although its `Waiting` marker says that it is new.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_lost_its_log_but_not_its_markers_is_refused() {
-    // A new leader would not know what the stopped node has confirmed.
+    // Elections must be rare, because a new leader would not know which entries the stopped node has acknowledged.
     let mut cluster = TestCluster::start_with_rare_elections().await;
     let leader = cluster.leader().await;
     let lost = (leader + 1) % 3;

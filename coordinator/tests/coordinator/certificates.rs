@@ -1,4 +1,5 @@
-//! `unanimo cert`: OpenSSL accepts its certificates, and it overwrites files only with `--replace`. `docs/security.md` shows the policy.
+//! `unanimo cert`: OpenSSL accepts its certificates, and the command overwrites files only with `--replace`. Also checks that the table in
+//! `docs/security.md` matches the access policy.
 
 use std::fs;
 use std::net::TcpListener;
@@ -173,7 +174,7 @@ fn openssl_accepts_the_certificates_and_each_is_read_back_as_its_role() {
         let uri = format!("spiffe://demo/client/billing/may-use/{may_use}");
         assert_eq!(folder.certificate("billing").uris(), [uri]);
     }
-    // Without the earlier certificate the restriction is unknown.
+    // Without the earlier certificate, the command cannot know which participants the client may use.
     fs::remove_file(folder.file("billing/tls.crt")).unwrap();
     let refused = folder.refused("client billing --replace");
     assert!(refused.contains("name them with --may-use"), "{refused}");
@@ -195,7 +196,7 @@ fn the_configuration_of_a_node_names_the_cluster_and_its_nodes() {
     }
     assert!(!folder.file("node-4").exists());
     assert!(folder.certificate("node-2").uris()[0].starts_with("spiffe://demo/"));
-    // Nodes may share a file, and get the rest from their environment.
+    // Nodes may share one configuration file, and get their own settings from the environment.
     let shared = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/compose/node.toml");
     let folder = Folder::new();
     folder.make(&format!("init --config {shared}"));
@@ -245,7 +246,7 @@ fn files_are_overwritten_only_with_replace() {
     }
     assert_ne!(folder.read("shop/tls.key"), before[2]);
     assert!(folder.is_accepted("shop", "sslserver"));
-    // After the replacement, processes would refuse a certificate of the earlier authority.
+    // Once the rotation is complete, processes would refuse a certificate from the old authority, so the command does not issue one.
     fs::copy(other.file("authority/ca.crt"), folder.file("shop/ca.crt")).unwrap();
     let files = || ["shop/ca.crt", "shop/tls.crt", "shop/tls.key"].map(|file| folder.read(file));
     let before = files();
@@ -256,7 +257,7 @@ fn files_are_overwritten_only_with_replace() {
     );
     assert_eq!(files(), before);
 
-    // Without its authority a certificate cannot belong to the new cluster.
+    // `init` refuses to create a new authority beside existing certificates, because they would not be valid under it.
     fs::remove_dir_all(folder.file("authority")).unwrap();
     let refused = folder.refused("init --cluster demo");
     assert!(refused.contains("authority is missing"), "{refused}");
@@ -322,7 +323,7 @@ fn a_renewal_names_the_replaced_certificate_so_that_it_can_be_revoked() {
         renewal.contains(&format!("; {REPLACES} {}\n", replaced.serial())),
         "{renewal}"
     );
-    // The folder has both certificates, so `revoke` asks for a serial number before it calls a node.
+    // The folder holds the replaced and the new certificate, so `revoke` asks for a serial number before it calls a node.
     let node = TcpListener::bind("127.0.0.1:0").unwrap();
     let (shop, address) = (folder.file("shop"), node.local_addr().unwrap().to_string());
     let revoke = unanimo(&["cert", "revoke", shop.to_str().unwrap(), "--node", &address]);
@@ -367,7 +368,7 @@ fn errors_name_the_cause_and_the_remedy() {
     );
 
     folder.make("init --cluster demo --nodes 1");
-    // `cafe` is also a valid serial number.
+    // The folder name `cafe` is also a valid hexadecimal serial number.
     fs::create_dir(folder.file("cafe")).unwrap();
     let node = TcpListener::bind("127.0.0.1:0").unwrap();
     for (arguments, reason) in [
@@ -394,7 +395,7 @@ fn errors_name_the_cause_and_the_remedy() {
         refused.contains("ca.key is not usable: it is not the key of"),
         "{refused}"
     );
-    // Because of the blank line the PEM library parses the key as headers, and its error quotes the first one.
+    // A blank line makes the PEM library parse the key's lines as headers, and the library's error quotes the first of them.
     let key = folder.read("authority/ca.key");
     let damaged = key.replace("-----END", "\n-----END");
     fs::write(folder.file("authority/ca.key"), damaged).unwrap();

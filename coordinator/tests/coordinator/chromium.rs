@@ -125,7 +125,7 @@ impl Chromium {
         }
     }
 
-    /// The value of an expression in the page. Null after an error, which the browser returns if another page replaces this one meanwhile.
+    /// Evaluates an expression in the page. Returns null on an error, which occurs if the browser navigates away during the call.
     pub(crate) fn evaluate(&mut self, expression: &str) -> Value {
         let parameters = json!({ "expression": expression, "returnByValue": true });
         self.ask("Runtime.evaluate", parameters)["result"]["result"]["value"].clone()

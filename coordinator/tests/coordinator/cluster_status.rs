@@ -177,7 +177,7 @@ async fn listing_transactions_of_an_unknown_participant_fails() {
     assert_eq!(list("bank").await.unwrap(), "none\n");
 }
 
-/// A participant that does not vote, because it waits for a lock of this transaction.
+/// Starts a participant that does not vote, and reports that it waits for a lock of the transaction `holder`.
 async fn blocked(cluster: &TestCluster, name: &str, holder: TransactionId) -> TestParticipant {
     let participant = TestParticipant::start(cluster, name).await;
     let holder = Holder::Transaction(holder.to_string());
@@ -274,7 +274,8 @@ async fn removing_a_lost_participant_ends_its_open_transactions() {
         let removed = leader.remove_lost_participant("a".to_owned(), "its disk burnt".to_owned());
         removed.await.map_err(|error| error.to_string())
     };
-    // One of its processes is down. The other one may have an earlier version, which does not describe branches.
+    // One process of the participant is down. The other one answers `GetBranch`, first normally and then like an earlier version that lacks
+    // the call.
     let down = format!("127.0.0.1:{}", free_port());
     lost.register_processes(&cluster, 2, &[down.as_str(), lost.address()])
         .await;

@@ -17,15 +17,15 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
 
-/// Clones share the spans.
+/// Stores the spans that it receives. Clones share them.
 #[derive(Clone, Default)]
 pub(crate) struct Collector {
-    /// Each with the name of its service.
+    /// Each span with the name of its service.
     spans: Arc<Mutex<Vec<(String, Span)>>>,
 }
 
 impl Collector {
-    /// Serves until the runtime ends. Returns its endpoint, too.
+    /// Starts a collector that serves until the runtime ends. Returns the collector and its endpoint.
     pub(crate) async fn start() -> (Self, String) {
         let collector = Self::default();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -35,7 +35,7 @@ impl Collector {
         (collector, endpoint)
     }
 
-    /// The spans of a trace, each as its path of names from the root, with the service, and with the participant if there is one:
+    /// The path from the root to each span of a trace. Each step has the service, the span name, and the participant if there is one:
     /// `shop:order > shop:Participant/Prepare(stock)`.
     pub(crate) fn span_paths(&self, trace: u128) -> BTreeSet<String> {
         let spans = self.spans.lock().unwrap();

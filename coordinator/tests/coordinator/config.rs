@@ -107,7 +107,7 @@ async fn a_running_node_reloads_valid_limits_and_rejects_invalid_ones() {
     let metrics = format!("127.0.0.1:{}", free_port());
     let node = Node::start_with(&format!("export UNANIMO_METRICS_ADDRESS={metrics}"), "", "");
     node.until_it_leads().await;
-    // The address is in the environment only.
+    // Only the environment sets the metrics address; the file does not.
     assert_eq!(get(&metrics, "/livez").unwrap().0, "HTTP/1.1 200 OK");
     let file = node.folder.path().join("node.toml");
     let original = fs::read_to_string(&file).unwrap();
@@ -116,7 +116,7 @@ async fn a_running_node_reloads_valid_limits_and_rejects_invalid_ones() {
     };
     fs::write(&file, format!("{original}[limits]\nbegins_per_second = 0\n")).unwrap();
     until_logged("configuration not reloaded; the earlier limits stay in force").await;
-    // Saved as Latin-1.
+    // The file is saved as Latin-1, which is not valid UTF-8.
     fs::write(&file, b"# \xe9").unwrap();
     until_logged("cannot read the configuration file").await;
     let channel = format!("http://{}", node.address);

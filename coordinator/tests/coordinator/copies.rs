@@ -13,7 +13,7 @@ use unanimo_coordinator::Config;
 use unanimo_core::Decision;
 use unanimo_proto::v1;
 
-/// The configuration of a node that is stopped, with a copy of its folder.
+/// Copies the data folder of a stopped node, and returns that node's configuration with the copy as its folder.
 fn copy_of(cluster: &TestCluster, place: usize, folder: &TempDir) -> Config {
     let mut config = cluster.config(place);
     config.data = folder.path().join("copy");
@@ -85,7 +85,8 @@ async fn a_node_on_the_stale_folder_of_a_moved_member_exits() {
     until_listed(&cluster).await;
 }
 
-/// The other nodes may have truncated entries that a leader without a majority still has, so a missing entry does not prove an old copy.
+/// A leader without a majority may hold log entries that the other nodes have since truncated. A node that lacks such an entry therefore
+/// need not run from an old copy.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_without_a_majority_reports_no_stale_copy() {
     let mut cluster = TestCluster::start_with_short_elections().await;
@@ -141,7 +142,7 @@ async fn a_copy_of_a_member_exits_without_replacing_it() {
     let status = cluster.status(cluster.leader().await).await;
     assert!(is_listed(&status), "{status:?}");
 
-    // The member confirms log entries that the copy lacks, and stops.
+    // The member acknowledges log entries that the copy lacks, and stops.
     let participant = TestParticipant::start(&cluster, "a").await;
     let branches = [(&participant, "debit")];
     let leader = cluster.leader().await;

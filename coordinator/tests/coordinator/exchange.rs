@@ -17,7 +17,7 @@ use unanimo_proto::v1::initiator_answer::Answer;
 use unanimo_proto::v1::initiator_call::Call;
 use unanimo_proto::{ErrorReason, Outcome, reason_of, v1};
 
-/// An initiator with a stream to one node, and the leaders that the node names.
+/// Returns an initiator with a stream to one node, and a list that collects the leader address from each of the node's replies.
 async fn initiator(
     cluster: &TestCluster,
     place: usize,
@@ -125,7 +125,7 @@ async fn a_participant_without_streams_gets_unary_calls() {
 async fn shutdown_does_not_wait_for_clients_to_close_their_streams() {
     let mut cluster = TestCluster::start(3).await;
     let a = TestParticipant::start(&cluster, "a").await;
-    // A leader would first hand over the leadership, which may take as long as the timeout for streams.
+    // Stops a follower, because a leader would first hand over the leadership, which may take as long as the shutdown timeout for streams.
     let follower = (cluster.leader().await + 1) % 3;
     undisturbed(Duration::from_secs(4), async || {
         let took = time_to_stop(&mut cluster, follower, &a).await;

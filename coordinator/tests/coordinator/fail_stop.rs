@@ -162,7 +162,7 @@ impl Nodes {
         .await
     }
 
-    /// An open call that only a stopping node ends.
+    /// Opens a health `Watch` call, which stays open until the node stops.
     async fn watch_health(&self, place: usize) -> Streaming<HealthCheckResponse> {
         let address = format!("http://{}", self.address(place));
         let channel = Channel::from_shared(address).unwrap().connect().await.unwrap();
@@ -247,7 +247,7 @@ impl Nodes {
         }
     }
 
-    /// The last line of the log has the cause and the remedy.
+    /// Asserts that the node exited with code 1, and that the last line of its log has the cause and the remedy.
     fn assert_logged(&self, place: usize, status: ExitStatus, what: &[&str]) {
         let log = self.log(place);
         assert_eq!(status.code(), Some(1), "{status}: {log}");
@@ -316,7 +316,7 @@ async fn time_to_exit_after_failed(call: &str, says: &[&str]) -> (Duration, ()) 
     (took, ())
 }
 
-/// A node that has failed does not wait for open calls, which would take five seconds.
+/// Time limit for the exit of a failed node. The node must not wait for open calls, which would take five seconds.
 const EXIT_LIMIT: Duration = Duration::from_secs(4);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -343,9 +343,9 @@ async fn a_node_exits_on_a_full_disk_and_recovers_once_space_is_freed() {
     let mut nodes = Nodes::start(vec![folder(disk.path(), 0)]);
     let a = TestParticipant::start_unregistered("a").await;
     nodes.register(&a).await;
-    // The transactions with a definite answer, true for a commit.
+    // Each transaction that got a definite answer, and whether it committed.
     let mut decisions = vec![(nodes.commit(0, &a).await, true)];
-    // Many members make large entries. They are unreachable, so that they cost no deliveries.
+    // Transactions with many members produce large log entries. The members are unreachable, so that deliveries add no load.
     let members: Vec<String> = (0..64).map(|member| format!("{member:0>64}")).collect();
     for member in &members {
         nodes.register_at(member, "127.0.0.1:1").await;
@@ -413,7 +413,8 @@ async fn a_leader_whose_disk_fails_is_replaced_and_rejoins() {
     .await;
 }
 
-/// Nodes work while their log output cannot be written: the leader replicates to a follower that restarts, and the two are a majority.
+/// Checks that nodes work while their log output cannot be written: the leader replicates to a restarted follower, and these two then
+/// commit without the third node.
 async fn replicate_while_logging_to(log_sink: LogSink) {
     let disk = TempDir::new().unwrap();
     let data = (0..3).map(|place| folder(disk.path(), place)).collect();

@@ -1,4 +1,5 @@
-//! Restarted participants: each start is a generation, and the coordinator refuses one that lacks records of an earlier one (R11).
+//! Restarted participants: each start is a generation, and the coordinator refuses a generation whose journal lacks records of an earlier
+//! one (R11).
 
 use crate::cluster::{ReceivedMessage, TestCluster, TestParticipant, eventually, new_transaction, no};
 use unanimo_core::{Decision, Vote};
@@ -29,8 +30,8 @@ async fn a_participant_with_a_stale_journal_is_refused() {
     assert_eq!(reason_of(&error), Some(ErrorReason::Outdated), "{error}");
 }
 
-/// Restarts north between its vote and the decision. Returns the decision, and whether the coordinator asked north for its vote again. If
-/// north restarts before its vote arrives, north has to prepare again instead.
+/// Restarts north between its vote and the decision. Returns the decision, and whether the coordinator asked north for its vote again. That
+/// flag is false if the restart overtakes the vote, because north then gets a full Prepare again.
 async fn restart_between_vote_and_decision(
     cluster: &TestCluster,
     (north, south): (&TestParticipant, &TestParticipant),

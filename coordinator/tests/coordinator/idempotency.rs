@@ -183,7 +183,7 @@ async fn a_key_is_released_only_when_its_transaction_is_forgotten() {
     })
     .await;
     assert_eq!(second.1, Decision::Commit);
-    // A retry of the forgotten transaction under another request's key must not be answered with a definite error, because the
+    // Retries the forgotten transaction under a key that belongs to another request. The error must not be definite, because the
     // transaction has committed.
     let taken = submit(&cluster, 1, "taken", &[(&a, "y")]).await.unwrap();
     let outlived = v1::SubmitRequest {
@@ -287,7 +287,7 @@ async fn submit_is_idempotent_and_a_mismatched_request_is_refused() {
         TestParticipant::start(&cluster, "b").await,
     );
     let (first, other) = ([(&a, "x"), (&b, "y")], [(&a, "other")]);
-    // After a stall the coordinator retries a Prepare, and another leader may run the other request.
+    // The scenario is repeated after a stall, because the coordinator then retries a Prepare, or a new leader runs the other request.
     let (t, one, two, rival) = undisturbed(Duration::from_secs(2), async || {
         cluster.leader().await;
         let (begun, t) = (Instant::now(), new_transaction());

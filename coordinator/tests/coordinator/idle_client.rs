@@ -1,4 +1,4 @@
-//! A program without a certificate that keeps a connection open: it only answers pings. Other crates include this file.
+//! An idle client without a certificate, which keeps a connection open and only answers pings. Other crates include this file.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;

@@ -117,7 +117,7 @@ async fn a_refused_inquiry_does_not_block_the_rest_of_its_batch() {
             inquiries.insert(at, inquiry.clone());
         }
         let asked: Vec<String> = inquiries.iter().map(|asked| asked.transaction.clone()).collect();
-        // Without a leader a node knows recorded decisions, and refuses only malformed inquiries.
+        // Polls, because a node without a leader reports only recorded decisions and refuses only malformed inquiries.
         let result = eventually("a decision or a refusal for each inquiry", async || {
             let result = inquire(&cluster, place, "a", &inquiries).await;
             let answers = || result.iter().map(|(_, answer)| answer);
@@ -191,7 +191,7 @@ async fn a_far_future_id_is_not_adopted() {
     );
 }
 
-/// R6: a Yes binds the participant, whatever the limits of a node are by then.
+/// R6: a participant stays bound by its Yes, so it must get a decision even if the node's limits have been lowered since.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lowered_member_limit_does_not_block_inquiries() {
     let cluster = TestCluster::start_with(1, "[limits]\nmembers = 1\n").await;

@@ -1,8 +1,8 @@
 //! Black-box tests of coordinators: real nodes on loopback with scripted participants, and the `unanimo` program.
 #![allow(clippy::unwrap_used)]
 
-// The test runner starts tests in the order of their names. The next two modules are named to start first: their tests
-// take longest.
+// The test runner starts tests in the order of their names. The next two modules have the longest tests, so their names are chosen to sort
+// first.
 mod abandoned_connections;
 mod another_language;
 mod audit;

@@ -123,7 +123,7 @@ async fn nodes_that_restart_at_other_addresses_find_each_other() {
     .await;
 }
 
-/// While an address is set, every new connection leads there, as with stale host names.
+/// A connector that simulates stale DNS records: while an address is set, every new connection leads there.
 #[derive(Default)]
 struct StaleNames(Mutex<Option<String>>);
 
@@ -153,7 +153,7 @@ async fn a_follower_stops_forwarding_to_the_wrong_node() {
     let mut client = cluster.coordinator(follower).await;
     let request = registration("a", "127.0.0.1:9");
     *names.0.lock().unwrap() = Some(cluster.address(other));
-    // Refused, unless a stall has changed the leader.
+    // The follower forwards this call to the wrong node, which refuses it unless a stall has made that node the leader.
     drop(client.register(request.clone()).await);
     *names.0.lock().unwrap() = None;
     until_known(async || client.register(request.clone()).await)

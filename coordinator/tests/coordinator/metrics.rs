@@ -268,7 +268,7 @@ async fn expired_and_premature_ids_and_overload_are_counted_by_reason() {
         operation: Some(String::new()),
     })
     .await;
-    // Has the same participant, because a transaction with an overdue vote takes no slot from transactions of other participants.
+    // This request also uses `a`, because once the vote of `a` is overdue, a transaction without `a` would be admitted despite the limit.
     let refused = new_transaction();
     let error = cluster.submit_at(0, refused, &[(&a, "")]).await.unwrap_err();
     assert_eq!(reason_of(&error), Some(ErrorReason::Overloaded));
@@ -294,7 +294,8 @@ async fn transactions_are_counted_by_outcome_and_abort_reason() {
     let cluster = TestCluster::start(1).await;
     let a = TestParticipant::start(&cluster, "a").await;
     let mut client = cluster.coordinator(0).await;
-    // After a stall of the disk the outcome of a call is unknown, and its retry is not counted.
+    // The scenario is repeated after a disk stall, because a call then ends with an unknown outcome, and the metrics do not count its
+    // retry.
     let (times, risen) = undisturbed(Duration::from_secs(4), async || {
         let begun = Instant::now();
         let submit = async |transaction, vote| {
@@ -470,7 +471,7 @@ fn the_dashboard_shows_a_cluster_without_a_leader() {
     let b = "unanimo_coordinator_is_leader{cluster='b'}";
     check_panel("Leaders", &[(a, "1x10"), (b, "1x10")], 1);
     check_panel("Leaders", &[(a, "1x10"), (b, "0+0x10")], 0);
-    // Without a value, Grafana shows the last one in its time range.
+    // The query must return 0 for a stale series, because Grafana would otherwise show the last value in its time range.
     check_panel("Leaders", &[(a, "1x5 stale")], 0);
 }
 

@@ -211,7 +211,7 @@ async fn a_transaction_that_waits_is_shown_with_its_cause() {
             (t, submitted) = submit();
         }
         let text = browser.text();
-        // The page shows the session as text, because a participant could send a script.
+        // The page must escape the HTML in the session's name, because a participant could otherwise inject a script.
         text.contains(&t.to_string()) && text.contains(&format!("waits for a lock that {session} holds"))
     });
     if let Some(folder) = screenshot_folder() {
@@ -231,7 +231,7 @@ async fn a_transaction_that_waits_is_shown_with_its_cause() {
     assert!(status.contains("404"), "{status}");
 }
 
-/// The answer of a node to a request over TLS. A busy machine may exceed the timeout of a handshake.
+/// Sends a request to a node over TLS, and returns the response. Retries, because a handshake may time out on a busy machine.
 async fn ask(connector: &TlsConnector, address: &str, request: impl Fn() -> Request<Body>) -> Response<Body> {
     eventually("an answer", async || {
         let channel = connector.channel(address).unwrap();

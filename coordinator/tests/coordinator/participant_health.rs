@@ -1,4 +1,5 @@
-//! The health of participants as operators see it: one warning, the state, and one line after the recovery.
+//! The health of participants as operators see it: one warning when a participant fails, its state in the status, and one log line when it
+//! recovers.
 //!
 //! Each test and its nodes run on one thread, which separates their logs and metrics.
 
@@ -83,7 +84,7 @@ fn submit(
 
 #[tokio::test]
 async fn a_participant_that_is_down_is_logged_once_with_the_cause_and_once_after_its_recovery() {
-    // Votes that are missing for longer count as another failure.
+    // A vote that is missing for longer than this is overdue, which would count as a second failure.
     let overdue = Duration::from_secs(2);
     let (last_error, recoveries) = undisturbed(overdue, recover_while_transactions_wait).await;
     assert!(
@@ -104,7 +105,7 @@ async fn recover_while_transactions_wait() -> (Duration, (String, usize)) {
     registered.await.unwrap();
     let known = until_health(&cluster, Health::Unspecified).await;
     assert_eq!(known.last_error, "", "the participant has not been called");
-    // Provides only the name: nothing listens at the registered address yet.
+    // This participant only supplies the name for the requests. Nothing listens at the registered address yet.
     let named = TestParticipant::start_unregistered("bank").await;
     let begun = Instant::now();
     let submitted: Vec<_> = (0..20).map(|_| submit(&client, &named, 60_000)).collect();

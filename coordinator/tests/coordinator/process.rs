@@ -84,7 +84,8 @@ impl Node {
         std::fs::read_to_string(path).unwrap()
     }
 
-    /// The log of a node that leads, from its first line on. A background thread writes it, so it may lag behind the node's replies.
+    /// Waits until the node has logged that it leads, and returns the whole log. A background thread writes the log, so it may lag behind
+    /// the node's replies.
     async fn log_of_leader(&self) -> String {
         eventually("the leadership is logged", async || {
             Some(self.log()).filter(|log| log.contains("leading"))
@@ -122,7 +123,7 @@ async fn connections_cannot_exhaust_file_descriptors() {
         node.log().contains("too many are open").then_some(())
     })
     .await;
-    // A snapshot needs descriptors, and a node that cannot write stops.
+    // The node must still have descriptors for a snapshot, because a failed write would stop it.
     admin
         .take_snapshot(v1::TakeSnapshotRequest::default())
         .await
@@ -198,7 +199,7 @@ async fn probes_see_liveness_and_readiness() {
 async fn log_status_and_metrics_warn_of_plain_text_beyond_loopback() {
     let metrics = format!("127.0.0.1:{}", free_port());
     let keys = format!("metrics_address = \"{metrics}\"");
-    // The node does not recognise `127.1` as the loopback address 127.0.0.1, so it warns although no other machine reaches it.
+    // `127.1` resolves to loopback, but the node does not recognise this spelling, so it warns although no other machine can reach it.
     for (host, expects_warning) in [("127.1", true), ("127.0.0.1", false)] {
         let node = Node::start_at(host, "", &keys, "");
         node.until_it_leads().await;
@@ -425,7 +426,7 @@ async fn an_ipv4_wildcard_that_registers_over_ipv6_is_logged() {
     .await;
 }
 
-/// Shell commands after which `"$@"` is subject to file modes, even for root.
+/// A shell command that makes `"$@"` obey file permissions, even if it runs as root.
 pub(crate) const OBEY_MODES: &str =
     r#"[ "$(id -u)" != 0 ] || set -- setpriv --bounding-set=-dac_override,-dac_read_search "$@""#;
 
@@ -435,6 +436,6 @@ async fn a_node_starts_in_a_folder_whose_parent_it_cannot_list() {
     let prepare = r#"mkdir "${4%/*}/data"; chmod u-r "${4%/*}""#;
     let node = Node::start(&format!("{prepare}\n{OBEY_MODES}"));
     node.until_it_leads().await;
-    // Otherwise only root could remove the folder.
+    // Restores the read permission, without which only root could remove the folder.
     std::fs::set_permissions(node.folder.path(), std::fs::Permissions::from_mode(0o700)).unwrap();
 }

@@ -169,7 +169,7 @@ async fn a_restore_keeps_all_commits_acknowledged_before_the_backup() {
     let left = std::fs::read_dir(folder.path().join("new")).unwrap().count();
     assert_eq!(left, 0, "a node would start on an unfinished folder");
     let report = run_ok(&restore);
-    // If the rest of the folder were missing, the node would not form a cluster of its own.
+    // The `Formed` marker keeps the node from forming a new cluster if the rest of the folder is missing.
     assert!(folder.path().join("new/formed").exists());
     assert!(
         report.contains(&any) && report.contains("that still run"),
@@ -274,7 +274,7 @@ async fn a_start_after_an_interrupted_restore_says_to_repeat_it() {
     let data = folder.path().join("new");
     let config = configure(&folder, 4, &data).display().to_string();
     run_ok(&["restore", &file, "--config", &config]);
-    // A restore writes the log after the snapshot.
+    // Simulates an interrupted restore, which has written the snapshot but not yet the log.
     std::fs::remove_dir_all(data.join("log")).unwrap();
     let refused = run_err(&["serve", "--config", &config]);
     assert!(refused.contains("`recover` was interrupted here"), "{refused}");
@@ -290,7 +290,7 @@ async fn a_recovered_cluster_does_not_abort_possibly_committed_transactions() {
     let known = new_transaction();
     let decided = cluster.submit_at(0, known, &branches).await.unwrap();
     assert!(decided.is_commit(), "{decided}");
-    // A leader has all decisions.
+    // The leader becomes the survivor, because it has all decisions.
     let survivor = cluster.leader().await;
     cluster.stop_node(survivor).await;
 
@@ -338,7 +338,7 @@ async fn a_recovered_cluster_does_not_abort_possibly_committed_transactions() {
         let reply = until_known(async || client.inquire(request.clone()).await).await;
         reply.unwrap().into_inner().answers.remove(0).answer.unwrap()
     };
-    // Only `a` is in doubt, so `c` may have committed.
+    // Only `a` has inquired, so `c` may have committed, and the cluster must not abort.
     let asked = ReceivedMessage::prepare(unsure, None);
     eventually("several attempts to decide", async || {
         let answer = inquire(&a, unsure).await;
@@ -347,7 +347,7 @@ async fn a_recovered_cluster_does_not_abort_possibly_committed_transactions() {
         (attempts.count() >= 3).then_some(())
     })
     .await;
-    // Both `a` and `c` are in doubt, so no member has committed.
+    // Both `a` and `c` inquire, so both are in doubt and no member has committed.
     eventually("an abort", async || {
         inquire(&c, refusing).await;
         match inquire(&a, refusing).await {
@@ -483,6 +483,6 @@ async fn recover_reads_the_survivor_in_the_environment_of_the_new_node() {
     })
     .await;
     assert!(stderr.contains("UNANIMO_DATA replaces"), "{stderr}");
-    // The command fills the folder that a start in this environment uses.
+    // The command writes to the folder in `UNANIMO_DATA`, which is the one that the node will use in this environment.
     assert!(new.join("formed").exists() && !folder.path().join("elsewhere").exists());
 }

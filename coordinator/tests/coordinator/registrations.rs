@@ -174,7 +174,7 @@ async fn many_participants_are_reported_in_pages_and_omitted_between_nodes() {
         };
         admin.get_status(request).await.map(tonic::Response::into_inner)
     };
-    // The status that nodes poll for clocks and leaders omits participants.
+    // Nodes poll each other's status to learn clocks and the leader. That form of the status omits the participants.
     let small = ask(true, "").await.unwrap();
     assert!(small.participants.is_empty() && !small.more_participants);
     assert!(small.wall_clock_unix_ms > 0 && small.ready);
@@ -190,7 +190,8 @@ async fn many_participants_are_reported_in_pages_and_omitted_between_nodes() {
     assert_eq!(lines.count(), 1001);
 }
 
-/// Initiators consider `UnknownParticipant` final, but a later leader may know the participant.
+/// Initiators treat `UnknownParticipant` as final, so a leader without a quorum must not return it: a later leader may know the
+/// participant.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_without_a_quorum_reports_no_unknown_participant() {
     let mut cluster = TestCluster::start_with_short_elections().await;
@@ -214,7 +215,7 @@ async fn a_connection_that_leads_to_another_service_is_replaced() {
     let cluster = TestCluster::start(1).await;
     let client = cluster.coordinator(0).await;
     let mut members = Vec::new();
-    // Without a refusal the other service votes under its own name.
+    // In the case without a refusal, the wrong service votes, but under its own name.
     for (name, refuses) in [
         ("a", Some(ErrorReason::WrongTarget)),
         ("b", Some(ErrorReason::WrongCluster)),

@@ -79,7 +79,8 @@ async fn ids_older_than_the_window_are_refused_by_every_node() {
             assert_eq!(reason_of(&again), Some(ErrorReason::Expired), "{again}");
             assert!(again.message().contains(&transaction.to_string()), "{again}");
         }
-        // For a member in doubt a closed id means Abort: the cluster keeps a commit that the member has not acknowledged.
+        // For a member in doubt, a closed id without a record means Abort, because the cluster keeps every commit that the member has not
+        // acknowledged.
         let inquiry = Inquiry {
             transaction: never_seen,
             request_hash: request_hash(&branches),
@@ -160,7 +161,7 @@ async fn a_clock_that_jumps_by_a_day_closes_no_id_and_refuses_none() {
                 cluster.clock(*place).shift(shift);
             }
             if shift > 0 {
-                // The next tick reads the changed clocks.
+                // The leader reads the shifted clocks when it next advances cluster time.
                 ticked().await;
             }
             let transaction = new_transaction();

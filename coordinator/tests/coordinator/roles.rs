@@ -1,4 +1,5 @@
-//! The permission table of docs/security.md, cell by cell at real nodes. `certificates` compares the page with the policy.
+//! Checks every cell of the access policy against real nodes. The `certificates` module checks that the table in docs/security.md matches
+//! the policy.
 
 use bytes::{Buf as _, BufMut as _};
 use http::uri::PathAndQuery;
@@ -17,8 +18,8 @@ use crate::cluster::{
     TestCluster, TestParticipant, eventually, new_transaction, registration, submit_request, until_known,
 };
 
-/// A certificate for each role, and whether its holder claims to forward the calls of others. The participant is the first bank, and the
-/// client may use no other one.
+/// The callers: the role's kind, the role in the certificate, and whether the caller marks its calls as forwarded. The participant is
+/// `bank-north`, which is also the only participant that the client may use.
 const CALLERS: [(RoleKind, &str, bool); 5] = [
     (RoleKind::Node, "node/2", false),
     (RoleKind::Node, "node/2", true),
@@ -39,7 +40,7 @@ pub(crate) async fn check_every_cell(
         for place in 0..3 {
             let channel = connector.channel(&cluster.address(place)).unwrap();
             for &call in Call::ALL {
-                // Nodes may forward these calls, also for callers in plain text.
+                // Skips the `Coordinator` calls, which a node may forward for any caller, including one that uses plain text.
                 if forwards && path(call).path().starts_with("/unanimo.v1.Coordinator/") {
                     continue;
                 }
@@ -143,7 +144,7 @@ async fn ask(channel: &Channel, call: Call, message: Vec<u8>, forwards: bool) ->
     }
 }
 
-/// The path of this method, or of one method of this service.
+/// The request path for a call. If the call stands for a whole service, this is the path of one of its methods.
 fn path(call: Call) -> PathAndQuery {
     let path = match call {
         Call::Raft => "/unanimo.internal.v1.Raft/Vote".to_owned(),

@@ -43,14 +43,14 @@ impl Process {
         }
     }
 
-    /// The process handles no message after this.
+    /// Crashes or hangs the process. It handles no message after this call returns.
     fn inject(&mut self, fault: Fault) {
         match fault {
             Fault::Crash => {
                 let Some(runtime) = self.runtime.take() else {
                     return;
                 };
-                // On another thread, because this one may drive a runtime itself.
+                // Shuts the runtime down on another thread, because the current thread may itself be driving a runtime.
                 let dying = thread::spawn(move || runtime.shutdown_timeout(Duration::from_secs(60)));
                 dying.join().unwrap();
             }
@@ -147,9 +147,9 @@ async fn status_of(cluster: &TestCluster, name: &str) -> v1::ParticipantStatus {
     known.into_iter().find(|known| known.participant == name).unwrap()
 }
 
-/// Runs a scenario in which the coordinator retries calls only at other processes, without a backoff. After a backoff the scenario returns
-/// the participant's last error, and runs again, because a stall of the machine may be the cause. A late vote is no failure: the
-/// coordinator takes two seconds to detect that a process hangs.
+/// Runs a scenario in which the coordinator must fail over to another process without backing off. The scenario returns the participant's
+/// last error, which a backoff sets. It is then repeated, because a stall of the machine may be the cause. The error of a late vote is
+/// tolerated, because the coordinator takes two seconds to detect that a process hangs.
 async fn without_backoff(mut scenario: impl AsyncFnMut() -> String) {
     let mut attempts = Attempts::start();
     loop {

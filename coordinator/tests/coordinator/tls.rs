@@ -16,7 +16,7 @@ use crate::cluster::{
 };
 use crate::roles::check_every_cell;
 
-/// The caller's connection to each node. A busy machine may exceed the timeout of a handshake.
+/// Connects the caller to each node. Retries, because a handshake may time out on a busy machine.
 async fn connections(cluster: &TestCluster, connector: &TlsConnector) -> [Channel; 3] {
     let channels = [0, 1, 2].map(|place| connector.channel(&cluster.address(place)).unwrap());
     for channel in &channels {
@@ -84,7 +84,7 @@ async fn keys_belong_to_clients_and_outlive_the_change_to_tls(
     assert_eq!(submit_with_key(shop, "invoice 2", to).await, equal);
 }
 
-/// Registers a participant under this name until the reply is definite.
+/// Registers a participant under this name, with retries until the reply is definite.
 async fn register(channel: &Channel, name: &str, address: &str) -> Result<(), Status> {
     let request = registration(name, address);
     let mut client = CoordinatorClient::new(channel.clone());
@@ -164,7 +164,8 @@ async fn roles_hold_at_every_node_and_plain_text_ends_with_a_rolling_restart() {
         });
         assert_eq!(decided.await, Decision::Commit);
         if place == 0 {
-            // While this node leads, the others still accept plain text, and forward it.
+            // Makes the restarted node the leader. It requires TLS, but the other nodes still accept plain-text calls and forward them to
+            // it.
             eventually("the first node leads", async || {
                 let leader = cluster.leader().await;
                 let mut admin = AdminClient::new(operator[leader].clone());

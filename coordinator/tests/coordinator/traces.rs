@@ -16,7 +16,7 @@ const TRACE: u128 = 0x0af7_6519_16cd_43dd_8448_eb21_1c80_319c;
 #[tokio::test(flavor = "multi_thread")]
 async fn span_export_follows_the_environment_and_flushes_at_shutdown() {
     let (collector, endpoint) = Collector::start().await;
-    // The node exports nothing before it stops.
+    // The batch delay of an hour ensures that the node exports spans only at shutdown.
     let environment = format!(
         "export OTEL_EXPORTER_OTLP_ENDPOINT={endpoint} OTEL_SERVICE_NAME=node OTEL_TRACES_SAMPLER=parentbased_always_off \
          OTEL_BSP_SCHEDULE_DELAY=3600000"

@@ -46,7 +46,7 @@ async fn open_at(operator: &ClusterOperator, participant: &str) -> Option<Vec<Va
     )
 }
 
-/// Waits until a list with this limit has this exit code.
+/// Waits until listing at most `limit` transactions yields this exit code.
 async fn until_listed(operator: &ClusterOperator, limit: usize, exit_code: u8) {
     let query = TransactionQuery {
         participant: None,
@@ -60,7 +60,7 @@ async fn until_listed(operator: &ClusterOperator, limit: usize, exit_code: u8) {
     .await;
 }
 
-/// Waits until a transaction has this cause.
+/// Waits until `unanimo why` reports this cause for the transaction, and returns the explanation as JSON.
 async fn until_cause(operator: &ClusterOperator, transaction: TransactionId, cause: &str) -> Value {
     eventually(cause, async || {
         let explanation = operator.why(transaction).await.ok()?;
@@ -307,7 +307,8 @@ async fn a_member_that_acknowledged_is_removed_while_another_is_unreachable() {
         Err(error) => error.to_string().contains("is not registered").then_some(()),
     })
     .await;
-    // The next leader redelivers decisions whose acknowledgement is not recorded, and cannot reach a removed participant.
+    // The removed participant's acknowledgement must be recorded. Otherwise the next leader would redeliver the decision to it, and the
+    // transaction would never end.
     let leader = cluster.leader().await;
     cluster.stop_node(leader).await;
     away.change(|away| away.acknowledges = true);

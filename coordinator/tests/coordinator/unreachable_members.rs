@@ -102,7 +102,7 @@ async fn without_redeliveries(mut scenario: impl AsyncFnMut() -> usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreachable_member_gets_few_calls_and_its_backlog_drains_quickly() {
-    // The periodic sweep alone would take longer: it redelivers a part of the decisions every two seconds.
+    // The periodic sweep alone would exceed this limit, because it redelivers only a part of the decisions every two seconds.
     let limit = Duration::from_secs(20);
     without_redeliveries(async || undisturbed(limit, deliver_after_an_outage).await).await;
 }
@@ -166,7 +166,7 @@ async fn decisions_for_an_unreachable_member_do_not_delay_others_after_a_restart
     until_committed(&back, received, &transactions).await;
 }
 
-/// R14: a decision above the limit waits in the table, and is later delivered to the unreachable member only.
+/// R14: a decision beyond `limits.completing` waits in the table, and is later redelivered only to the member that was unreachable.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreachable_member_causes_no_redelivery_to_others() {
     without_redeliveries(deliver_beyond_the_limit).await;

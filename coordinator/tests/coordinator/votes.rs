@@ -23,7 +23,7 @@ async fn outcome_at(
     reply.unwrap().into_inner().known.unwrap()
 }
 
-/// After a longer stall the leader or its successor retries calls to participants.
+/// The longest stall that a scenario tolerates. After a longer one, the leader or its successor retries calls to participants.
 const STALL: Duration = Duration::from_secs(2);
 
 /// What the participant has received about a transaction.

@@ -37,7 +37,7 @@ pub(crate) struct Joiner {
     pub(crate) task: JoinHandle<Result<(), RunError>>,
 }
 
-/// The configuration of a node that joins the cluster, whose nodes are its peers.
+/// The configuration of a new node that joins `cluster`, with the existing nodes as its peers.
 pub(crate) fn joining(cluster: &TestCluster, node: u64, data: &Path) -> Config {
     let mut config = cluster.config(0);
     let address = format!("127.0.0.1:{}", free_port());

@@ -50,7 +50,8 @@ pub(crate) async fn eventually<T>(what: &str, mut condition: impl AsyncFnMut() -
     }
 }
 
-/// Retries a scenario that a machine stall may spoil, for three minutes and at least five attempts.
+/// Retry budget for a scenario that a machine stall may spoil. It is exhausted once three minutes have passed and five attempts have
+/// failed.
 pub(crate) struct Attempts {
     failed: u32,
     deadline: tokio::time::Instant,
@@ -73,8 +74,8 @@ impl Attempts {
     }
 }
 
-/// Runs a scenario until it takes less than `limit`, and returns its result. For upper limits on time: a stall of the machine
-/// costs a retry, while a scenario that is always slow fails the test.
+/// Repeats a scenario until one run takes less than `limit`, and returns that run's result. A stall of the machine thus only costs a retry,
+/// while a scenario that is always slow fails the test.
 pub(crate) async fn undisturbed<T>(limit: Duration, mut scenario: impl AsyncFnMut() -> (Duration, T)) -> T {
     let mut attempts = Attempts::start();
     loop {
@@ -183,11 +184,12 @@ struct RunningNode {
     task: JoinHandle<Result<(), RunError>>,
 }
 
-/// Long, so that leaders change only when a test wants it: a busy machine or disk may keep a leader silent for seconds.
+/// The default election timeout. It is long so that leaders change only when a test wants it, although a busy machine or disk may keep a
+/// leader silent for seconds.
 const LONG_ELECTION_MS: (u64, u64) = (2000, 4000);
-/// Longer than any stall, for tests that need a stable leader and only one election.
+/// An election timeout longer than any stall, for tests that need a stable leader and only one election.
 const RARE_ELECTION_MS: (u64, u64) = (15_000, 30_000);
-/// Short, for tests without a majority: a node that stops waits several election timeouts for a majority.
+/// The election timeout for tests without a majority. It is short because a stopping node waits several such timeouts for a majority.
 pub(crate) const SHORT_ELECTION_MS: (u64, u64) = (700, 1400);
 
 impl TestCluster {
@@ -210,7 +212,7 @@ impl TestCluster {
         cluster.started().await
     }
 
-    /// Three nodes for a test in which the leader has to stay.
+    /// Three nodes for a test in which the leader must not change.
     pub(crate) async fn start_with_rare_elections() -> Self {
         let cluster = Self {
             election_ms: RARE_ELECTION_MS,
@@ -290,7 +292,7 @@ impl TestCluster {
         nodes.iter().zip(1..).map(renew).collect()
     }
 
-    /// Nodes that start later refuse plain text.
+    /// Makes nodes that start after this call refuse plain text.
     pub(crate) fn require_tls(&mut self) {
         if let Some(tls) = &mut self.tls {
             tls.setting = "";
@@ -353,7 +355,7 @@ impl TestCluster {
         self.start_node_with(place, None);
     }
 
-    /// As [`start_node`](Self::start_node). A connector replaces the one of the configuration.
+    /// As [`start_node`](Self::start_node). If `connector` is given, the node uses it instead of the configured one.
     pub(crate) fn start_node_with(&mut self, place: usize, connector: Option<Arc<dyn Connector>>) {
         assert!(self.nodes[place].is_none(), "node {place} is already running");
         let (stop, stopped) = oneshot::channel();
@@ -479,10 +481,10 @@ impl TestCluster {
     }
 }
 
-/// Listens on the address of a server that has stopped. It may stay in use for a moment: a child process that another test starts
-/// holds this process's sockets until its `exec`.
+/// Listens on the address of a server that has stopped. Retries while the address is in use, because a child process that another test
+/// starts holds this process's sockets until its `exec`.
 ///
-/// Does not use [`eventually`], whose future is not `Send`: nodes start in tasks.
+/// Does not use [`eventually`], because its future is not `Send` and nodes start in spawned tasks.
 pub(crate) async fn listen(address: &str) -> TcpListener {
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
@@ -513,7 +515,8 @@ async fn run_with_parts(
     run_with(config, parts, incoming, shutdown).await
 }
 
-/// Retries while connections of the node's last run keep its table locked. The end of a real process would release the lock.
+/// Opens the node's parts, with retries while connections from its previous run keep the table locked. A real process would release the
+/// lock when it exits.
 async fn open_parts(config: &Config) -> Result<Parts, RunError> {
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {

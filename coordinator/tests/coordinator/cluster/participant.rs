@@ -59,13 +59,13 @@ pub(crate) struct Behaviour {
     pub(crate) vote: Option<Vote>,
     /// The vote for a Prepare without the operation.
     pub(crate) vote_again: Option<Vote>,
-    /// The state of the promise that a Yes reports.
+    /// The promise state that its Yes votes report.
     pub(crate) promise: prepare_reply::Promise,
     /// False rejects decisions as unavailable.
     pub(crate) acknowledges: bool,
     /// Refuses decisions until an operator settles the branch.
     pub(crate) sets_aside: bool,
-    /// The end of its journal in the acknowledgement of a Commit.
+    /// The journal position that it reports when it acknowledges a Commit.
     pub(crate) acknowledges_at: Option<u64>,
     /// The generation in its votes.
     pub(crate) generation: u64,
@@ -77,7 +77,7 @@ pub(crate) struct Behaviour {
     pub(crate) omits_vote: bool,
     /// False rejects streams, which leaves unary calls.
     pub(crate) has_streams: bool,
-    /// The description of the branch for operators. None stands for a participant without this call.
+    /// The reply to `GetBranch`. `None` simulates a participant that does not implement the call.
     pub(crate) branch: Option<v1::BranchStatus>,
     /// Leaves the next `GetBranch` call without a reply.
     pub(crate) is_stalled: bool,
@@ -172,7 +172,7 @@ impl TestParticipant {
         register(cluster, request).await
     }
 
-    /// Registers a later start, with a process at each of these addresses.
+    /// Registers a later generation, with a process at each of these addresses.
     pub(crate) async fn register_processes(
         &self,
         cluster: &TestCluster,
@@ -224,7 +224,7 @@ impl TestParticipant {
         self.received.lock().unwrap().push(message);
     }
 
-    /// The name in a reply.
+    /// The participant name to put in a reply: the requested one, unless `poses_as` is set.
     fn sender(&self, requested: String) -> String {
         self.behaviour.borrow().poses_as.clone().unwrap_or(requested)
     }
@@ -270,7 +270,7 @@ impl Participant for TestParticipant {
         self.serials.lock().unwrap().extend(serial.map(str::to_owned));
         let message = request.into_inner();
         let again = message.operation.is_none();
-        // Read before the message is recorded: a test may change the script as soon as it sees the message.
+        // Reads the script before recording the message, because a test may change the script as soon as it sees the message.
         let refuses = self.behaviour.borrow().refuses;
         self.record(ReceivedMessage::Prepare {
             transaction: message.transaction.clone(),

@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
 
-/// A file system in memory of a few MiB. Unmounted when dropped, also by a test that fails.
+/// An in-memory file system of a few MiB. It is unmounted on drop, even if the test fails.
 pub(crate) struct SmallDisk {
     folder: TempDir,
 }
@@ -87,7 +87,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Lazily, because a process may still have files open there.
+        // Unmounts lazily, because a process may still have files open there.
         let _ = Command::new("umount").arg("-l").arg(self.folder.path()).status();
     }
 }
