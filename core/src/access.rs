@@ -1,6 +1,7 @@
 //! Access control: the [`Role`] of a caller, and the policy that says which role may make which [`Call`], and for whom.
 //!
-//! A certificate names one [`Principal`], a role in a cluster, as a URI. `unanimo-proto` reads certificates, and the services refuse calls.
+//! A certificate contains one [`Principal`]: a URI that names a role in a cluster. This module has only the rules: `unanimo-proto` reads
+//! the certificates, and the services enforce the policy.
 
 mod call;
 mod policy;

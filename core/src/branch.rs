@@ -236,15 +236,15 @@ fn prepare(transaction: TransactionId, phase: Phase, request: PrepareRequest, no
                 Phase::Preparing(request),
                 smallvec![BranchEffect::Prepare(operation)],
             ),
-            // A new leader requests the vote, or a crash has lost joined work. The tombstone keeps a late first Prepare from taking
-            // holds (R4, R6).
+            // A Prepare without an operation reaches an unknown branch if a new leader requests the vote again, or if a crash has lost
+            // joined work. The tombstone keeps a delayed original Prepare from taking holds (R4, R6).
             None => finish_aborted(
                 transaction,
                 NEVER_SAW,
                 smallvec![BranchEffect::Vote(no(NEVER_SAW))],
             ),
         },
-        // A Prepare belongs to another request than the joined work if it has an operation, or if its hash is not the hash of its members.
+        // A Prepare that has an operation, or whose hash is not that of its member list, is for a different request than the joined work.
         Phase::Joining { .. } | Phase::Joined { .. } if !join::is_for_joined_work(&request) => {
             other_request(phase)
         }
@@ -348,7 +348,7 @@ fn resolved(transaction: TransactionId, phase: Phase, resolution: Resolution, no
             let finish = Finish::Committed { request_hash };
             (Phase::Finished(finish), smallvec![BranchEffect::Vote(vote)])
         }
-        // The Abort that has arrived is the decision.
+        // Only the decision may release a promise, and the Abort that cancelled this branch is that decision.
         (Phase::Cancelling, Resolution::Promised { promise, .. }) => {
             release_holds(promise.redo, ABORTED, BranchEffects::new())
         }
@@ -393,7 +393,7 @@ fn recorded(phase: Phase) -> Transition {
             Phase::Finished(Finish::Committed { request_hash }),
             smallvec![BranchEffect::Acknowledge],
         ),
-        // An Abort arrived before the promise was durable, and the pending Prepares got a No.
+        // The record completes late if an Abort arrived before the promise was durable. The pending Prepares have then already got a No.
         phase @ (Phase::Unknown
         | Phase::Joining { .. }
         | Phase::Joined { .. }
@@ -452,7 +452,7 @@ fn commit(phase: Phase, request_hash: RequestHash) -> Transition {
 
 fn abort(transaction: TransactionId, phase: Phase) -> Transition {
     match phase {
-        // The Abort overtook the Prepare, which the tombstone will refuse (R4).
+        // The Abort overtook the Prepare. The tombstone makes the branch vote No when that Prepare arrives (R4).
         Phase::Unknown => finish_aborted(transaction, ABORTED, smallvec![BranchEffect::Acknowledge]),
         // Pending Prepares get a No immediately; the Abort is acknowledged once the resource manager has released its holds.
         Phase::Preparing(_) => (Phase::Cancelling, smallvec![BranchEffect::Vote(no(ABORTED))]),

@@ -67,7 +67,7 @@ calls! {
     RevokeCertificate "/unanimo.v1.Admin/RevokeCertificate",
     /// Aborts a transaction that waits for votes.
     AbortVoting "/unanimo.v1.Admin/AbortVoting",
-    /// Ends a branch whose decision an operator has applied by hand, or the delivery of an abort.
+    /// Ends a branch whose decision an operator has applied by hand, or stops the delivery of an abort to a member.
     SettleBranch "/unanimo.v1.Admin/SettleBranch",
     /// The transactions that have not ended.
     GetTransactions "/unanimo.v1.Admin/GetTransactions",
@@ -75,7 +75,7 @@ calls! {
     GetAuditTrail "/unanimo.v1.Admin/GetAuditTrail",
     /// The page that shows the cluster in a browser, and its data.
     Page "/page/",
-    /// Records a command that another node received.
+    /// Adds an operator's command that another node received to the audit trail.
     RecordCommand "/unanimo.v1.Admin/RecordCommand",
     /// The Raft messages between nodes.
     Raft "/unanimo.internal.v1.Raft/",

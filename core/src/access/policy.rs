@@ -10,7 +10,8 @@ use crate::ParticipantId;
 pub enum Access {
     /// Never.
     Never,
-    /// Only for the names in the caller's role: a participant or a node for itself, a client for the participants that it may use.
+    /// Only for the names in the caller's role: a participant or a node may name only itself, and a client only the participants that it
+    /// may use.
     Own,
     /// Always.
     Always,
@@ -35,7 +36,8 @@ pub enum Server {
     Participant(ParticipantId),
 }
 
-/// A server with another role than expected. Definite: nothing may be sent to it.
+/// The server's certificate has a different role than the caller expects. The error is definite, because the caller must send nothing to
+/// this server.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("the server is {found}, not {expected}: check the address, and which certificate the server uses")]
 pub struct WrongServer {
@@ -53,7 +55,7 @@ impl Call {
             Self::Begin => [Never, Never, Always, Never],
             Self::GetOutcome => [Never, Never, Always, Always],
             Self::Register | Self::Inquire => [Never, Own, Never, Never],
-            // Nodes poll each other for clocks and leaders, and for the data of the web page.
+            // Nodes make these calls to read each other's clocks, to find the leader, and to collect the data of the web page.
             Self::GetStatus | Self::GetTransactions => [Always, Never, Never, Always],
             // A node that has moved corrects its address.
             Self::AddNode => [Own, Never, Never, Always],
@@ -95,7 +97,8 @@ impl Call {
             .into_iter()
             .filter(|kind| self.access(*kind) != Access::Never);
         let allowed: Vec<_> = allowed.map(RoleKind::as_str).collect();
-        // The example names the last allowed role, because operators lack a certificate more often than nodes do.
+        // The remedy suggests the last allowed role, which is `operator` if nodes and operators are both allowed: operators lack a
+        // certificate more often than nodes do.
         let example = allowed.last().copied().unwrap_or_default();
         let remedy = format!("use a certificate for that role: create one with `unanimo cert {example}`");
         Err(self.forbidden(role, allowed.join(" or "), remedy))

@@ -19,9 +19,10 @@ const SHOWN_CHARACTERS: usize = 300;
 /// A role in a cluster, written as a SPIFFE ID: `spiffe://demo/node/1`, `spiffe://demo/participant/bank-north`,
 /// `spiffe://demo/operator/alice`, `spiffe://demo/client/billing`.
 ///
-/// The URI of a restricted client also lists the participants that it may use: `spiffe://demo/client/billing/may-use/bank-north`. SPIFFE
-/// allows only one URI in a certificate. Every tool shows the restriction, every certificate authority can issue it, and a version that
-/// does not know the syntax refuses the certificate instead of ignoring the restriction.
+/// The URI of a restricted client also lists the participants that it may use: `spiffe://demo/client/billing/may-use/bank-north`. The list
+/// is part of this URI because SPIFFE allows only one URI in a certificate. In this form every tool shows the restriction, every
+/// certificate authority can issue it, and a version that does not know the syntax refuses the certificate instead of ignoring the
+/// restriction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Principal {
     cluster: ClusterId,

@@ -84,7 +84,7 @@ impl fmt::Display for RoleKind {
 }
 
 impl Role {
-    /// The role of this kind and name. A client may use all participants.
+    /// The role of this kind and name. A client role created this way may use all participants.
     ///
     /// # Errors
     ///
@@ -125,7 +125,7 @@ impl fmt::Display for Role {
     }
 }
 
-/// Accepts only the canonical spelling: `+1` and `01` also parse as 1.
+/// Accepts only the canonical spelling of a node id. It rejects `+1` and `01`, which `str::parse` would read as 1.
 fn parse_node(text: &str) -> Result<u64, RoleError> {
     let node = text.parse().ok();
     let node = node.filter(|node: &u64| *node > 0 && node.to_string() == text);

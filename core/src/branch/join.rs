@@ -22,7 +22,7 @@ fn refused(reason: &str) -> JoinAnswer {
     }
 }
 
-/// Emits the effects `then`, and releases work for which no Yes was sent.
+/// Aborts the branch, which has not voted Yes: releases its holds, if any, and also emits the effects `then`.
 fn release(transaction: TransactionId, work: Work, reason: &str, then: BranchEffects) -> Transition {
     match work {
         Work::Read => finish_aborted(transaction, reason, then),
@@ -59,7 +59,7 @@ pub(super) fn join(
                 smallvec![BranchEffect::Join(operation)],
             )
         }
-        // After reads there are no holds to extend, so the next operation starts like the first.
+        // The earlier operations only read, so there are no holds to extend, and this operation starts like a first one.
         Phase::Joined { work: Work::Read, .. } => {
             let done = Some(Work::Read);
             (
@@ -162,8 +162,8 @@ pub(super) fn resolved_interrupted(
     }
 }
 
-/// Whether this Prepare is for the joined work, and not for another request under the same id: it has no operation, and its hash is
-/// that of its members (R12).
+/// Whether this Prepare is for the joined work, and not for another request under the same id. Such a Prepare has no operation, and its
+/// request hash is the hash of its member list (R12).
 pub(super) fn is_for_joined_work(request: &PrepareRequest) -> bool {
     request.operation.is_none() && request.request_hash == RequestHash::of_members(&request.members)
 }

@@ -17,7 +17,7 @@ pub struct JoinRequest {
     pub cluster: ClusterId,
     /// The payload for the resource manager.
     pub operation: Operation,
-    /// When work that is not prepared is released, by this participant's clock.
+    /// The time, by this participant's clock, at which the branch releases its work unless it is prepared.
     pub deadline: Timestamp,
 }
 
@@ -145,7 +145,7 @@ impl BranchInput {
     }
 }
 
-/// Effects in order. Almost all inputs have one, which is stored inline without an allocation.
+/// The effects of one input, in order. Almost every input has a single effect, which is stored inline without an allocation.
 pub type BranchEffects = SmallVec<[BranchEffect; 1]>;
 
 /// An effect for the driver, to be carried out in order.
@@ -154,8 +154,8 @@ pub enum BranchEffect {
     /// Pass the operation to the resource manager and, if that takes holds, request its vote; continue with
     /// [`BranchInput::Resolved`].
     Prepare(Operation),
-    /// Pass an operation of an interactive transaction that has no holds yet to the resource manager; continue with
-    /// [`BranchInput::Resolved`]. The vote is requested later.
+    /// Pass the resource manager an operation of an interactive branch without holds so far; continue with [`BranchInput::Resolved`]. The
+    /// vote is requested later.
     Join(Operation),
     /// As `Join`, for a further operation of a transaction that has holds.
     Extend {
@@ -169,17 +169,17 @@ pub enum BranchEffect {
         /// The redo data of the current holds.
         redo: Bytes,
     },
-    /// Answer the call whose operation was running.
+    /// Answer the earlier `Join` call, whose operation the resource manager was running.
     AnswerPendingJoin(JoinAnswer),
-    /// Answer the call of this input.
+    /// Answer the `Join` call that is the current input.
     AnswerJoin(JoinAnswer),
     /// Make the record durable, **then** continue with [`BranchInput::Recorded`]; no message may be sent before that.
     Record(Record),
     /// Append the record without waiting for an fsync: losing it in a crash breaks no rule (R4).
     Note(Record),
-    /// Send the vote to all pending Prepares, including the one of this input.
+    /// Send the vote in reply to all pending Prepares, including the current input if it is one.
     Vote(Vote),
-    /// Send the vote to the Prepare of this input only.
+    /// Send the vote only in reply to the Prepare that is the current input.
     Answer(Vote),
     /// Have the resource manager commit; continue with [`BranchInput::Applied`].
     Commit {
@@ -191,7 +191,7 @@ pub enum BranchEffect {
         /// The redo data of the holds.
         redo: Bytes,
     },
-    /// Acknowledge all pending deliveries of the decision, including the one of this input.
+    /// Acknowledge all pending deliveries of the decision, including the current input if it is one.
     Acknowledge,
     /// Ask the coordinator for the decision (R5).
     Inquire,
