@@ -2,27 +2,27 @@
 
 use crate::mutants::{self, Mutant};
 
-/// The earlier call, of any process, that may have started the same transaction.
+/// Which earlier call, from any process, may have started the same transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EarlierCall {
     /// None: this is the first call with a new id.
     None,
-    /// Only the application's calls that joined participants: this is the first commit call, but its id is not new.
+    /// This is the first commit call, but the application has already used the id in calls that joined participants.
     Join,
-    /// A call with the same idempotency key. The id is new.
+    /// An earlier call used the same idempotency key, but another id.
     SameKey,
     /// A call with the same id.
     SameId,
 }
 
-/// The refusal that ended a call, as opposed to a timeout after transient errors. A refused attempt has started nothing.
+/// The refusal that ended a call. A call that timed out after transient errors has none. A refused attempt has started nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LastRefusal {
     /// A retry gets the same refusal.
     Permanent,
     /// The id is older than the retention window.
     Expired,
-    /// The id was too far ahead of the cluster's clocks until the call timed out.
+    /// The id's timestamp was still too far ahead of the cluster's clocks when the call timed out.
     Premature,
 }
 
@@ -46,7 +46,7 @@ impl CallEnd {
     /// The conclusion if the call ends now. `may_have_started` is true if any of its attempts may have started the transaction.
     pub fn of(earlier: EarlierCall, may_have_started: bool, refusal: Option<LastRefusal>) -> Self {
         match refusal {
-            // A new id is too old only if a clock is wrong. No earlier call can have used the id.
+            // The id is new, so no earlier call can have used it. It looks expired only because a clock is wrong.
             Some(LastRefusal::Expired)
                 if !may_have_started && matches!(earlier, EarlierCall::None | EarlierCall::SameKey) =>
             {

@@ -66,8 +66,8 @@ pub enum Freshness {
     Confirmed,
 }
 
-/// Whether all members are registered. `false` means that a member is missing from a table that may be stale. Initiators treat the refusal
-/// as final, so a read barrier has to come first.
+/// Whether all members are registered. `false` means that a member is missing from a table that may be stale. A missing member is refused
+/// only after a read barrier, because initiators treat that refusal as final.
 fn are_registered<N: Node>(node: &N, members: &Members, table: Freshness) -> Result<bool, N::Error> {
     for participant in members {
         if !node.table().is_registered(participant)? {

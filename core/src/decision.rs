@@ -60,7 +60,7 @@ pub enum AbortReason {
     Presumed,
 }
 
-/// Prefix of the reason of a No if the same operation may succeed later.
+/// Prefix that marks the reason of a No as transient: the same operation may succeed later.
 pub const BUSY: &str = "busy:";
 
 impl AbortReason {
@@ -114,13 +114,13 @@ pub enum IgnoreReason {
     RepeatedDecision,
     /// An answer to an inquiry, after the coordinator has delivered the decision.
     LateAnswer,
-    /// The table rejected votes of a decision that is no longer pending.
+    /// The table reported superseded votes, but the transaction no longer waits for its proposed Commit.
     LateSupersession,
     /// A duplicate Prepare while the branch works on the first. Both get the same vote.
     AlreadyPreparing,
     /// A redelivered decision while the branch applies it. Both get the same acknowledgement.
     AlreadyApplying,
-    /// A completion for an earlier phase of the branch.
+    /// The result of work or of a write that the branch started in an earlier phase.
     LateCompletion,
 }
 

@@ -17,7 +17,7 @@ const HOLDS_PREFIX: &str = "unanimo-holds ";
 /// The state of a hold in the database of its service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hold {
-    /// The transaction that has promised it.
+    /// The transaction whose prepared branch has taken over the hold, if any.
     pub promised_by: Option<TransactionId>,
     /// Whether its time to live has passed, by the clock of the database.
     pub is_overdue: bool,
@@ -37,7 +37,8 @@ impl Hold {
         self.promised_by.is_none()
     }
 
-    /// Whether this transaction may promise the hold. Until the service has released the hold, its expiry does not matter (R8).
+    /// Whether this transaction may promise the hold. An overdue hold may still be promised, as long as the service has not released it
+    /// (R8).
     pub fn may_be_promised_by(self, transaction: TransactionId) -> bool {
         self.promised_by.is_none_or(|other| other == transaction)
     }

@@ -83,7 +83,7 @@ pub fn plant(mutant: Mutant) {
 }
 
 impl Mutant {
-    /// All mutants with an M, by number.
+    /// All M mutants, in numerical order.
     pub const ALL: [Self; 36] = [
         Self::M1,
         Self::M2,

@@ -1,7 +1,7 @@
 //! The members' reports about their promises, in a transaction that a lost cluster may have decided.
 //!
-//! The reports decide the transaction, not the votes: a read-only member has forgotten the transaction, and votes No even if the
-//! others have committed.
+//! The votes alone cannot decide such a transaction: a read-only member that has forgotten it votes No even if the others have committed.
+//! So the leader decides by the reports.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,7 @@ impl PromiseReports {
             Some(Some(state)) => *state == PromiseState::InDoubt,
             // A participant of an earlier version is a single process, so its inquiry proves that it has not committed.
             Some(None) => inquired.contains(member),
-            // Another process of the participant may have committed, which only the vote shows.
+            // The member has not voted. An inquiry would prove nothing, because another of its processes may have committed.
             None => false,
         })
     }

@@ -42,15 +42,15 @@ pub enum Record {
         /// The cluster's identity, if it has one.
         identity: Option<ClusterIdentity>,
     },
-    /// Transactions below `below` are closed (R7): ended branches may be forgotten and the journal truncated, once this record is
-    /// durable. It repeats the facts of truncated Started and Registered records, and only a registered generation writes it, so
-    /// later records do not depend on earlier ones.
+    /// Transactions below `below` are closed (R7). Once this record is durable, ended branches may be forgotten and the journal truncated.
+    /// Replay does not need the truncated Started and Registered records, because this record repeats their facts and only a registered
+    /// generation writes it.
     Closed {
         /// The participant's cluster, which never changes (R11).
         cluster: ClusterId,
         /// The generation that writes it.
         generation: Generation,
-        /// The cluster's identity, by the last confirmation.
+        /// The cluster's identity, as of the last confirmed registration.
         identity: Option<ClusterIdentity>,
         /// The watermark, which only rises.
         below: TransactionId,
@@ -68,7 +68,7 @@ pub enum Record {
     Aborted {
         /// The transaction whose branch aborted.
         transaction: TransactionId,
-        /// The reason, for a duplicate Prepare.
+        /// The reason for the No to a duplicate Prepare.
         reason: String,
     },
 }

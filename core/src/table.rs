@@ -2,14 +2,14 @@
 //! below which transactions are closed (R7), the bindings of idempotency keys (R12), the settings of the cluster, the audit trail, and the
 //! revoked certificates.
 //!
-//! Every replica applies the same [`Command`]s in the same order with [`apply`], and so has the same table. Commands are idempotent
-//! and monotone: a replica that restarts from an older durable state replays the log over it, and ends in the same table. This
-//! relies on the order in which leaders propose: an acknowledgement after its decision, forgetting after the watermark has passed
-//! the transaction, and binding or releasing a key only if the table allows it.
+//! Every replica applies the same [`Command`]s in the same order with [`apply`], and so has the same table. Commands are idempotent and
+//! monotone: a replica that restarts from an older durable state replays the log over it, and ends in the same table. This relies on the
+//! order of the leaders' proposals: they propose an acknowledgement only after its decision, a `Forget` only after the watermark has passed
+//! the transaction, and a `Bind` or `Release` only if the table allows it.
 //!
-//! Replicas never replay an entry over the effects of *later* entries, which could change the table in two cases. If two requests bound one
-//! key concurrently and the first transaction was then forgotten, the replay would bind the key to the refused request. The replay would
-//! also restore a revocation that an operator has undone, or that the limit refused.
+//! Replicas never replay an entry over the effects of *later* entries. Such a replay could change the table in two cases. If two requests
+//! bound one key concurrently and the first transaction was then forgotten, the replay would bind the key to the refused request. The
+//! replay would also restore a revocation that an operator has undone, or that the limit refused.
 
 mod absorb;
 mod audit;
@@ -111,7 +111,7 @@ pub fn apply<V: View>(view: &V, command: &Command) -> Result<(Vec<Change>, Comma
     }
 }
 
-/// Whether the cluster has reached a level. Below it, nodes of earlier versions apply the same commands.
+/// Whether the cluster has reached a level. Until it has, commands must have the same effect as on nodes of earlier versions.
 fn has_reached<V: View>(view: &V, level: Level) -> Result<bool, V::Error> {
     Ok(view.settings()?.is_some_and(|settings| settings.level >= level))
 }
@@ -162,9 +162,10 @@ fn raise_witness<V: View>(
     participant: &ParticipantId,
     witness: Witness,
 ) -> Result<Option<Change>, V::Error> {
-    // Only the registered generation raises the position. A later generation has yet to register, and a raised position would make its
-    // registration look outdated. An earlier generation was superseded by a registration, which proved that no decided promise is missing.
-    // But an abort may still carry the witness of a lost vote, which would make the next registration look outdated.
+    // Only a witness of the registered generation raises the position. A witness of a later generation would make that generation's pending
+    // registration look outdated. A witness of an earlier generation is not needed, because the registration since then proved that no
+    // decided promise is missing. It could also do harm: an abort may carry the witness of a vote that the participant has lost, which
+    // would make the next registration look outdated.
     let known = view.witness(participant)?;
     let known = known.filter(|known| witness.generation == known.generation);
     let highest = known.map(|known| known.highest(witness));
@@ -173,8 +174,8 @@ fn raise_witness<V: View>(
         .map(|highest| Change::Witness(participant.clone(), highest)))
 }
 
-/// The participants that have restarted since these witnesses. A superseded witness stays superseded, because generations only rise. So the
-/// table does not depend on how often a replica replays the log.
+/// The participants that have registered a later generation than that of their witness. A superseded witness stays superseded, because
+/// generations only rise. So the table does not depend on how often a replica replays the log.
 fn superseded<V: View>(view: &V, witnesses: &BTreeMap<ParticipantId, Witness>) -> Result<Members, V::Error> {
     let mut participants = Members::new();
     for (participant, witness) in witnesses {
@@ -193,7 +194,8 @@ fn acknowledge<V: View>(
     witnesses: &BTreeMap<ParticipantId, Witness>,
 ) -> Result<(Vec<Change>, CommandResult), V::Error> {
     let mut changes = Vec::new();
-    // A participant that has restarted since may run on a copy without the decision, so it gets the decision again.
+    // A participant that has restarted since it acknowledged may run on a copy of its data that lacks the decision. Its acknowledgement is
+    // ignored, so it gets the decision again.
     let superseded = superseded(view, witnesses)?;
     let current: Members = if superseded.is_empty() {
         participants.clone()
@@ -256,7 +258,7 @@ fn advance<V: View>(view: &V, horizon: Horizon) -> Result<(Vec<Change>, CommandR
     let revoked = view.revoked()?.into_iter();
     let expired = revoked.filter(|(_, revocation)| revocation.expires <= highest.time);
     changes.extend(expired.map(|(serial, _)| Change::RevocationEnded(serial)));
-    // Records from before the first cluster time are retained for a window from that time on.
+    // Stores the first cluster time. The retention window of all earlier records counts from it.
     if let Some(settings) = view.settings()?
         && settings.since == Timestamp::default()
     {
@@ -322,9 +324,9 @@ fn register<V: View>(
         // Each start raises the generation, and the journal must extend to the position of every known vote. Otherwise records are missing.
         Ordering::Less => true,
         Ordering::Greater => new.witness.position < known.witness.position,
-        // Accepts a retry, or the registration of another process that shares the journal. Any other registration from another address
-        // comes from a second copy of the data. A registration with a shorter journal either comes from a copy with the same number of
-        // starts, or is delayed and would restore earlier addresses of a shared journal.
+        // Accepts a retry, or the registration of another process that shares the journal. Refuses any other change of address, which
+        // indicates a second copy of the data. Also refuses a shorter journal: that registration either comes from a copy with the same
+        // number of starts, or is delayed and would restore earlier addresses of a shared journal.
         Ordering::Equal => {
             let is_late = new.witness.position < known.witness.position;
             let is_shared = matches!(new.addresses, Addresses::Shared(_));

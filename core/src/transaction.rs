@@ -104,7 +104,7 @@ pub enum TransactionEffect {
         /// The operation; absent if the member should already have it.
         operation: Option<Operation>,
     },
-    /// Propose a decision to the table, and continue with the recorded one. No message may mention it before that.
+    /// Propose a decision to the table, and continue with the recorded one. No message may contain a decision before it is recorded.
     Decide(Proposal),
     /// Answer the initiator.
     Answer(Decision),
@@ -120,7 +120,7 @@ pub enum TransactionEffect {
         /// The outcome that the table has recorded.
         decision: Decision,
     },
-    /// Propose this record of the acknowledgements. Losing it costs a redelivery.
+    /// Propose this command, which records the acknowledgements. If the proposal is lost, the decision is redelivered.
     RecordAcknowledged(Command),
     /// The input had no effect, for this reason.
     Ignored(IgnoreReason),
@@ -220,8 +220,8 @@ impl Transaction {
 
     /// Defers the decision after a No until all other members have voted, or until the deadline. Use this only for a transaction that a
     /// lost cluster may have decided: its abort has to be [proven](crate::coordinator::check_decision), and a member without a vote may
-    /// have promised. If one member has committed, the decision is Commit. That Commit also waits for all votes, because a read-only member
-    /// must not receive it.
+    /// have promised. If one member has committed, the decision is Commit. That Commit also waits for all votes, which identify the
+    /// read-only members that must not receive it.
     pub fn await_all_votes(&mut self) {
         self.reports = Some(PromiseReports::default());
     }
@@ -470,8 +470,8 @@ impl Transaction {
         let unacknowledged = if record.request_hash == self.request_hash {
             record.unacknowledged
         } else {
-            // An abort without a request names only the members that its initiator knew. Others may have promised, too, and the
-            // Abort is the outcome for all of them, because nothing else was decided under this id.
+            // An abort without a request hash names only the members that its initiator knew, but others may have promised, too. The Abort
+            // applies to all members, because nothing else was decided under this id.
             self.members.clone()
         };
         let mut effects = vec![TransactionEffect::Answer(record.decision.clone())];
@@ -522,7 +522,8 @@ impl Transaction {
         if !unacknowledged.is_empty() && !enough {
             return Vec::new();
         }
-        // Recorded once for all members. If the leader crashes before that, the next one redelivers the decision, which is idempotent.
+        // One command records the acknowledgements of all members. If the leader crashes before that, the next one redelivers the decision,
+        // which is idempotent.
         self.phase = TransactionPhase::Ended {
             decision: decision.clone(),
         };
@@ -531,7 +532,7 @@ impl Transaction {
         vec![TransactionEffect::RecordAcknowledged(recorded)]
     }
 
-    /// Ignores an input for the reason `why`, or as `NotAMember`.
+    /// Ignores an input. The reason is `why`, or `NotAMember` if the sender is not a member.
     fn ignored(&self, participant: &ParticipantId, why: IgnoreReason) -> Vec<TransactionEffect> {
         let is_member = self.members.contains(participant);
         vec![TransactionEffect::Ignored(if is_member {

@@ -77,8 +77,8 @@ impl Tally {
         }
     }
 
-    /// Counts a vote; false if it changes nothing. A No overrides a Yes of the same member, earlier or later. A Yes is a promise
-    /// and does not turn into ReadOnly.
+    /// Counts a vote; false if it changes nothing. A No overrides a Yes of the same member, whichever arrives first. A Yes is a promise and
+    /// does not turn into ReadOnly.
     pub fn count(&mut self, participant: &ParticipantId, vote: Vote) -> bool {
         let Some(counted) = self.votes.get_mut(participant) else {
             return false;
@@ -99,7 +99,7 @@ impl Tally {
         }
     }
 
-    /// Removes the votes of these members, whose promises of an earlier generation may be lost (R11).
+    /// Removes the votes of these members, because they voted in an earlier generation and may have lost their promises (R11).
     pub fn withdraw(&mut self, participants: &Members) {
         for (member, vote) in &mut self.votes {
             if participants.contains(member) {

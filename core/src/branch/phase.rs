@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::{JoinRequest, PrepareRequest};
 use crate::{Prepared, RequestHash, Timestamp};
 
-/// Work that was done for a transaction and is not promised.
+/// Work that the resource manager has done for a branch before its vote.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Work {
     /// Reads only, without holds.
@@ -67,7 +67,7 @@ pub enum Phase {
     },
     /// The resource manager works on the operation, or votes on joined work.
     Preparing(PrepareRequest),
-    /// As `Preparing`, after an Abort.
+    /// An Abort has arrived during `Preparing`; the branch waits for the resource manager's result.
     Cancelling,
     /// The Prepared record is being written.
     Promising(Prepared),

@@ -19,7 +19,7 @@ impl Branch {
         matches!(self.phase, Phase::Finished(Finish::ReadOnly { .. }))
     }
 
-    /// The state of the branch's promise. None without a promise, or if it was aborted.
+    /// The state of the branch's promise. None if the branch has not promised, or has aborted.
     pub fn promise_state(&self) -> Option<PromiseState> {
         match &self.phase {
             Phase::Prepared(_) => Some(PromiseState::InDoubt),

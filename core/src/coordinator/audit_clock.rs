@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::Timestamp;
 use crate::table::{AUDIT_TRAIL_LENGTH, AuditId};
 
-/// Maximum difference between the clocks of two leaders at which entries stay in order.
+/// Entries stay in order as long as the clocks of two leaders differ by at most this much.
 const SKEW: Duration = Duration::from_secs(60);
 
 /// Assigns timestamps to the entries of the audit trail at the leader. They are informational; no rule depends on them. Cluster time is
@@ -18,8 +18,8 @@ pub struct AuditClock {
 }
 
 impl AuditClock {
-    /// The timestamp of an entry: `now`, or just after the preceding entries. A retry gets the same timestamp, so the trail deduplicates
-    /// it. `recorded` has the ids of the entries in the trail.
+    /// The timestamp of an entry: `now`, or just after the latest earlier entry if that is later. A retry gets the same timestamp, so the
+    /// trail deduplicates it. `recorded` has the ids of the entries in the trail.
     pub fn date(&mut self, entry: AuditId, now: Timestamp, recorded: &BTreeSet<AuditId>) -> Timestamp {
         let known = || recorded.iter().chain(&self.recent);
         let is_same = |known: &&AuditId| (known.outcome, known.number) == (entry.outcome, entry.number);
@@ -58,7 +58,7 @@ mod tests {
             AuditClock::default(),
         );
         for (number, now, time) in [
-            // Another leader's clock was ahead, first by a little, and then by far.
+            // Of the recorded entries, 1 is slightly ahead of `now` and shifts new timestamps; 2 is far ahead and is ignored.
             (3, 100_000, 100_501),
             (4, 100_000, 100_502),
             (5, 200_000, 200_000),

@@ -1,4 +1,4 @@
-//! Cluster time, which no wall clock can move (R8), and the transactions that it closes (R7).
+//! Cluster time, which no wall clock can make jump (R8), and the watermark that it advances (R7).
 //!
 //! The table holds the time. The leader advances it, never past the clocks of a majority, and at most 1/[`CATCH_UP`] faster than its own
 //! monotonic clock. So clocks that jump forward close nothing early. Without a leader the time stands still, which only extends the
@@ -23,8 +23,8 @@ pub struct WallClocks {
 }
 
 impl WallClocks {
-    /// The lower and the upper median; none without a majority. If two clocks disagree, either may be wrong. So the lower median closes
-    /// transactions, and the upper median limits how far ids may be ahead.
+    /// The lower and the upper median; none without a majority. If the two differ, either may be wrong. So the leader closes transactions
+    /// by the lower one, and refuses premature ids by the upper one.
     fn medians(&self) -> Option<(Timestamp, Timestamp)> {
         let mut clocks = self.others.clone();
         clocks.push(self.own);
@@ -91,7 +91,7 @@ impl ClusterClock {
         now: Duration,
     ) -> Option<Horizon> {
         let low = self.read(clocks, now)?;
-        // Counted once, even if the proposal is lost.
+        // Each interval is counted only once, even if the proposal that contains it is lost.
         let elapsed = now.saturating_sub(std::mem::replace(&mut self.counted_until, now));
         let time = if mutants::is_on(Mutant::M14) {
             clocks.own
@@ -131,7 +131,8 @@ fn next_time(known: Timestamp, low: Timestamp, elapsed: Duration, window: Durati
     low.min(known.after(step)).max(known)
 }
 
-/// Refuses a transaction without a record if its id is closed, or so far ahead that its record could not be forgotten in time.
+/// Checks the id of a transaction that has no record. Refuses an id that is closed, or whose timestamp is so far ahead that its record
+/// would be retained for too long.
 pub fn check_age(
     transaction: TransactionId,
     horizon: Horizon,

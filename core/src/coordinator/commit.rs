@@ -24,7 +24,7 @@ pub struct CommitRequest<'a> {
 enum CommitWork<'a> {
     /// The members get their operations with the Prepare.
     OneShot(&'a Request),
-    /// The members know their operations.
+    /// The members got their operations when they joined.
     Interactive(&'a Members),
 }
 
@@ -88,8 +88,8 @@ pub enum CommitStep {
     Answer(Decision),
     /// Call [`commit`] again after a read barrier.
     ReadBarrier,
-    /// Join the active transaction, or start it. If another request is active under the id, either request may be the one that is decided:
-    /// call [`commit`] again after the active transaction has ended.
+    /// Join the active transaction, or start it. If a different request is active under the id, call [`commit`] again after that
+    /// transaction has ended, because the table may record a decision for either request.
     JoinOrStart,
 }
 
@@ -100,7 +100,7 @@ pub fn commit<N: Node>(
     freshness: Freshness,
 ) -> Result<CommitStep, N::Error> {
     let (transaction, asked) = (request.transaction, request.request_hash);
-    // Read before the record: a transaction that is already closed, and has no record in the next read, never gets one.
+    // Read the horizon before the record. In this order, a closed transaction without a record is certain never to get one.
     let horizon = node.table().horizon()?;
     if let Some(record) = decided(node.table(), transaction)? {
         return Ok(CommitStep::Answer(recorded_answer(transaction, record, asked)?));
@@ -156,7 +156,7 @@ pub fn abort<N: Node>(
     now: Timestamp,
     freshness: Freshness,
 ) -> Result<AbortStep, N::Error> {
-    // Read before the record, as in `commit`.
+    // Read the horizon before the record, as in `commit`.
     let horizon = node.table().horizon()?;
     if let Some(record) = decided(node.table(), transaction)? {
         return Ok(AbortStep::Answer(record.decision));
@@ -206,7 +206,7 @@ pub fn outcome<N: Node>(
     transaction: TransactionId,
     freshness: Freshness,
 ) -> Result<OutcomeStep, N::Error> {
-    // Read before the record, as in `commit`.
+    // Read the horizon before the record, as in `commit`.
     let horizon = node.table().horizon()?;
     if let Some(record) = node.table().record(transaction)? {
         return Ok(OutcomeStep::Answer(record.decision));
@@ -244,15 +244,15 @@ pub enum AbortVotingStep {
 ///
 /// # Errors
 ///
-/// [`Refusal::Lost`] if the transaction is undecided and a lost cluster may have committed it: an operator's abort could
-/// [contradict that](super::check_decision).
+/// [`Refusal::Lost`] if the transaction is undecided and a lost cluster may have committed it, because an operator's abort could
+/// [contradict that commit](super::check_decision).
 pub fn abort_voting<N: Node>(
     node: &N,
     transaction: TransactionId,
     freshness: Freshness,
 ) -> Result<AbortVotingStep, N::Error> {
     let may_be_committed = may_have_lost(node, transaction)?;
-    // Read before the record: a transaction that ends between the two reads has a record.
+    // Check this before reading the record, so that a transaction that ends between the two reads is found by its record.
     let is_active = node.is_active(transaction);
     Ok(match outcome(node, transaction, freshness)? {
         OutcomeStep::Answer(decision) => AbortVotingStep::Answer(decision),

@@ -1,7 +1,7 @@
 //! Requests under idempotency keys (R12).
 //!
 //! The leader binds a key in the table before it starts the transaction. So a new leader finds the only transaction that may be active
-//! under the key, and the promises of its members decide (R6).
+//! under the key, and decides it by the votes of its members (R6).
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ pub enum KeyStep {
     Bound(Binding),
     /// Call [`bind_key`] again after a read barrier.
     ReadBarrier,
-    /// Propose this binding, and continue with [`resolve_key`] and the recorded one.
+    /// Propose this binding, then call [`resolve_key`] with the binding that the table has recorded.
     Bind {
         /// The transaction to bind the key to.
         binding: Binding,
@@ -43,7 +43,8 @@ pub fn bind_key<N: Node>(
         others: BTreeSet::new(),
     };
     if let Lookup::Bound(known) = look_up(node.table(), key, &binding)? {
-        // A deposed leader's stale table may lack the binding of a caller without TLS, so the lookup may have found another client's.
+        // For a caller without TLS, the lookup falls back to another client's binding. That result is uncertain before a read barrier,
+        // because a deposed leader's stale table may lack the caller's own binding.
         let is_certain = known.request_hash == request_hash || known.owner.is_none() || client.is_some();
         return Ok(match freshness {
             Freshness::Applied if !is_certain => KeyStep::ReadBarrier,
@@ -73,7 +74,7 @@ pub fn resolve_key<N: Node>(
     if binding.request_hash == asked {
         return Ok(None);
     }
-    // Read before the horizon: if the cluster has forgotten the record, the horizon shows that the transaction is closed.
+    // Read the record before the horizon: if the cluster has forgotten the record, the horizon shows that the transaction is closed.
     let record = node.table().record(transaction)?;
     let horizon = node.table().horizon()?;
     if transaction == binding.transaction || !horizon.has_closed(transaction) {
@@ -84,8 +85,8 @@ pub fn resolve_key<N: Node>(
         }
         .into());
     }
-    // The cluster may have released the key when it forgot this transaction, before another request bound it. So this transaction may have
-    // had an effect.
+    // The caller's transaction may have taken effect under this key: the cluster may then have forgotten it and released the key, before
+    // another request bound the key.
     let record = record.filter(|record| record.is_for(asked));
     let expired = || Refusal::Expired {
         transaction,

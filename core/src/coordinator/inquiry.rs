@@ -25,7 +25,8 @@ pub fn known_decision<N: Node>(
     asked: RequestHash,
 ) -> Result<Option<Decision>, N::Error> {
     let table = node.table();
-    // Read before the record: a replica that catches up could apply both the decision and the watermark in between.
+    // Read the horizon before the record. In the other order, a replica that catches up could apply the decision and the watermark between
+    // the reads, and the transaction would look closed without a record.
     let horizon = table.horizon()?;
     if let Some(record) = table.record(transaction)? {
         // The record is for another request under the id, but the lost cluster may have committed this one.
@@ -52,7 +53,8 @@ pub fn known_decision<N: Node>(
 /// Refuses a participant whose [data is lost](crate::table::Registration::of_lost). A copy of its data may still be in doubt about commits
 /// that the cluster has forgotten. Without a record, the cluster would wrongly answer Abort.
 ///
-/// Call this after looking up the decisions: the cluster forgets them only after the removal of the participant.
+/// Call this after looking up the decisions. The cluster forgets such commits only after it has removed the participant, so if the lookup
+/// missed one, this check sees the removal.
 pub fn check_inquirer<N: Node>(node: &N, inquirer: &ParticipantId) -> Result<(), N::Error> {
     match node.table().registration(inquirer)? {
         Some(known) if known.is_lost() => Err(unknown(inquirer).into()),
@@ -68,7 +70,7 @@ pub fn inquire<N: Node>(
     members: &Members,
     freshness: Freshness,
 ) -> Result<InquiryStep, N::Error> {
-    // Read before the record, so that a closed transaction is answered and never adopted.
+    // Read the horizon before the record, so that a closed transaction is answered and never adopted.
     let horizon = node.table().horizon()?;
     if let Some(decision) = known_decision(node, transaction, asked)? {
         return Ok(InquiryStep::Answer(decision));
@@ -87,11 +89,11 @@ pub fn inquire<N: Node>(
     if mutants::is_on(Mutant::M4) {
         return Ok(presumed);
     }
-    // An adopted transaction is decided, and its record must be forgotten in time (R7).
+    // Adoption creates a record, so an id that is too far ahead is refused: its record would be retained for too long (R7).
     check_age(transaction, horizon, node.future_tolerance(), || {
         node.majority_time()
     })?;
-    // A removed participant may have promised, and the other members still need a decision.
+    // A member need only have registered once. If it was removed since, it may have promised, and the other members need a decision.
     for participant in members {
         if node.table().witness(participant)?.is_none() {
             return Err(unknown(participant).into());

@@ -15,7 +15,7 @@
 //! votes](crate::Transaction::await_all_votes).
 //!
 //! An inquiry alone does not prove that a participant has not committed: if several processes share a journal, one may inquire about a
-//! transaction that another has committed. The [report](PromiseReports) in the vote comes from the journal.
+//! transaction that another has committed. The leader relies on the [report](PromiseReports) in the vote, which comes from the journal.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +53,7 @@ pub fn check_decision<N: Node>(
     if is_refused && reports.exclude_commit(&proposal.unacknowledged, &inquired()) {
         return Ok(());
     }
-    // The recorded decision wins over the proposed one.
+    // If a decision is already recorded, the proposal is harmless: the table keeps the recorded decision.
     match node.table().record(transaction)? {
         Some(_) => Ok(()),
         None => Err(Refusal::Lost { transaction }.into()),
@@ -103,7 +103,7 @@ pub fn resolve<N: Node>(
     requests: &[InquiredRequest],
     now: Timestamp,
 ) -> Result<ResolveStep, N::Error> {
-    // Read before the record: a transaction that is already closed, and has no record in the next read, never gets one.
+    // Read the horizon before the record. In this order, a closed transaction without a record is certain never to get one.
     let horizon = node.table().horizon()?;
     if let Some(record) = node.table().record(transaction)? {
         return Ok(ResolveStep::Answer(record.decision));
@@ -127,8 +127,8 @@ pub fn resolve<N: Node>(
     };
     let members = all(|request| &request.members);
     let unacknowledged = match decision {
-        // A silent member may be in doubt, so the record is kept for it (R7). If it only read, it refuses the Commit with an alarm:
-        // neither side can distinguish a forgotten ReadOnly vote from a lost promise (R9).
+        // A member that has not voted may be in doubt, so the record is kept until it acknowledges (R7). If that member was read-only, it
+        // refuses the Commit with an alarm, because neither side can distinguish a forgotten ReadOnly vote from a lost promise (R9).
         Decision::Commit => {
             let without_promise = all(|request| &request.without_promise);
             let silent = members.iter().filter(|member| !without_promise.contains(*member));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::{ParticipantId, RequestError, RequestHash, TransactionId};
 
-/// The reason of a refusal, and whether it is definite.
+/// Why the coordinator refuses a request. Each variant says what the caller may conclude.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// The transaction is closed and has no record: its outcome is unknown, and nothing will happen under this id (R7).
@@ -15,7 +15,7 @@ pub enum Refusal {
         /// Transactions below it are closed.
         watermark: TransactionId,
     },
-    /// The timestamp in the id is too far ahead, so the record could not be forgotten in time. Nothing was started.
+    /// The timestamp in the id is too far ahead, so its record would be retained for too long. Nothing was started.
     Premature {
         /// The id whose timestamp is too far ahead.
         transaction: TransactionId,

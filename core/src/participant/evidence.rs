@@ -5,8 +5,8 @@ use crate::{Generation, Position, Vote};
 
 /// The witness of a vote: a Yes comes with the position of its Prepared record.
 ///
-/// `start` has the generation, and the end of the journal before this start. If the position of the Prepared record is not in memory, the
-/// witness uses `start.position`, which is a valid lower bound.
+/// `start` holds the current generation, and the position at which the journal ended before that generation started. If the position of the
+/// Prepared record is not in memory, the witness uses `start.position`, which is a valid lower bound.
 pub fn vote_witness(vote: &Vote, promised_at: Option<Position>, start: Witness) -> Option<Witness> {
     match vote {
         Vote::Yes => Some(Witness {

@@ -12,7 +12,7 @@ pub const MAX_INQUIRIES: usize = 1024;
 /// First backoff after a round of inquiries without a decision. A healthy cluster decides with one quorum write.
 pub const FIRST_INQUIRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// Lower bound of the initial backoff after a refused inquiry.
+/// Minimum for the first backoff after a refused inquiry.
 const MIN_REFUSAL_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The branches in doubt, and when each is due for an inquiry.
@@ -43,7 +43,7 @@ impl InquirySchedule {
         }
     }
 
-    /// A branch has prepared.
+    /// Schedules the first inquiry of a branch that has just prepared.
     pub fn prepared(&mut self, transaction: TransactionId, since: Timestamp, now: Duration) {
         self.insert(transaction, since, now.saturating_add(self.inquiry_after));
     }
@@ -62,12 +62,12 @@ impl InquirySchedule {
         self.branches.insert(transaction, pending);
     }
 
-    /// The decision is known.
+    /// Removes a branch whose decision is known.
     pub fn resolved(&mut self, transaction: TransactionId) {
         self.branches.remove(&transaction);
     }
 
-    /// A coordinator runs the transaction, so the backoff after refusals is reset.
+    /// Resets the branch's backoff after refusals, because a coordinator is running the transaction.
     pub fn adopted(&mut self, transaction: TransactionId) {
         if let Some(pending) = self.branches.get_mut(&transaction) {
             pending.refusals = 0;
@@ -92,7 +92,7 @@ impl InquirySchedule {
         self.branches.values().map(|pending| pending.due).min()
     }
 
-    /// Takes every branch that is due, and schedules its next inquiry after `pause`.
+    /// Returns every branch that is due, and schedules its next inquiry after `pause`.
     pub fn take_due(&mut self, now: Duration, pause: Duration) -> Vec<TransactionId> {
         let due = self.branches.iter_mut().filter(|(_, pending)| pending.due <= now);
         due.map(|(transaction, pending)| {

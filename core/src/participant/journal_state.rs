@@ -1,4 +1,4 @@
-//! The state of a participant that its journal records, other than branches: generation, cluster identity and watermark.
+//! The participant-wide state in the journal: generation, cluster identity and watermark.
 
 use super::Watermark;
 use crate::table::ClusterIdentity;
@@ -64,7 +64,7 @@ impl JournalState {
         self.reach.position().unwrap_or(end)
     }
 
-    /// The durable watermark without its position.
+    /// The durable watermark, without the position of its Closed record.
     pub fn watermark(&self) -> Watermark {
         Watermark::new(self.closed.map(|closed| closed.below))
     }

@@ -27,8 +27,8 @@ impl ReadOnlyBranches {
         }
     }
 
-    /// Adds a branch, and returns the evicted branches: all that have expired and, above the limit, those with the earliest deadlines
-    /// (R14).
+    /// Adds a branch, and returns the evicted ones. It evicts all expired branches, and then those with the earliest deadlines until at
+    /// most `max` remain (R14).
     pub fn insert(
         &mut self,
         transaction: TransactionId,

@@ -74,7 +74,8 @@ impl Recovery {
 }
 
 impl RecoveredBranch {
-    /// If the branch is in doubt, the redo data from which the resource manager restores its holds before the participant serves (R3).
+    /// The redo data of a branch in doubt; otherwise `None`. The resource manager restores its holds from this data before the participant
+    /// serves requests (R3).
     pub fn redo_to_restore(&self) -> Option<&Bytes> {
         let promise = self.branch.in_doubt()?;
         (!mutants::is_on(Mutant::M19)).then_some(&promise.redo)

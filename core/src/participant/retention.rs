@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::{Position, TransactionId};
 
-/// Maximum extents in the index. Above the limit, the index merges the smallest pair of adjacent extents. Every bookmark contains all
-/// extents, and its size must not grow with the retention window. Merging delays the release of records by about 1% of the window.
+/// Maximum extents in the index. Above the limit, the index merges the smallest pair of adjacent extents. The limit exists because every
+/// bookmark contains all extents, and must not grow with the retention window. Merging delays the release of records by about 1% of the
+/// window.
 pub const MAX_EXTENTS: usize = 256;
 
 /// Maximum Prepared records that a bookmark lists, oldest first. Only a large number of branches in flight exceeds the limit. Replay then
@@ -19,7 +20,7 @@ const MAX_BOOKMARK_PROMISES: usize = 1024;
 /// can be released.
 #[derive(Clone, Debug, Default)]
 pub struct RetentionIndex {
-    /// End records after which a new extent begins; a merged extent has more. Extents are released whole.
+    /// The number of end records that fills an extent; a merged extent has more. Extents are released whole.
     ends_per_extent: u64,
     /// Prepared records of branches whose outcome is not in the branch table yet.
     promises: BTreeMap<TransactionId, Position>,
@@ -64,7 +65,7 @@ impl RetentionIndex {
         }
     }
 
-    /// Restores the index from a bookmark, without its Prepared records: replay reads and adds them.
+    /// Restores the extents from a bookmark. The Prepared records are added later, when replay reads them.
     pub fn resume(
         ends_per_extent: u64,
         ends: impl IntoIterator<Item = Extent>,
@@ -116,8 +117,8 @@ impl RetentionIndex {
         self.promises.values().copied().chain(ends).min()
     }
 
-    /// A snapshot of the index for a bookmark; none before any branch has ended. The branch table must already have the outcome in the
-    /// latest end record.
+    /// A snapshot of the index for a bookmark; none before any branch has ended. The outcome of the latest end record must already be in
+    /// the branch table.
     pub fn covered_part(&self) -> Option<CoveredPart> {
         let (position, transaction) = self.last_end?;
         let earlier = self.promises.values().filter(|promise| **promise < position);

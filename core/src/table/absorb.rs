@@ -71,7 +71,7 @@ mod tests {
         }
     }
 
-    /// Acknowledgements of both members, with the ends of their journals.
+    /// A command with the acknowledgements and witnesses of both members.
     fn acknowledge(number: u128, reached: [Witness; 2]) -> Command {
         let participants = members(&["a", "b"]);
         Command::Acknowledge {

@@ -40,7 +40,7 @@ pub struct AuditEntry {
     pub node: u64,
     /// The command with its arguments.
     pub command: String,
-    /// Why it was refused, or its result is unknown. None if it was carried out.
+    /// Why the command was refused, or why its result is unknown. None if it was carried out.
     pub failure: Option<String>,
 }
 

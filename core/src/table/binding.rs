@@ -2,10 +2,11 @@
 //!
 //! Keys are scoped to clients: equal keys of two clients are separate keys. A key that was bound without TLS, or below
 //! [`Level::OWNERSHIP`], has no owner and refers to the same transaction for every client. A caller without TLS is anonymous, and finds the
-//! binding of its request regardless of the owner. So a client may retry a request while its processes migrate to TLS or back.
+//! binding of its request regardless of the owner. So a client may retry a request while its processes switch TLS on or off.
 //!
-//! The first client's binding is in the shared slot of its key, which lists the other clients. The shared slot stays occupied while one of
-//! their bindings is in use. So a lookup finds all bindings without a scan, which could wait for the disk.
+//! Each key has a shared slot, which holds the first client's binding and lists the other clients, whose bindings are in slots of their
+//! own. The shared slot stays occupied while any of these bindings is in use. So a lookup finds all bindings without a scan, which could
+//! wait for the disk.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +33,7 @@ pub(crate) fn look_up<V: View>(view: &V, key: &IdempotencyKey, asked: &Binding) 
     let Some(client) = &asked.owner else {
         return look_in_all(view, shared, asked);
     };
-    // The client's own slot comes first, because another client may have taken the shared slot after its release.
+    // Look in the client's own slot first: since that slot was filled, the shared slot may have been released and taken by another client.
     let own = match look_in(view, KeySlot::of(key, client))? {
         bound @ Lookup::Bound(_) => return Ok(bound),
         free @ Lookup::Free { .. } => free,
@@ -45,7 +46,7 @@ pub(crate) fn look_up<V: View>(view: &V, key: &IdempotencyKey, asked: &Binding) 
     })
 }
 
-/// Looks up a key for a caller without TLS, which may be any client: the request identifies its binding.
+/// Looks up a key for a caller without TLS. The caller may be any client, so its binding is found by transaction id or request hash.
 fn look_in_all<V: View>(view: &V, shared: KeySlot, asked: &Binding) -> Result<Lookup, V::Error> {
     let key = shared.key.clone();
     let found = look_in(view, shared)?;
@@ -155,7 +156,7 @@ pub(super) fn release<V: View>(
     Ok((changes, CommandResult::Released))
 }
 
-/// Moves the binding of another client to the shared slot, which has to list the remaining clients.
+/// Refills a released shared slot with another client's binding, so that the slot still lists the remaining clients.
 fn refill<V: View>(
     view: &V,
     shared: &KeySlot,

@@ -53,7 +53,8 @@ pub enum Command {
         transactions: Vec<TransactionId>,
         /// The members that have acknowledged all of them.
         participants: Members,
-        /// The ends of the members' journals when they acknowledged, after the records of the decisions. A member may omit its position.
+        /// The durable end of each member's journal when it acknowledged, which covers its records of these decisions. A member may omit
+        /// it.
         witnesses: BTreeMap<ParticipantId, Witness>,
     },
     /// Register a participant.
@@ -119,7 +120,7 @@ pub enum CommandResult {
     },
     /// The acknowledgement is recorded, except for unknown transactions and for members that have restarted since.
     Acknowledged,
-    /// The horizon has reached at least the proposed one.
+    /// Cluster time and watermark are at least the proposed ones.
     Advanced,
     /// The table has forgotten the eligible transactions.
     Forgotten,
@@ -140,7 +141,7 @@ pub enum CommandResult {
     Unregistered,
     /// The entry is in the audit trail, or was evicted by later entries.
     Audited,
-    /// The certificate is revoked, has expired, or is accepted again.
+    /// The certificate is revoked or has already expired, or its revocation is undone.
     Revoked,
     /// Not revoked: see [`may_revoke`](super::may_revoke).
     TooManyRevoked {
@@ -174,6 +175,6 @@ pub enum Change {
     AuditDisplaced(AuditId),
     /// A certificate is revoked until it expires.
     Revoked(SerialNumber, Revocation),
-    /// A revoked certificate has expired, or is accepted again.
+    /// A revocation is removed, because the certificate has expired or an operator has undone the revocation.
     RevocationEnded(SerialNumber),
 }

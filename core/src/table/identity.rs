@@ -46,7 +46,8 @@ impl FromStr for ClusterIdentity {
     }
 }
 
-/// A malformed identity. Operators only enter the identity of a lost cluster, which `unanimo status` does not show.
+/// A malformed identity. The message points to the participants' errors, because the only identity that operators enter is that of a lost
+/// cluster, and `unanimo status` does not show it.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
     "{text:?} is not a cluster identity: use the 32 hexadecimal digits from the errors of its participants"

@@ -17,20 +17,21 @@ pub struct DecisionRecord {
     pub unacknowledged: Members,
     /// Time of the decision by the leader's clock. Informational; no rule uses it.
     pub decided_at: Timestamp,
-    /// Cluster time of the record, from which the retention window counts. Zero for records from
+    /// Cluster time of the record, from which the retention window counts. Zero for records written at
     /// [`Level::FIRST`](super::Level::FIRST).
     pub recorded: Timestamp,
 }
 
 impl DecisionRecord {
-    /// Whether this is the outcome of the request `asked`: the record belongs to it, or is an abort without a request, which is the
-    /// outcome of every request under its id (R12).
+    /// Whether this record is the outcome of the request `asked`. That holds if the hashes match, or if the record is an abort without a
+    /// request hash, which applies to every request under its id (R12).
     pub fn is_for(&self, asked: RequestHash) -> bool {
         let for_every_request = self.request_hash == RequestHash::NONE && !self.decision.is_commit();
         asked == self.request_hash || for_every_request
     }
 
-    /// The decision for a branch of the request `asked`. If the id belongs to another request, this one can never commit (R12).
+    /// The decision for a branch of the request `asked`. If the id belongs to another request, the result is Abort, because `asked` can
+    /// never commit (R12).
     pub fn decision_for(&self, asked: RequestHash) -> Decision {
         if self.is_for(asked) {
             self.decision.clone()

@@ -1,4 +1,4 @@
-//! Registrations of participants: their addresses, and how far their journals reach (R11).
+//! Registrations of participants: their addresses and witnesses (R11).
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -6,7 +6,7 @@ use std::fmt;
 use super::{Level, Witness};
 use crate::{Generation, Position};
 
-/// Higher than the witness of any start.
+/// Higher than any witness that a participant can report.
 const LAST: Witness = Witness {
     generation: Generation(u64::MAX),
     position: Position(u64::MAX),
@@ -32,14 +32,14 @@ pub enum Addresses {
     /// [`Level::SHARED_JOURNAL`] on.
     ///
     /// The generation and the positions belong to the journal, not to a process. So all processes register the same generation, and any of
-    /// them registers the whole set when it changes. Each change takes a new position, like a promise. So a late registration is outdated
-    /// and cannot restore an earlier set.
+    /// them registers the whole set when it changes. Each change of the set advances the journal position, as a promise does. So the table
+    /// refuses a delayed registration as outdated, and never restores an earlier set.
     Shared(BTreeSet<String>),
 }
 
 impl Registration {
-    /// The last registration of a participant whose data is lost. It voids all earlier promises, and no copy of the data can register
-    /// (R11). So the participant needs no decision, and a commit need not be kept for it (R7).
+    /// The final registration, which marks a participant's data as lost. It voids all earlier promises, and keeps any copy of the data from
+    /// registering (R11). So the participant needs no decision, and a commit need not be kept for it (R7).
     pub fn of_lost() -> Self {
         Self {
             addresses: Addresses::None,

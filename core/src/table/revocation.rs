@@ -16,16 +16,16 @@ const LONGEST_VALIDITY: Duration = DAY.saturating_mul(3650);
 /// An entry of the revocation list.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Revocation {
-    /// When the table drops the entry, by cluster time: after the certificate has expired, see [`revoked_until`].
+    /// The cluster time at which the table drops the entry. It is later than the certificate's expiry: see [`revoked_until`].
     pub expires: Timestamp,
     /// The certificate of the operator who revoked it. None without TLS, and below [`Level::OWNERSHIP`](super::Level::OWNERSHIP).
     pub by: Option<SerialNumber>,
 }
 
-/// The end of the revocation of a certificate that expires at `expires`, or at an unknown time. It is a day after the expiry, because a
+/// When the revocation of a certificate ends. `expires` is the certificate's expiry, if known. The revocation lasts a day longer, because a
 /// node whose clock is behind cluster time would still accept the certificate.
 pub fn revoked_until(expires: Option<Timestamp>, now: Timestamp) -> Timestamp {
-    // Without an upper limit, invented certificates could fill the list for ever.
+    // Without an upper limit, revocations with made-up expiry dates could fill the list for ever.
     let latest = now.after(LONGEST_VALIDITY);
     expires.unwrap_or(latest).min(latest).after(DAY)
 }

@@ -1,7 +1,7 @@
 //! Replicated settings of a cluster: the level of its replicated protocol, its identity, and its retention window.
 //!
-//! A node silently drops unknown fields, and its table would then diverge. So a change of [`apply`](super::apply) takes effect only
-//! from its [`Level`] on, which the cluster reaches when every member supports it.
+//! A node of an earlier version silently drops fields that it does not know, which would make its table diverge. So a change of
+//! [`apply`](super::apply) takes effect only from its [`Level`] on, which the cluster reaches when every node supports it.
 
 use std::fmt;
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub struct Level(pub u32);
 impl Level {
     /// Each node uses the retention window of its own configuration, which counts from the timestamp in a transaction's id.
     pub const FIRST: Self = Self(0);
-    /// The cluster has [`Settings`]: an identity, and one retention window, which counts from the record of a decision.
+    /// The cluster has [`Settings`]: an identity, and one retention window, which counts from the time at which a decision is recorded.
     pub const SETTINGS: Self = Self(1);
     /// A participant may register [several addresses](super::Addresses::Shared).
     pub const SHARED_JOURNAL: Self = Self(2);
@@ -30,7 +30,8 @@ impl Level {
     /// Idempotency keys belong to [clients](super::Binding::owner), and revocations to the [certificate](super::Revocation::by) that
     /// made them.
     pub const OWNERSHIP: Self = Self(4);
-    /// The cluster may replace lost ones: every leader [checks](crate::coordinator::check_decision) whether an abort could contradict them.
+    /// The cluster may replace lost ones: every leader [checks](crate::coordinator::check_decision) whether an abort could contradict their
+    /// decisions.
     pub const RECOVERY: Self = Self(5);
     /// The highest level that this version supports.
     pub const HIGHEST: Self = Self::RECOVERY;
@@ -53,10 +54,11 @@ pub struct Settings {
     pub predecessors: Predecessors,
     /// The retention window of decisions and their idempotency keys.
     pub window: Duration,
-    /// Cluster time when the cluster formed or reached [`Level::SETTINGS`], or the first cluster time after a restore. Until it is set,
-    /// this is the epoch. The retention of earlier records counts from here.
+    /// Cluster time when the cluster formed or reached [`Level::SETTINGS`], or the first cluster time after a restore; the Unix epoch until
+    /// that time is known. The retention of earlier records counts from here.
     pub since: Timestamp,
-    /// When an operator last accepted the participants of a lost cluster, or the epoch. That cluster may have run after `since`.
+    /// When an operator last accepted the participants of a lost cluster; the Unix epoch if never. Needed because the lost cluster may have
+    /// run after `since`.
     pub accepted: Timestamp,
 }
 
@@ -69,8 +71,9 @@ impl Settings {
 
     /// Whether a transaction without a record may have been decided by the lost cluster that this cluster replaces.
     ///
-    /// The only evidence is the timestamp in the id. So this misses a transaction whose initiator's clock was ahead by more than the time
-    /// from the loss to the first start of this cluster, or to the acceptance of the participants.
+    /// The only evidence is the timestamp in the id. The cutoff is the first start of this cluster or the acceptance of the participants,
+    /// whichever is later. So the check misses a transaction if its initiator's clock was ahead by more than the time between the loss and
+    /// the cutoff.
     pub fn may_have_lost(&self, transaction: TransactionId) -> bool {
         let cutoff = self.since.max(self.accepted);
         !self.predecessors.is_empty() && (!self.has_time() || transaction.timestamp() < cutoff)
@@ -97,8 +100,8 @@ impl Settings {
         }
     }
 
-    /// Limits the horizon that follows `known`. A cluster that replaces a lost cluster closes no transaction for a whole retention window:
-    /// a closed transaction cannot be decided, and members of the lost cluster's transactions still need decisions.
+    /// Holds the watermark of `next` at that of `known` during the first retention window of a cluster that replaces a lost one. A closed
+    /// transaction cannot be decided, and members of the lost cluster's transactions still need decisions.
     pub(crate) fn limit(&self, next: Horizon, known: Horizon) -> Horizon {
         let closes = self.has_time() && next.time >= self.since.after(retained_for(self.window));
         match self.predecessors.is_empty() || closes {
@@ -119,7 +122,7 @@ impl Settings {
 /// A change of the settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Setting {
-    /// All members support this level. The other fields are the initial settings of a cluster that has none.
+    /// Raises the level, once all nodes support it. The other fields are the initial settings of a cluster that has none.
     Level {
         /// The level to raise the cluster to.
         level: Level,
@@ -130,11 +133,12 @@ pub enum Setting {
     },
     /// Sets the retention window.
     Window(Duration),
-    /// Participants of a lost cluster may register.
+    /// Allows the participants of a lost cluster to register.
     Predecessor {
         /// The identity of the lost cluster.
         identity: ClusterIdentity,
-        /// The time by a majority's clocks. Cluster time lags after an outage, so it may precede the loss.
+        /// The time of the acceptance, by a majority's clocks. Cluster time is unsuitable: it lags after an outage, so it may be earlier
+        /// than the loss.
         accepted: Timestamp,
     },
 }
@@ -171,7 +175,7 @@ impl Setting {
                 };
                 Some(Settings {
                     predecessors: earlier.with(identity),
-                    // Also for a known predecessor: it may have run since the restore or the last acceptance.
+                    // Updated even for a known predecessor, which may have run since the restore or the last acceptance.
                     accepted: known.accepted.max(accepted),
                     ..known
                 })
@@ -182,8 +186,8 @@ impl Setting {
     }
 }
 
-/// Interval between steps of cluster time: a hundredth of the retention window, from one to ten seconds, because each step costs a
-/// log entry. For windows below 100 s, which are meant for tests, a tenth.
+/// Interval between steps of cluster time: a hundredth of the retention window, clamped to between one and ten seconds. Each step costs a
+/// log entry. For windows below 100 s, which are meant for tests, the interval is a tenth of the window.
 pub fn time_step(window: Duration) -> Duration {
     const SECOND: Duration = Duration::from_secs(1);
     if window < SECOND * 100 {
@@ -192,7 +196,7 @@ pub fn time_step(window: Duration) -> Duration {
     (window / 100).clamp(SECOND, SECOND * 10)
 }
 
-/// Maximum step of cluster time. A record gets the time of the preceding step.
+/// Maximum step of cluster time. A record gets the time of the preceding step, so its timestamp may be early by this much.
 pub fn longest_time_step(window: Duration) -> Duration {
     time_step(window) * 2
 }

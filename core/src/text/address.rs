@@ -52,7 +52,7 @@ enum Problem {
 }
 
 impl Address {
-    /// The host, an IPv6 address without its brackets.
+    /// The host. An IPv6 address is returned without its brackets.
     pub fn host(&self) -> &str {
         &self.host
     }
@@ -79,7 +79,7 @@ impl Address {
         Ok(Self { host, port })
     }
 
-    /// Parser for configuration files, which accept IPv6 addresses without brackets for compatibility: the port follows the last
+    /// Parses an address in a configuration file. For compatibility, an IPv6 address may lack its brackets; the port then follows the last
     /// colon.
     pub fn with_bare_ipv6(text: &str) -> Result<Self, AddressError> {
         text.parse().or_else(|error: AddressError| {

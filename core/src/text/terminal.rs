@@ -14,7 +14,8 @@ pub fn in_one_line(text: &str) -> String {
     text.replace(is_interpreted, " ")
 }
 
-/// Keeps line breaks and tabs, and escapes the other characters that a terminal would interpret. JSON keeps its meaning.
+/// Keeps line breaks and tabs, and escapes the other characters that a terminal would interpret. The escapes use JSON syntax, so a JSON
+/// string keeps its meaning.
 pub fn printable(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for character in text.chars() {

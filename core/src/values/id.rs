@@ -56,7 +56,7 @@ impl TransactionId {
         Self(time | 0x7 << 76 | high | 0b10 << 62 | low)
     }
 
-    /// The smallest id with this timestamp; all ids with earlier ones are below it.
+    /// The smallest id with this timestamp; all ids with earlier timestamps are below it.
     pub fn first_at(at: Timestamp) -> Self {
         Self::new(at, 0)
     }
@@ -264,8 +264,8 @@ impl fmt::Display for Generation {
     }
 }
 
-/// The position of a record in a participant's journal. Positions only increase, so a journal that at startup ends before the position of
-/// an earlier vote has lost records (R11).
+/// The position of a record in a participant's journal. Positions only increase. So if, at startup, the journal ends before the position of
+/// an earlier vote, it has lost records (R11).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position(pub u64);
 

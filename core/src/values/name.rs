@@ -11,7 +11,7 @@ const INLINE: usize = 16;
 /// for each name.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Name {
-    /// The prefix, padded with zeros, which names do not contain.
+    /// The prefix, padded with zero bytes. The padding is unambiguous, because no name contains a zero byte.
     prefix: [u8; INLINE],
     /// The whole name, if the prefix is only a part of it. A thin pointer, so that maps of names stay small.
     whole: Option<Arc<Box<str>>>,

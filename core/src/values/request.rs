@@ -70,7 +70,7 @@ impl Request {
         })
     }
 
-    /// Replaces the list of members with a shared one. `known` maps the list to an equal one.
+    /// Interns the list of members: `known` must return an equal list, which other requests may share.
     #[must_use]
     pub fn share_members(mut self, known: impl FnOnce(Members) -> Members) -> Self {
         self.members = known(self.members);

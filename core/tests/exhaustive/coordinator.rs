@@ -205,7 +205,7 @@ impl State {
                 witness,
             } => {
                 let hash = model.names.hash(Some(request));
-                // The reply to a call of an earlier run.
+                // Drops a vote if the node is not running the request that it answers.
                 if running.is_none_or(|running| running.transaction.request_hash() != hash) {
                     return;
                 }
@@ -273,7 +273,8 @@ impl State {
                 "an inquiry is answered Abort without a record",
             );
         }
-        // The inquiry may be so late that its answer is ignored (R7).
+        // The answer is checked only if the member is still in doubt. Otherwise the inquiry is late, and the member ignores the answer
+        // (R7).
         if self.member(member).in_doubt(transaction) {
             self.note_outcome_sent(model, transaction, request, commit);
         } else {
@@ -564,7 +565,7 @@ impl State {
         record
     }
 
-    /// The members that have not acknowledged a record.
+    /// For each record, the members that have not acknowledged its decision.
     pub(crate) fn unacknowledged(&self) -> impl Iterator<Item = &Members> {
         let records = self.raft.table.records().values();
         records.map(|record| &record.unacknowledged)

@@ -17,7 +17,7 @@ pub(crate) enum InquiryAnswer {
     Aborted,
 }
 
-/// A message or a reply. A vote and the answer to an inquiry name the request of their call.
+/// A message or a reply. Votes and answers to inquiries name the request that they reply to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Message {
     Prepare {

@@ -87,7 +87,7 @@ pub(crate) enum Action {
         member: u8,
         node: u8,
     },
-    /// The leader's proposals are committed first, or lost with the leader.
+    /// The leader crashes. Its pending proposals are committed if `keeps_proposals` is set, and lost otherwise.
     LeaderDies {
         keeps_proposals: bool,
     },
@@ -315,7 +315,7 @@ impl Protocol {
         }
     }
 
-    /// Steps that participants complete immediately in this scope.
+    /// In a `prompt` scope, makes the participants sync their records and apply their decisions immediately.
     fn settle(&self, state: &mut State) {
         for member in 0..MEMBERS as u8 {
             while !state.member(member).is_quiet() {

@@ -126,7 +126,7 @@ impl Names {
             .fold(0, |bits, member| bits | 1 << self.number_of(member))
     }
 
-    /// The request of an operation or of redo data.
+    /// The request number that is encoded in an operation or in redo data.
     pub(crate) fn request_in(&self, bytes: &[u8]) -> u8 {
         bytes[0]
     }

@@ -31,7 +31,7 @@ pub(crate) enum Work {
 pub(crate) enum WorkResult {
     /// The answer to the operation.
     Answered(MemberVote),
-    /// The resource manager could commit, but the deadline has passed.
+    /// The resource manager votes Yes, but only after the deadline.
     Tardy,
     /// The decision is applied.
     Applied,
@@ -81,18 +81,18 @@ pub(crate) struct Member {
     /// The cluster has yet to confirm the addresses of the remaining processes.
     pub(crate) is_unlisted: bool,
 
-    /// For the rules: aborts that this generation knows.
+    /// For rule checks: the aborts that this generation knows of.
     known_aborts: BTreeSet<u8>,
-    /// For the rules: commits requested from the resource manager in this generation.
+    /// For rule checks: commits requested from the resource manager in this generation.
     asked_to_commit: BTreeSet<u8>,
-    /// For the rules: votes of this generation.
+    /// For rule checks: votes of this generation.
     votes: BTreeMap<u8, MemberVote>,
-    /// For the rules: the disk was replaced by an old copy, so answers may contradict earlier ones.
+    /// For rule checks: the disk was replaced by an old copy, so answers may contradict earlier ones.
     pub(crate) has_old_copy: bool,
 }
 
 impl Member {
-    /// A participant at its first start; the cluster has confirmed it if generations are checked.
+    /// A participant at its first start. If the scope checks generations, its registration is already confirmed.
     pub(crate) fn new(model: &Protocol) -> Self {
         let generation = Generation::of_start(1, 0);
         let started = Record::Started {
@@ -116,7 +116,7 @@ impl Member {
         }
     }
 
-    /// A fresh address after each lost process.
+    /// The participant's addresses, which change after each lost process.
     pub(crate) fn addresses(&self, model: &Protocol) -> Addresses {
         let address = format!("p:{}", 1 + self.lost_processes);
         match model.scope.lost_processes {
@@ -289,7 +289,7 @@ impl State {
         true
     }
 
-    /// The in-doubt timer of the branch fires, and it inquires at this node.
+    /// Fires the branch's in-doubt timer, so that the branch sends an inquiry to this node.
     pub(crate) fn ask(&mut self, model: &Protocol, member: u8, transaction: u8, node: u8) {
         self.step_branch(model, member, transaction, BranchInput::TimerFired, Some(node));
     }
@@ -383,7 +383,7 @@ impl State {
         self.recover(model, member);
         let survivor = self.member_mut(member);
         (survivor.lost_processes, survivor.is_unlisted) = (survivor.lost_processes + 1, true);
-        // The change of the addresses takes a new position.
+        // Each change of the addresses advances the journal position.
         let (generation, identity) = (survivor.generation, None);
         survivor.disk.push(Record::Registered { generation, identity });
     }
@@ -433,7 +433,7 @@ impl State {
         }
     }
 
-    /// Recovery: branches from records, and their holds before any traffic.
+    /// Rebuilds the branches from the journal, and restores their holds before any message arrives.
     fn recover(&mut self, model: &Protocol, member: u8) {
         let before = self.member(member).clone();
         let records = (1..).map(Position).zip(before.disk.iter().cloned());
@@ -469,7 +469,8 @@ impl State {
         *self.member_mut(member) = after;
     }
 
-    /// Registers with the end of the journal at the start, or with the current end if processes share the journal.
+    /// Proposes a registration. Its position is the end of the journal at startup, or the current end after the loss of a process that
+    /// shared the journal.
     pub(crate) fn register(&mut self, model: &Protocol, member: u8, node: u8) {
         let from = self.member(member);
         let position = match from.is_unlisted {
@@ -491,7 +492,7 @@ impl State {
         );
     }
 
-    /// The reply to a registration, perhaps of an earlier generation.
+    /// Handles the reply to a registration, and ignores it if it is for an earlier generation.
     pub(crate) fn registered(
         &mut self,
         model: &Protocol,
@@ -506,7 +507,8 @@ impl State {
         let is_latest = registration.addresses == self.member(member).addresses(model);
         let changed = self.member_mut(member);
         if changed.lost_processes > 0 && (confirmed || position < Position(changed.disk.len() as u64)) {
-            // The process retries its latest registration after a refusal, because another process has written since.
+            // With a shared journal, a refusal is not final if the journal has grown since the registration. The participant retries until
+            // the cluster confirms its latest addresses.
             changed.is_unlisted &= !(confirmed && is_latest);
             return;
         }
@@ -786,7 +788,7 @@ impl State {
         let before = self.member_mut(member).votes.insert(request, vote);
         let same = match (before, vote) {
             (None, _) => true,
-            // The decision released the promise, and the tombstone answers.
+            // A No may follow a Yes only after an Abort, which replaces the promise with a tombstone.
             (Some(MemberVote::Yes), MemberVote::No) => aborted,
             (Some(before), vote) => before == vote,
         };
@@ -849,7 +851,7 @@ impl Member {
         place.map(|place| Position(place as u64 + 1))
     }
 
-    /// The next generation, which is durable before any message is sent.
+    /// Begins the next generation, and makes it durable before any message is sent.
     fn begin_generation(&mut self, model: &Protocol, before: Generation) {
         let mut state = JournalState::default();
         for (position, record) in (1..).map(Position).zip(&self.disk) {

@@ -145,7 +145,7 @@ fn forgotten_late(model: &Protocol, state: &State) -> bool {
     })
 }
 
-/// A participant with a registered generation has the records on which commits are based (R11).
+/// If a participant's current generation is registered, its journal has every promise on which a recorded Commit is based (R11).
 fn known_by_the_cluster(model: &Protocol, state: &State) -> bool {
     !model.scope.generations
         || (0..MEMBERS as u8).all(|number| {

@@ -29,7 +29,7 @@ pub(crate) struct Facts {
     pub(crate) broken: BTreeMap<Rule, &'static str>,
 }
 
-/// A decision, with its request and the members that it binds.
+/// A decision, with its request and the members that must acknowledge it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Outcome {
     pub(crate) commit: bool,
@@ -46,7 +46,7 @@ impl Outcome {
     }
 }
 
-/// Kinds of steps that must occur in some exploration: without them a rule is not tested.
+/// Kinds of steps that must occur in at least one exploration; otherwise some rule would go untested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StepKind {
     AbortOvertookPrepare,

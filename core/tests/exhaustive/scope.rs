@@ -13,11 +13,11 @@ pub(crate) enum LeaderChange {
     Deposed,
 }
 
-/// A scope: all steps that it does not exclude are explored in every order.
+/// The bounds of an exploration. All steps within them are explored in every order.
 #[derive(Clone, Debug)]
 pub(crate) struct Scope {
     pub(crate) name: &'static str,
-    /// Transaction and members (as bits) of each request. Two may share a transaction's id.
+    /// Transaction and members (as bits) of each request. Two requests may share a transaction id.
     pub(crate) requests: &'static [(u8, u8)],
     /// The number of requests that have been submitted at the beginning.
     pub(crate) begun: u8,

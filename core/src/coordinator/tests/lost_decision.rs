@@ -29,7 +29,7 @@ impl TestNode {
         node
     }
 
-    /// The cluster replaces a lost one.
+    /// Makes this cluster the replacement of a lost one.
     fn replace_lost(&mut self) {
         let lost = Setting::Predecessor {
             identity: ClusterIdentity::from_u128(1),
@@ -230,10 +230,10 @@ fn member_reports_decide_a_lost_clusters_transaction() {
         Some((Vote::ReadOnly, None)),
         None,
     );
-    // The votes of a, b and c, the members that have inquired, and whether the decision is Commit; none if there is no decision.
+    // Columns: the votes of a, b and c; the members that have inquired; whether the decision is Commit (`None`: no decision).
     let cases = [
         ([&in_doubt, &old, &committed], "", Some(true)),
-        // `a` only read, and has forgotten its vote. Another process of `c` may inquire.
+        // `a` only read, and has forgotten its vote. `c` has committed, but another of its processes may still inquire.
         ([&no, &in_doubt, &committed], "b", Some(true)),
         ([&no, &in_doubt, &committed], "bc", Some(true)),
         ([&no, &read_only, &committed], "c", Some(true)),
@@ -315,7 +315,7 @@ fn a_cluster_that_replaces_a_lost_one_closes_nothing_for_a_retention_window() {
     assert_eq!(replacing.limit(after(110), known), after(110));
 }
 
-/// An operator may restore a folder long before its node starts, while the lost cluster still runs.
+/// An operator may restore a data folder long before starting its node, and the old cluster may keep running in between.
 #[test]
 fn a_restored_cluster_may_have_lost_any_id_older_than_its_first_start() {
     let window = Duration::from_secs(100);
