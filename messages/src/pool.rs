@@ -19,11 +19,17 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// transactions that insert into them would wait or deadlock.
 pub(crate) const READ_COMMITTED: &str = "set session transaction isolation level read committed";
 
+/// A first statement for sessions on PostgreSQL. Serializable reads would fail at the rows of branches in doubt, and abort the service's
+/// transactions.
+pub(crate) const POSTGRES_READ_COMMITTED: &str = "set default_transaction_isolation = 'read committed'";
+
 /// A connection pool, whose limit includes connections in use.
 pub struct Pool<D: Database> {
     database: D,
     /// The first statement of each session on MariaDB.
     mariadb: &'static str,
+    /// Whether the pool overrides PostgreSQL's default isolation level. A pool that runs a service's transactions must not.
+    is_read_committed: bool,
     idle: IdleConnections<D::Connection>,
     permits: Arc<Semaphore>,
 }
@@ -46,8 +52,18 @@ impl<D: Database> Pool<D> {
         Self {
             database,
             mariadb,
+            is_read_committed: false,
             idle: IdleConnections::default(),
             permits: Arc::new(Semaphore::new(size)),
+        }
+    }
+
+    /// A pool for this library's own statements. Its sessions default to read committed, except those of PostgreSQL that a pooler may
+    /// share with the service.
+    pub(crate) fn read_committed(database: D, size: usize) -> Self {
+        Self {
+            is_read_committed: true,
+            ..Self::new(database, size, READ_COMMITTED)
         }
     }
 
@@ -82,6 +98,8 @@ impl<D: Database> Pool<D> {
                 let mut connection = self.database.connect().await?;
                 if connection.dialect() == Dialect::MariaDb {
                     connection.execute(self.mariadb, &[]).await?;
+                } else if self.is_read_committed && connection.owns_session() {
+                    connection.execute(POSTGRES_READ_COMMITTED, &[]).await?;
                 }
                 connection
             }
@@ -94,6 +112,29 @@ impl<D: Database> Pool<D> {
         })
     }
 
+    /// Whether a statement on this connection needs an explicit transaction to run at read committed.
+    fn needs_transaction(&self, connection: &D::Connection) -> bool {
+        self.is_read_committed && connection.dialect() == Dialect::Postgres && !connection.owns_session()
+    }
+
+    /// Takes a connection for statements that need no common transaction, but read committed. Return it with [`finish`](Self::finish).
+    pub(crate) async fn start(&self) -> Result<Lease<D::Connection>, BoxError> {
+        let mut lease = self.take().await?;
+        if self.needs_transaction(&lease.connection) {
+            begin_read_committed(&mut lease.connection).await?;
+        }
+        Ok(lease)
+    }
+
+    /// Commits the transaction that [`start`](Self::start) may have begun, and returns the connection to the pool.
+    pub(crate) async fn finish(&self, mut lease: Lease<D::Connection>) -> Result<(), BoxError> {
+        if self.needs_transaction(&lease.connection) {
+            lease.connection.commit().await?;
+        }
+        lease.give_back();
+        Ok(())
+    }
+
     /// Runs a query in its own transaction.
     pub(crate) async fn query(
         &self,
@@ -101,10 +142,10 @@ impl<D: Database> Pool<D> {
         values: &[Value<'_>],
     ) -> Result<Vec<Row>, BoxError> {
         with_default_timeout(async {
-            let mut lease = self.take().await?;
+            let mut lease = self.start().await?;
             let query = query.text(lease.connection.dialect());
             let rows = lease.connection.query(query, values).await?;
-            lease.give_back();
+            self.finish(lease).await?;
             Ok(rows)
         })
         .await
@@ -117,10 +158,10 @@ impl<D: Database> Pool<D> {
         values: &[Value<'_>],
     ) -> Result<u64, BoxError> {
         with_default_timeout(async {
-            let mut lease = self.take().await?;
+            let mut lease = self.start().await?;
             let statement = statement.text(lease.connection.dialect());
             let changed = lease.connection.execute(statement, values).await?;
-            lease.give_back();
+            self.finish(lease).await?;
             Ok(changed)
         })
         .await

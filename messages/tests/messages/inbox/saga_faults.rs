@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::task::JoinHandle;
-use unanimo_messages::saga::{CallKeys, Progress, Saga, Status, Step};
+use unanimo_messages::saga::{CallKeys, Progress, Saga, Sagas, Status, Step};
 use unanimo_messages::{
     BoxError, Connection as _, ConsumerOptions, DeadLetters, Dialect, Event, MAX_PAYLOAD, Outbox, Sql as _,
 };
@@ -525,4 +525,32 @@ async fn a_failed_check_for_a_commit_by_the_step_is_logged() {
     let line = ["cannot check whether", "saga=unchecked", "does not exist"];
     wait_until("a warning", async || log::lines(&line) > 0).await;
     process.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sagas_are_listed_while_a_serializable_branch_is_in_doubt() {
+    let shop = Shop::start(World::new(Dialect::Postgres, "saga_serializable").await).await;
+    let world = &shop.world;
+    world
+        .run("alter database saga_serializable set default_transaction_isolation = serializable")
+        .await;
+    let mut branch = world.connect().await;
+    branch.begin().await.unwrap();
+    // After this read-write conflict, a serializable reader of the branch's saga fails.
+    branch.run("select * from effects").await.unwrap();
+    world.expect_keys(0..1).await;
+    let saga = saga_refusing_messages("orders");
+    assert!(saga.begin(&mut branch, "42", &Order::default()).await.unwrap());
+    branch
+        .run("prepare transaction 'saga_serializable'")
+        .await
+        .unwrap();
+
+    let in_own_session = shop.sagas("orders").list(Status::Running, "", 10).await;
+    // A connection of sqlx does not claim to own its session.
+    let pool = sqlx::PgPool::connect(&world.url).await.unwrap();
+    let in_shared_session = Sagas::new(pool, "orders").list(Status::Running, "", 10).await;
+    world.run("rollback prepared 'saga_serializable'").await;
+    assert!(in_own_session.unwrap().is_empty());
+    assert!(in_shared_session.unwrap().is_empty());
 }
