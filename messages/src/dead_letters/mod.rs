@@ -200,6 +200,18 @@ pub(crate) async fn is_blocked(
     Ok(!found.is_empty())
 }
 
+/// Whether an operator or a deadline has requested a retry of this ordering key. False during automatic retries.
+#[cfg(feature = "sagas")]
+pub(crate) async fn is_retry_requested(
+    sql: &mut impl Connection,
+    consumer: &str,
+    ordering_key: &str,
+) -> Result<bool, BoxError> {
+    let query = tables::FIND_REQUESTED.text(sql.dialect());
+    let key = [Value::Text(consumer), Value::Text(ordering_key)];
+    Ok(!sql.query(query, &key).await?.is_empty())
+}
+
 /// The position of a message among the dead letters.
 struct LetterPosition {
     consumer: String,

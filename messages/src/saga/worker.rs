@@ -20,7 +20,7 @@ use super::step::{Action, Progress};
 use super::tables;
 use crate::consumer::{PermanentError, guard};
 use crate::database::{Connection as _, Database, with_timeout};
-use crate::dead_letters::{command_ordering_key, excerpt, is_blocked};
+use crate::dead_letters::{command_ordering_key, excerpt, is_retry_requested};
 use crate::inbox::{Inbox, Mark};
 use crate::message::Message;
 use crate::outbox::MAX_PAYLOAD;
@@ -120,10 +120,10 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
                 }
             }
         } else if let Some((Command::Run, revision)) = command
-            && is_blocked(&mut sql, saga, &command_ordering_key(id)).await?
+            && is_retry_requested(&mut sql, saga, &command_ordering_key(id)).await?
         {
-            // The retry of a dead letter whose step may have committed the mark. An unmarked copy runs the step, unless it is outdated. A
-            // redelivery by the broker must not repeat the step, so it sends no copy.
+            // The step may have committed the mark itself, so a requested retry needs an unmarked copy of the command. An automatic retry
+            // or a redelivery must not repeat the step, and sends none.
             Command::Run.send(&mut sql, saga, id, revision).await?;
         }
         sql.commit().await?;

@@ -554,3 +554,20 @@ async fn sagas_are_listed_while_a_serializable_branch_is_in_doubt() {
     assert!(in_own_session.unwrap().is_empty());
     assert!(in_shared_session.unwrap().is_empty());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_automatic_retry_does_not_repeat_a_step_that_has_committed_by_itself() {
+    let shop = Shop::start(World::new(Dialect::Postgres, "saga_auto_retry").await).await;
+    let process = stop_at_own_commit(&shop, "payments").await;
+    // An attempt that sends another command fails, and leaves the key blocked.
+    shop.world
+        .run("alter table unanimo_outbox add check (false) not valid")
+        .await;
+    // The dead letter is due like this if the check for the step's commit has failed.
+    shop.world.run("update unanimo_blocked_keys set due = 0").await;
+    shop.world
+        .wait_for(0, "select count(*) from unanimo_blocked_keys")
+        .await;
+    assert_eq!(shop.world.integers(MOVES).await, [1]);
+    process.abort();
+}
