@@ -16,6 +16,9 @@ const MAX_ERROR: usize = 2000;
 /// Prefix of the `kind` of saga commands, which a saga sends to itself.
 const COMMAND: &str = "unanimo.saga.";
 
+/// The `kind` of the command that runs a saga's step.
+pub(crate) const RUN_COMMAND: &str = "unanimo.saga.run";
+
 /// A message that a consumer could not handle. Later messages of its key wait behind it.
 #[derive(Clone, Debug)]
 pub struct DeadLetter {

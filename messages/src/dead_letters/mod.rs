@@ -15,7 +15,7 @@ use crate::pool::{Pool, with_default_timeout};
 use crate::sql::{BoxError, Sql, Value};
 pub(crate) use connections::connections;
 pub use letter::{DeadLetter, to_micros};
-pub(crate) use letter::{MessageResult, ordering_key};
+pub(crate) use letter::{MessageResult, RUN_COMMAND, ordering_key};
 #[cfg(feature = "sagas")]
 pub(crate) use letter::{command_ordering_key, excerpt, from_micros, message_ordering_key};
 pub(crate) use queue::{Claim, LEASE, Queue, Reason};
@@ -139,7 +139,10 @@ impl<D: Database> DeadLetters<D> {
             let mut lease = self.pool.take().await?;
             let query = tables::READ.text(lease.connection.dialect());
             let rows = lease.connection.query(query, &[Value::Integer(number)]).await?;
-            if let Some((_, Ok(message))) = rows.first().map(letter::read) {
+            // A saga takes the mark of a failed step's command for a commit by that step, so such a command gets none.
+            if let Some((_, Ok(message))) = rows.first().map(letter::read)
+                && message.kind != RUN_COMMAND
+            {
                 // The broker may redeliver the message. The mark makes the inbox treat it as handled.
                 Inbox::new(&position.consumer)
                     .mark(&mut lease.connection, &Mark::from(&message))

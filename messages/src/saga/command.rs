@@ -1,5 +1,6 @@
 //! Commands that a saga sends to itself, through the outbox and the saga's topic. Other services send messages to the same topic.
 
+use crate::dead_letters::RUN_COMMAND;
 use crate::message::Message;
 use crate::outbox::{Event, Outbox};
 use crate::sql::{BoxError, Sql};
@@ -25,7 +26,7 @@ impl Command {
     /// The module `dead_letters` recognizes commands by the prefix `unanimo.saga.`.
     fn kind(self) -> &'static str {
         match self {
-            Self::Run => "unanimo.saga.run",
+            Self::Run => RUN_COMMAND,
             Self::Skip => "unanimo.saga.skip",
             Self::Compensate => "unanimo.saga.compensate",
         }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
+use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use unanimo_messages::saga::{CallKeys, Progress, Saga, Sagas, Status, Step};
 use unanimo_messages::{
@@ -569,5 +570,43 @@ async fn an_automatic_retry_does_not_repeat_a_step_that_has_committed_by_itself(
         .wait_for(0, "select count(*) from unanimo_blocked_keys")
         .await;
     assert_eq!(shop.world.integers(MOVES).await, [1]);
+    process.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_step_whose_command_is_discarded_during_a_retry_is_not_compensated() {
+    let shop = Shop::start(World::new(Dialect::Postgres, "saga_discarded").await).await;
+    let (started, released) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+    let (start, release) = (Arc::clone(&started), Arc::clone(&released));
+    let has_failed = Arc::new(AtomicBool::new(false));
+    let pay = async move |_: &mut CrashingSession, _: &mut Order| -> Result<Progress, BoxError> {
+        if has_failed.swap(true, Ordering::Relaxed) {
+            start.notify_one();
+            release.notified().await;
+        }
+        Err("the bank is closed".into())
+    };
+    let refund = async |_: &mut CrashingSession, order: &mut Order| -> Result<Progress, BoxError> {
+        order.log.push("refund".to_owned());
+        Ok(Progress::Done)
+    };
+    let saga: Checkout = Saga::new("payments").step(Step::new("pay", pay).compensate(refund));
+    let (saga, sagas) = (Arc::new(saga), shop.sagas("payments"));
+    let options = ConsumerOptions {
+        attempts: 1,
+        ..quick()
+    };
+    let process = shop.run(&saga, "payments", shop.database(), options);
+    assert!(shop.begin(&saga, "42").await);
+    wait_for(&sagas, "42", Status::NeedsOperator).await;
+
+    let letters = DeadLetters::new(shop.world.database.clone());
+    let letter = letters.list(0, 1).await.unwrap().remove(0);
+    letters.retry(letter.number).await.unwrap();
+    started.notified().await;
+    letters.discard(letter.number).await.unwrap();
+    released.notify_one();
+    sagas.compensate("42").await.unwrap();
+    assert_eq!(wait_for(&sagas, "42", Status::Compensated).await, [""; 0]);
     process.abort();
 }
