@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::work::{Attempt, Work};
 use crate::database::Database;
-use crate::dead_letters::{Claim, LEASE, Reason};
+use crate::dead_letters::{Claim, LEASE};
 use crate::message::Message;
 use crate::outage::Outage;
 use crate::sql::BoxError;
@@ -69,12 +69,6 @@ async fn retry<D: Database>(work: &Work<D>, mut claim: Claim) -> Result<(), BoxE
             }
             Attempt::Failed(error) => {
                 let reason = work.reason(&error, claim.attempts.saturating_add(1));
-                work.log_failure(&message, &reason);
-                work.queue.postpone(&claim, &reason).await?;
-                break;
-            }
-            Attempt::FailedPermanently(error) => {
-                let reason = Reason::for_operator(&error, claim.attempts.saturating_add(1));
                 work.log_failure(&message, &reason);
                 work.queue.postpone(&claim, &reason).await?;
                 break;

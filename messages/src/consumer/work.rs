@@ -72,11 +72,17 @@ pub(super) enum Outcome {
 pub(super) enum Attempt {
     /// The effects are committed.
     Done,
-    Failed(String),
-    /// The handler has returned a [`PermanentError`].
-    FailedPermanently(String),
+    Failed(AttemptError),
     /// The consumer has stopped before the handler started.
     Stopped,
+}
+
+/// Why a message has failed.
+pub(super) enum AttemptError {
+    /// A retry may succeed.
+    Transient(String),
+    /// The handler has returned a [`PermanentError`], or the message is unreadable.
+    Permanent(String),
 }
 
 /// Why a message is not settled yet.
@@ -150,7 +156,7 @@ impl<D: Database> Work<D> {
         if let Some(outcome) = self.settle_blocked(delivered).await? {
             return Ok(outcome);
         }
-        let (error, attempts, may_retry) = match delivered {
+        let (error, attempts) = match delivered {
             Ok(message) => {
                 let begun = Instant::now();
                 let (mut attempts, mut most) = (1, IN_MEMORY_ATTEMPTS.min(self.options.attempts));
@@ -158,8 +164,8 @@ impl<D: Database> Work<D> {
                     let error = match self.attempt(message, attempts).await? {
                         Attempt::Done => return Ok(Outcome::Handled),
                         Attempt::Stopped => return Ok(Outcome::Stopped),
-                        Attempt::Failed(error) => error,
-                        Attempt::FailedPermanently(error) => break (error, attempts, false),
+                        Attempt::Failed(error @ AttemptError::Transient(_)) => error,
+                        Attempt::Failed(error @ AttemptError::Permanent(_)) => break (error, attempts),
                     };
                     let is_last = attempts >= most || begun.elapsed() >= self.options.handler_timeout;
                     if !is_last {
@@ -175,18 +181,16 @@ impl<D: Database> Work<D> {
                         return Ok(outcome);
                     }
                     if is_last {
-                        break (error, attempts, true);
+                        break (error, attempts);
                     }
                     attempts += 1;
                 }
             }
-            Err(unreadable) => (unreadable.to_string(), 0, false),
+            Err(unreadable) => (AttemptError::Permanent(unreadable.to_string()), 0),
         };
-        let reason = match may_retry {
-            true => self.reason(&error, attempts),
-            false => Reason::for_operator(&error, attempts),
-        };
-        if logged.add(&error) {
+        let reason = self.reason(&error, attempts);
+        let error = reason.error;
+        if logged.add(error) {
             match delivered {
                 Ok(message) => self.log_failure(message, &reason),
                 Err(unreadable) => {
@@ -232,14 +236,14 @@ impl<D: Database> Work<D> {
         };
         self.metrics.fail();
         if error.is::<PermanentError>() {
-            return Ok(Attempt::FailedPermanently(error.to_string()));
+            return Ok(Attempt::Failed(AttemptError::Permanent(error.to_string())));
         }
         // The attempt may have committed even if the handler failed, because the reply to the commit was lost. This is checked after the
         // last attempt: by the time an operator retries the message, its mark may have expired.
         if number >= self.options.attempts && self.queue.has_handled(&self.inbox, message).await? {
             return Ok(Attempt::Done);
         }
-        Ok(Attempt::Failed(error_chain(&*error)))
+        Ok(Attempt::Failed(AttemptError::Transient(error_chain(&*error))))
     }
 
     async fn handle(&self, message: Message) -> Result<(), BoxError> {
@@ -264,11 +268,17 @@ impl<D: Database> Work<D> {
     }
 
     /// Decides when a dead letter is retried.
-    pub(super) fn reason<'a>(&self, error: &'a str, attempts: u32) -> Reason<'a> {
+    pub(super) fn reason<'a>(&self, error: &'a AttemptError, attempts: u32) -> Reason<'a> {
+        let (error, pause) = match error {
+            AttemptError::Transient(error) if attempts < self.options.attempts => {
+                (error, Some(self.options.pause_after(attempts)))
+            }
+            AttemptError::Transient(error) | AttemptError::Permanent(error) => (error, None),
+        };
         Reason {
             error,
             attempts,
-            pause: (attempts < self.options.attempts).then(|| self.options.pause_after(attempts)),
+            pause,
         }
     }
 

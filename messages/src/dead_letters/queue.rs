@@ -55,16 +55,7 @@ pub(crate) struct Reason<'a> {
     pub(crate) pause: Option<Duration>,
 }
 
-impl<'a> Reason<'a> {
-    /// The reason of a message that waits for an operator.
-    pub(crate) fn for_operator(error: &'a str, attempts: u32) -> Self {
-        Self {
-            error,
-            attempts,
-            pause: None,
-        }
-    }
-
+impl Reason<'_> {
     fn due(&self) -> i64 {
         self.pause.map_or(NEVER, micros_after)
     }
