@@ -50,7 +50,7 @@ impl ConsumerMetrics {
         describe_gauge!(
             BLOCKED,
             Unit::Count,
-            "Keys that are blocked by a dead letter, in all processes of the consumer."
+            "Keys that are blocked by a dead letter, in all processes of the consumer. 0 after the consumer stops in this process."
         );
         describe_gauge!(
             UNAVAILABLE,
