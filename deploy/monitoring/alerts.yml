@@ -101,7 +101,7 @@ groups:
           action: See "Alarms" in docs/operations/runbook.md before you restart anything.
       - alert: UnanimoOverloaded
         # The range is shorter than `for`, here and in UnanimoDiskSlow: otherwise a short burst fires the alert minutes after its end.
-        expr: sum by (cluster, instance, call) (rate(unanimo_coordinator_refusals_total{reason="OVERLOADED"}[2m])) > 0
+        expr: sum by (cluster, instance, call) (rate(unanimo_coordinator_refusals_total{reason="OVERLOADED"}[3m])) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -116,7 +116,7 @@ groups:
           action: Make room, or shorten the retention window (`unanimo set-retention`).
       - alert: UnanimoDiskSlow
         expr: >-
-          histogram_quantile(0.99, sum by (cluster, instance, le) (rate(unanimo_coordinator_log_sync_seconds_bucket[2m]))) > 0.2
+          histogram_quantile(0.99, sum by (cluster, instance, le) (rate(unanimo_coordinator_log_sync_seconds_bucket[3m]))) > 0.2
         for: 5m
         labels: {severity: warning}
         annotations:
