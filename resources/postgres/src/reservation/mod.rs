@@ -105,7 +105,8 @@ pub trait Reservation<C = Sql>: Send + Sync + 'static {
     /// # Errors
     ///
     /// The method is retried until it succeeds, because the transaction is committed. It must not end its SQL transaction: the
-    /// participant then sets the branch aside, or, if the library cannot detect it, repeats the committed part.
+    /// participant then sets the branch aside. It repeats the committed part in the cases that the library cannot detect: statements
+    /// autocommit after a rollback and the method then fails, the connection is lost, or the method times out.
     fn confirm(
         &self,
         sql: &mut C,
