@@ -19,7 +19,8 @@ pub(crate) struct Arguments {
     /// The folder with the operator's certificate, for a cluster with TLS: ca.crt, tls.crt and tls.key.
     #[arg(long, global = true, value_name = "FOLDER")]
     pub(crate) certificates: Option<PathBuf>,
-    /// The configuration file of a node, which maps the names in certificates to roles. Needed only with an authority of your own.
+    /// The configuration file of a node, which maps the names in certificates to roles. Needed only if you use your own certificate
+    /// authority.
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) roles: Option<PathBuf>,
     #[command(subcommand)]
@@ -66,8 +67,8 @@ pub(crate) enum Command {
         #[arg(long, default_value_t = 0, hide_default_value = true)]
         port: u16,
     },
-    /// List the transactions that have not ended, the oldest first. The exit code is 3 if there may be others: beyond the limit, after a
-    /// timeout, or because no node leads.
+    /// List the transactions that have not ended, the oldest first. The exit code is 3 if the list may be incomplete: the limit was
+    /// reached, the listing timed out, or no node leads.
     Transactions {
         /// Any node, as host:port.
         #[arg(long, default_value = ANY_NODE)]
@@ -81,7 +82,8 @@ pub(crate) enum Command {
         /// Only those that have waited this long.
         #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO..=LONGEST_AGE))]
         older_than: Option<Duration>,
-        /// List all decided transactions that are not forgotten, including ended ones. With --participant: those of which it is a member.
+        /// List all decided transactions that are not forgotten, including ended ones. With --participant, only those that have this
+        /// participant as a member.
         #[arg(long, conflicts_with_all = ["stuck", "older_than"])]
         decided: bool,
         /// Only those that were decided within this time, such as 36h.
@@ -132,7 +134,7 @@ pub(crate) enum Command {
         #[arg(long, default_value = ANY_NODE)]
         node: String,
     },
-    /// List the latest commands of operators, refused ones too. The newest is the last.
+    /// List the latest operator commands, including refused ones, oldest first.
     Audit {
         /// Any node, as host:port.
         #[arg(long, default_value = ANY_NODE)]
@@ -167,7 +169,7 @@ pub(crate) enum Command {
         /// Any node, as host:port.
         #[arg(long, default_value = ANY_NODE)]
         node: String,
-        /// The id, which must never be used again.
+        /// The node's id, which must never be used again.
         #[arg(long)]
         id: u64,
     },
@@ -178,25 +180,25 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: Upgrade,
     },
-    /// Change for how long decisions and idempotency keys are remembered.
+    /// Change how long decisions and idempotency keys are remembered.
     SetRetention {
         /// Any node, as host:port.
         #[arg(long, default_value = ANY_NODE)]
         node: String,
-        /// In seconds. Has to exceed the time for which callers retry a request.
+        /// The retention window, in seconds. Has to exceed the time for which callers retry a request.
         #[arg(long)]
         window_seconds: u64,
     },
-    /// Let the participants of a cluster that lost all its data register here.
+    /// Let participants register with this cluster after their former cluster has lost all its data.
     ///
     /// Stop the lost cluster first. It may have committed any transaction that began before this command, so a missing vote does not abort
-    /// such a transaction: it waits for its members, or for `unanimo resolve`. Each run moves that cutoff to the present. A retry is safe,
-    /// and a repeat is necessary if the lost cluster has run again.
+    /// such a transaction: it waits for its members, or for `unanimo resolve`. Each run of the command moves that cutoff to the present. It
+    /// is safe to repeat the command, and you must repeat it if the lost cluster has run since.
     AcceptParticipants {
         /// Any node, as host:port.
         #[arg(long, default_value = ANY_NODE)]
         node: String,
-        /// The identity of the lost cluster, as its participants name it.
+        /// The identity of the lost cluster, as shown in its participants' errors.
         #[arg(long)]
         identity: String,
     },
@@ -208,7 +210,8 @@ pub(crate) enum Command {
         /// The participant's name.
         #[arg(long)]
         name: String,
-        /// Its data is lost, and you have settled its decisions by hand: no decision waits for it, and the name is never used again.
+        /// Confirm that the participant's data is lost and that you have settled its decisions by hand. No decision then waits for it, and
+        /// its name can never be used again.
         #[arg(long, requires = "reason")]
         settled: bool,
         /// The reason, which `unanimo audit` shows.
@@ -244,7 +247,7 @@ pub(crate) enum Cert {
 
 #[derive(Subcommand)]
 pub(crate) enum Upgrade {
-    /// Show the versions of nodes and participants, and what keeps the cluster at its level.
+    /// Show the versions of nodes and participants, and what prevents raising the cluster's level.
     Status {
         /// Any node, as host:port.
         #[arg(long, default_value = ANY_NODE)]

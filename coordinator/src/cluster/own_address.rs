@@ -1,11 +1,12 @@
 //! Keeps this node listed at the address that its configuration gives it.
 //!
 //! A node that has moved is listed at its old address, even in its own log. It asks the leader to correct the address, and the leader
-//! checks that the node runs there. Meanwhile nodes reach each other at the addresses in their configurations, so all of them may move
-//! together.
+//! checks that the node runs there. Until then, nodes reach each other at their configured addresses, so all nodes can move at the same
+//! time.
 //!
-//! A process that runs from a copy of a member's data folder has to end. If it asks the leader for a new address, the leader refuses. If
-//! it runs at the address in its log, no leader contacts it, and it learns from the other nodes that they list the member elsewhere.
+//! A process that runs from a copy of a member's data folder must exit. If it asks the leader for a new address, the leader refuses. If the
+//! member has moved and the copy runs at the old address, no leader contacts the copy, so it polls the other nodes and finds that they list
+//! the member elsewhere.
 
 use std::time::Duration;
 
@@ -18,12 +19,12 @@ use super::nodes::{AddError, ClusterNodes, Requester};
 use super::{LocalNode, PeerNode};
 use crate::raft::{AddressMismatch, NodeId};
 
-/// Timeout of `AddNode`, in which the leader checks the node and changes the membership.
+/// Timeout of the `AddNode` call, during which the leader checks the node and changes the membership.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Backoff between two calls.
 const SHORTEST_BACKOFF: Duration = Duration::from_millis(500);
 const LONGEST_BACKOFF: Duration = Duration::from_secs(60);
-/// How often a node without a leader polls the others for its address.
+/// How often a node without a leader asks the other nodes at which address they list it.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Why the leader does not list this node at its address.
@@ -58,7 +59,7 @@ impl OwnAddress {
 
     /// Runs as long as the node does, or until the node is found to be a copy.
     pub(crate) async fn keep(self) {
-        // Cancel safe: each branch returns only if this process has to end.
+        // Cancel safe: each branch returns only if this process must exit.
         let reason = tokio::select! {
             reason = self.keep_listed() => reason,
             reason = self.until_original_found() => reason,
@@ -93,7 +94,7 @@ impl OwnAddress {
     }
 
     /// Waits until the other nodes show that this process runs from the old folder of a member that has moved. Returns the reason why this
-    /// node has to end.
+    /// process must exit.
     async fn until_original_found(&self) -> String {
         loop {
             sleep(POLL_INTERVAL).await;
@@ -112,8 +113,8 @@ impl OwnAddress {
         }
     }
 
-    /// Finds the original of this copy: another process with this node's id, which runs at the address that it and a majority of the voters
-    /// list. Returns that address.
+    /// Finds the original of this copy: another process with this node's id. That process and a majority of the voters must list this id at
+    /// the address where that process runs. Returns the address.
     async fn find_original(&self) -> Option<String> {
         let replica = &self.nodes.replica;
         let others = replica.other_voters();
@@ -130,7 +131,7 @@ impl OwnAddress {
         let original = PeerNode::new(self.local().id, listed.as_str(), &*self.nodes.connector).ok()?;
         let answer = self.nodes.status(&original).await.ok()?;
         let agrees = self.listed_in(&answer.status).as_ref() == Some(listed);
-        // A copy lacks the entries that the member confirmed after the copy was made, so the process with the shorter log is not the
+        // A copy lacks the entries that the member acknowledged after the copy was made, so the process with the shorter log is not the
         // original.
         let is_ahead = Some(answer.status.last_log_index) >= replica.status().last_log;
         let is_original = agrees && is_ahead && answer.process != Some(self.local().process);

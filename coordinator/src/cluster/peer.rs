@@ -11,8 +11,8 @@ use unanimo_proto::v1::{GetStatusReply, GetStatusRequest, admin_client::AdminCli
 
 use crate::raft::NodeId;
 
-/// Metadata of a status reply: the random number of the process that replies. It shows whether a node has reached itself or another process
-/// with its id.
+/// Metadata key in a status reply for the random number that identifies the replying process. A node uses it to tell whether it has reached
+/// itself or another process with the same node id.
 pub(crate) const PROCESS: &str = "unanimo-process";
 const CALL_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -58,7 +58,7 @@ pub enum PeerError {
         expected: NodeId,
         /// The node that replies.
         found: NodeId,
-        /// The process that replies, if its version sends it.
+        /// The random number that identifies the replying process; None if the node's version does not send it.
         process: Option<u64>,
     },
 }

@@ -26,7 +26,7 @@ pub enum ConfigCommand {
     },
     /// Show the value, the unit and the source of each setting. No setting is a secret.
     Show {
-        /// The node's configuration file. Without it, the defaults and the environment.
+        /// The node's configuration file. If omitted, only the defaults and the environment variables are shown.
         file: Option<PathBuf>,
     },
 }
@@ -112,7 +112,7 @@ fn check_writable(folder: &Path) -> Option<String> {
     if !found.is_dir() {
         return Some(format!("{shown} is a file; name a folder"));
     }
-    // A run as root may have left entries that the user of the node cannot write to.
+    // An earlier run as root may have left entries that the node's OS user cannot write to.
     let entries = WRITABLE_ENTRIES.map(|name| folder.join(name));
     let entries = entries.iter().filter(|entry| entry.exists());
     let entries = entries.map(|entry| (entry.as_path(), AccessFlags::W_OK));

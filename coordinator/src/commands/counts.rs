@@ -1,4 +1,4 @@
-//! Counts in texts for people.
+//! Formats counts for human-readable output, with the correct singular or plural.
 
 /// A count and what it counts, such as `1 entry` or `2 entries`.
 pub(super) fn counted(count: u64, one: &str, many: &str) -> String {

@@ -1,5 +1,5 @@
-//! The commands about messages. The program `unanimo-messages` executes them, so a coordinator is built without drivers of databases and
-//! brokers.
+//! `unanimo relay` and `unanimo messages`. The separate program `unanimo-messages` executes them, so that the coordinator can be built
+//! without database and broker drivers.
 
 use std::ffi::OsString;
 use std::io;

@@ -22,7 +22,7 @@ use crate::raft::SNAPSHOT_TIMEOUT;
 
 /// Timeout of a command. Long enough for membership changes, which wait until a new node has caught up.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// Timeout of queries about a cluster: a node may have been paused since it returned its status.
+/// Shorter timeout for queries about a cluster, because a node may have been paused since it returned its status.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Calls one node on behalf of an operator.
@@ -62,12 +62,12 @@ pub enum OperatorError {
     /// The command needs the leader.
     #[error("no node leads, so nothing was done: `unanimo status` shows what is missing")]
     NoLeader,
-    /// The command needs this leader, which other nodes reach and this machine does not.
+    /// The command needs the leader, which other nodes reach but this machine does not. Holds the leader's id.
     #[error(
         "node {0} leads, and this machine does not reach it, so nothing was done: run the command on a machine that reaches all nodes"
     )]
     LeaderOutOfReach(u64),
-    /// The transaction to abort has all its votes.
+    /// The transaction could not be aborted, because all members had prepared and it is committed.
     #[error("transaction {0} is not aborted: all members had prepared, and it is committed")]
     Committed(TransactionId),
     /// The node refused or did not answer.
@@ -204,7 +204,7 @@ impl Operator {
                 break;
             };
             let page = self.status_page(last.participant.clone()).await?;
-            // An empty page is the last one, whatever it says; otherwise a faulty node would keep this loop running.
+            // An empty page is the last one, even if it sets `more_participants`; otherwise a faulty node would keep this loop running.
             status.more_participants = page.more_participants && !page.participants.is_empty();
             status.participants.extend(page.participants);
         }
@@ -228,7 +228,7 @@ impl Operator {
         self.call(async |mut node| node.abort_voting(request).await).await
     }
 
-    /// Marks a decision that was applied by hand as acknowledged by a participant.
+    /// Marks a decision as acknowledged by a participant, after an operator has applied it by hand.
     pub(super) async fn settle_branch(
         &self,
         request: v1::SettleBranchRequest,
@@ -237,7 +237,7 @@ impl Operator {
             .await
     }
 
-    /// The audit trail as this node knows it, one command a line, the newest last: as text, or each as a JSON object.
+    /// The audit trail as this node knows it, oldest command first. Each command is one line of text or, with `json`, one JSON object.
     pub async fn audit_trail(&self, json: bool) -> Result<String, OperatorError> {
         let request = v1::GetAuditTrailRequest::default();
         let trail = self.call(async |mut node| node.get_audit_trail(request).await);
@@ -339,13 +339,13 @@ impl Operator {
     /// Takes a snapshot.
     pub async fn snapshot(&self) -> Result<(), OperatorError> {
         let request = v1::TakeSnapshotRequest::default();
-        // The node's own timeout expires first, so that its answer arrives.
+        // Longer than the node's own timeout, so that the operator still gets the node's answer.
         let timeout = SNAPSHOT_TIMEOUT + CALL_TIMEOUT;
         let snapshot = self.call_within(timeout, async |mut node| node.take_snapshot(request).await);
         snapshot.await.map(drop)
     }
 
-    /// The pieces of a backup.
+    /// Requests a backup, which arrives as a stream of pieces.
     pub(super) async fn backup(&self) -> Result<Streaming<v1::BackupPiece>, OperatorError> {
         let request = v1::BackupRequest::default();
         self.call(async |mut node| node.backup(request).await).await

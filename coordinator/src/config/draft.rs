@@ -18,10 +18,10 @@ use super::{Config, ConfigError, LimitsConfig, RaftConfig, RetentionConfig, TlsC
 use crate::process::LogFormat;
 use crate::raft::NodeId;
 
-/// Keys that a file may lack if nodes share it: each node has its own value, often from its environment.
+/// Keys whose values differ per node, and often come from its environment. A file that several nodes share may lack them.
 const KEYS_OF_ONE_NODE: [&str; 5] = ["node", "listen", "data", "certificates", "tls"];
 
-/// Missing and invalid values are None here, and reported among the findings.
+/// A configuration under validation. Missing and invalid values are None, and are reported in `findings`.
 pub(crate) struct Draft {
     pub(crate) findings: Findings,
     pub(crate) settings: Vec<Setting>,
@@ -46,8 +46,8 @@ impl Draft {
         Ok(Self::of(&read_text(file)?))
     }
 
-    /// Reads a node's configuration file although the environment variables are for another node: they apply only to keys that the file
-    /// lacks.
+    /// Reads a node's configuration file in an environment that is meant for another node. Environment variables therefore apply only to
+    /// keys that the file lacks.
     pub(crate) fn load_beside_another(file: &Path) -> Result<Self, ConfigError> {
         Ok(Self::beside_another(&read_text(file)?, &process_environment))
     }
@@ -103,7 +103,7 @@ impl Draft {
         }
     }
 
-    /// The values of the file that have no effect.
+    /// The values in the file that environment variables override.
     pub(crate) fn replaced(&self) -> Vec<ReplacedSetting> {
         self.findings.sources().replaced().to_vec()
     }
@@ -164,7 +164,7 @@ fn checked<T>(value: Option<T>, findings: Findings, file: &Path) -> Result<T, Co
     }
 }
 
-/// The settings of a node without a configuration file: the defaults, and what the environment has.
+/// The settings of a node without a configuration file: the defaults, overridden by environment variables.
 pub(crate) fn settings_without_file() -> Result<Vec<Setting>, ConfigError> {
     let (file, findings) = read("", &process_environment);
     let settings = settings::list(&file, findings.sources());

@@ -1,4 +1,4 @@
-//! Settings from environment variables: what differs between the containers of one image.
+//! Environment variables for the settings that differ between containers of the same image.
 //!
 //! Kubernetes gives each container variables named after the services of its namespace. A service named `unanimo` produces `UNANIMO_PORT…`
 //! and `UNANIMO_SERVICE_…`, so this module avoids those names and ignores unknown variables.

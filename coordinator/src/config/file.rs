@@ -42,7 +42,7 @@ pub(super) struct Peer {
 }
 
 impl File {
-    /// Reads the text of a file. Reports and skips what cannot be read, so that it hides no other problem.
+    /// Reads the text of a file. Reports and skips unreadable parts, so that they hide no other problem.
     pub(super) fn read(text: &str) -> (Self, Findings) {
         let (mut table, errors) = DeTable::parse_recoverable(text);
         let mut findings = Findings::new(Sources::of_file(text, table.get_ref()));
@@ -72,7 +72,7 @@ impl File {
     }
 }
 
-/// Removes the innermost key or value at this place, and returns its full name.
+/// Removes the innermost key or value at the byte range `at`, and returns its full name.
 fn remove(table: &mut DeTable<'_>, at: &Range<usize>) -> Option<String> {
     let mut own = None;
     for (key, value) in table.iter_mut() {

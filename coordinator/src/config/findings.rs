@@ -40,7 +40,7 @@ impl Problem {
 pub(crate) struct Findings {
     sources: Sources,
     problems: Vec<Problem>,
-    /// Part of the file cannot be read, so keys may only seem to be missing.
+    /// Part of the file cannot be parsed, so a key that seems to be missing may be in that part.
     is_partial: bool,
 }
 
@@ -81,7 +81,7 @@ impl Findings {
         let (source, text) = (self.sources.nearest(key), text.into());
         let causes = |earlier: &Problem| match earlier.key.as_str() {
             "" => earlier.source == source,
-            // The full name of a key in a section, which no other text contains.
+            // Only a dotted key is matched, because only such a name cannot occur in a message by accident.
             other => other.contains('.') && text.contains(other),
         };
         if !self.problems.iter().any(causes) {
@@ -90,7 +90,7 @@ impl Findings {
         }
     }
 
-    /// The value of this key. None if there is an error, which is added as a problem.
+    /// Returns the value in `result`, or records its error as a problem with `key` and returns None.
     pub(crate) fn check<T>(&mut self, key: &str, result: Result<T, impl fmt::Display>) -> Option<T> {
         result.map_err(|error| self.add(key, error.to_string())).ok()
     }

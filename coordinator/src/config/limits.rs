@@ -12,8 +12,8 @@ use super::findings::Findings;
 #[serde(default, deny_unknown_fields)]
 pub struct LimitsConfig {
     /// Transactions that may be voting or deciding concurrently. Each is a task on the leader, with a few KiB and its operations.
-    /// Transactions with overdue votes free their slots for transactions of other members, until twice the limit is in flight. The same
-    /// holds for `in_flight_mib`.
+    /// Transactions that wait for overdue votes do not count against new transactions whose members have no overdue votes, up to a total of
+    /// twice the limit. The same holds for `in_flight_mib`.
     pub in_flight: usize,
     /// The total size of the operations of voting transactions, in MiB. They are held in memory until the decision, and 10 000 requests of
     /// maximum size would take 30 GiB.
@@ -24,12 +24,13 @@ pub struct LimitsConfig {
     /// Rate and burst of the interactive transactions that begin at this node. A transaction costs the cluster nothing until it
     /// calls a participant; the limit protects the participants.
     pub begins_per_second: u32,
-    /// Registered participants. Each takes up to 350 bytes in the table and in every snapshot permanently, because a forgotten
-    /// name could return with an old copy of its data (R11). The default takes 4 MiB. A participant with 64 addresses takes up to 17 KB.
+    /// Maximum number of registered participants. Each takes up to 350 bytes in the table and in every snapshot. The entry is permanent,
+    /// because a forgotten participant could return with an old copy of its data (R11). At the default limit, the entries take 4 MiB. A
+    /// participant with 64 addresses takes up to 17 KB.
     pub participants: usize,
-    /// Members of one transaction.
+    /// Maximum number of members in one transaction.
     pub members: usize,
-    /// Bytes of one operation.
+    /// Maximum size of one operation, in bytes.
     pub operation_bytes: usize,
     /// The timeout of the voting phase if the initiator gives none.
     pub voting_timeout_ms: u64,

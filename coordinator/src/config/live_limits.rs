@@ -89,7 +89,7 @@ impl Watcher {
 
     fn refuse(&self, error: &str) {
         let file = self.file.display();
-        // One line for the log.
+        // Joins the lines of the error, so that it takes one log line.
         let error = error.replace("\n ", "");
         tracing::error!(%file, error, "configuration not reloaded; the earlier limits stay in force");
     }
@@ -115,7 +115,7 @@ impl Watcher {
     }
 }
 
-/// `file` appears in the error. Its text may have changed since it was read.
+/// Parses `text`. `file` is only named in errors and is not read again, because it may have changed since `text` was read.
 fn read(text: &str, file: &Path) -> Result<(Values, LimitsConfig), ConfigError> {
     let draft = Draft::of(text);
     Ok((values(&draft), draft.finish(file)?.limits))

@@ -60,7 +60,7 @@ pub struct Config {
     pub data: PathBuf,
     /// The nodes that form the cluster, this one included, and the address at which the others reach each.
     pub peers: BTreeMap<NodeId, String>,
-    /// Whether this node joins a cluster that exists, by `unanimo add-node`, instead of forming one.
+    /// Whether this node waits to be added to an existing cluster with `unanimo add-node`, instead of forming a new one.
     pub join: bool,
     /// Raft's timing and log.
     pub raft: RaftConfig,
@@ -100,12 +100,12 @@ impl Config {
         Draft::load(file)?.finish(file)
     }
 
-    /// Reads the cluster's name and its nodes. The file may lack what differs between nodes.
+    /// Reads the cluster's name and its nodes. The file may omit per-node keys.
     pub(crate) fn load_members(file: &Path) -> Result<(ClusterId, BTreeMap<NodeId, String>), ConfigError> {
         Draft::load(file)?.into_members(file)
     }
 
-    /// Reads the roles of certificates. The file may lack the nodes, and what differs between them.
+    /// Reads the roles of certificates. The file may omit `peers` and per-node keys.
     pub fn load_roles(file: &Path) -> Result<RoleTable, ConfigError> {
         Draft::load(file)?.into_roles(file)
     }

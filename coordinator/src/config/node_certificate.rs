@@ -1,4 +1,5 @@
-//! A node's own certificate: the identity check, at its start and in `unanimo config`, and the connections that use it.
+//! Checks that a node's certificate was issued for that node, at startup and in `unanimo config`, and sets up the connections that use the
+//! certificate.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ pub(crate) enum NodeCertificateError {
     Other { found: String, expected: String },
 }
 
-/// The error for a certificate that cannot be used, where the configuration key is not named otherwise.
+/// The error message for an unusable certificate, prefixed with the configuration key. For callers that do not name the key themselves.
 pub(crate) fn unusable_certificate(error: &CredentialsError) -> String {
     format!("configuration key certificates: {error}")
 }

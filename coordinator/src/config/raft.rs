@@ -5,8 +5,8 @@ use unanimo_journal::Options as JournalOptions;
 
 use super::findings::Findings;
 
-/// Raft's timing and log. A silent leader is replaced after about 1.5 to 2 times `election_max_ms`; if only its process has died,
-/// the closed connections start an election without a timeout.
+/// Raft's timing and log. A silent leader is replaced after about 1.5 to 2 times `election_max_ms`. If the leader's process dies but its
+/// machine stays up, the followers see its connections close and start an election without waiting for a timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RaftConfig {
@@ -43,7 +43,7 @@ impl RaftConfig {
     pub(crate) fn journal_options(&self) -> JournalOptions {
         let mut options = JournalOptions::new("raft log");
         options.segment_bytes = self.log_segment_mib * 1024 * 1024;
-        // Half of the smallest allowed segment, and the size limit of a message.
+        // 4 MiB is half of the smallest allowed segment, and equals the size limit of a message.
         options.max_record_bytes = 4 * 1024 * 1024;
         options
     }

@@ -11,9 +11,10 @@ use super::findings::Findings;
 #[serde(default, deny_unknown_fields)]
 pub struct RetentionConfig {
     /// How long a decision and its idempotency key are remembered. Must exceed the time in which clients retry a request. A new cluster
-    /// takes the longest window of its nodes' files; later only `unanimo set-retention` changes it.
+    /// uses the longest window in its nodes' configuration files; later only `unanimo set-retention` changes it.
     pub window_seconds: u64,
-    /// How far ahead of cluster time the timestamp of an id may be. The record of such an id is kept for that much longer.
+    /// How far the timestamp in a transaction id may be ahead of cluster time. The record of such a transaction is kept for that much
+    /// longer.
     pub future_tolerance_ms: u64,
 }
 

@@ -18,7 +18,7 @@ pub(super) struct RoleEntry {
     may_use: Option<Vec<String>>,
 }
 
-/// The table of the valid entries. None without a valid name of the cluster.
+/// The table of the valid entries. None if the cluster's name is missing or invalid.
 pub(super) fn role_table(
     cluster: Option<&ClusterId>,
     entries: Vec<RoleEntry>,

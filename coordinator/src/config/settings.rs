@@ -1,6 +1,6 @@
 //! All settings with their values, units and sources, for operators and to detect changes.
 //!
-//! No setting is a secret: keys are in files, and the settings name only their folder.
+//! No setting is a secret: private keys are in files, and the settings name only their folder.
 
 use std::fmt;
 
@@ -48,7 +48,7 @@ impl fmt::Display for Setting {
 /// The settings of a file, those without a section first.
 pub(super) fn list(file: &File, sources: &Sources) -> Vec<Setting> {
     let mut settings = Vec::new();
-    // Fails only for paths that are not UTF-8, and all were read as text.
+    // Serialization fails only for paths that are not UTF-8, and all paths were read from UTF-8 text.
     flatten(
         String::new(),
         serde_json::to_value(file).unwrap_or_default(),
@@ -78,7 +78,7 @@ fn flatten(key: String, value: Value, found: &mut impl FnMut(String, Value)) {
                 flatten(format!("{key}[{number}]"), element, found);
             }
         }
-        // A key that an entry of a list leaves out has no default.
+        // Skips keys that a list entry omits, because they have no default to show.
         Value::Null if key.contains('[') => {}
         value => found(key, value),
     }

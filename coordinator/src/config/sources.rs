@@ -89,7 +89,7 @@ impl Sources {
         }
     }
 
-    /// The values of the file that have no effect.
+    /// The values in the file that environment variables override.
     pub(super) fn replaced(&self) -> &[ReplacedSetting] {
         &self.replaced
     }
@@ -98,13 +98,13 @@ impl Sources {
     pub(super) fn of(&self, key: &str) -> Source {
         match (self.known.get(key), self.nearest(key)) {
             (Some(source), _) => *source,
-            // Such as the address of a peer: one variable sets all peers.
+            // The key is part of a value that a variable sets as a whole, such as a peer's address in `UNANIMO_PEERS`.
             (None, source @ Source::Environment { .. }) => source,
             (None, Source::File { .. } | Source::Default) => Source::Default,
         }
     }
 
-    /// The source of a value, or of the section or list that lacks it.
+    /// The source of a key or, if the key is not set, of the nearest enclosing section or list.
     pub(super) fn nearest(&self, key: &str) -> Source {
         let mut part = key;
         loop {

@@ -30,7 +30,8 @@ pub(crate) enum CommandFailure<'a> {
     Refused(&'a str),
     /// The caller's role does not allow it.
     Forbidden(&'a str),
-    /// The caller has no certificate, and needs one. Only logged, because any program that reaches the port could fill the trail.
+    /// The caller has no certificate, and needs one. This failure is logged but not recorded, because any program that reaches the port
+    /// could fill the trail.
     NoCertificate(&'a str),
 }
 
@@ -73,7 +74,8 @@ impl Auditor {
         })
     }
 
-    /// Increases with each entry of this node. The random half makes it unique among nodes.
+    /// The number of the next entry. Its upper half increases with each entry of this node; its random lower half makes it unique among
+    /// nodes.
     fn number(&self, random: u128) -> u64 {
         let next = self.next.fetch_add(1, Ordering::Relaxed);
         u64::from(next) << 32 | u64::from(random as u32)
@@ -82,7 +84,7 @@ impl Auditor {
 
 impl Driver {
     /// Starts to record a command that this node received. The task ends once the entry is in the trail, or cannot be recorded. None if the
-    /// failure is over its quota, or only logged.
+    /// command's failure exceeds its quota, or is of a kind that is only logged.
     pub(crate) fn audit(
         &self,
         caller: String,
@@ -138,8 +140,8 @@ impl Driver {
         Ok(trail.map_err(DriverError::storage)?)
     }
 
-    /// Retries until the entry is recorded. False if the cluster has no audit trail yet. The leader decides that, because it applies a
-    /// new level first.
+    /// Retries until the entry is recorded. False if the cluster has no audit trail yet. The leader determines whether there is one,
+    /// because it applies a new level before the followers do.
     async fn record_at_leader(&self, entry: &AuditEntry) -> bool {
         let shared = &self.shared;
         loop {
@@ -172,7 +174,7 @@ impl Driver {
         let recorded = outcomes
             .flat_map(|outcome| shared.replica.audited(outcome))
             .collect();
-        // A new leader has not read the clocks of the other nodes yet.
+        // Falls back to the local clock, because a new leader has not read the clocks of the other nodes yet.
         let majority_time = shared.time.majority_time();
         let now = majority_time.unwrap_or_else(|| shared.time.wall_clock());
         let clock = &self.requests.auditor.clock;

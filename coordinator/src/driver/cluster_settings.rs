@@ -79,7 +79,7 @@ pub(crate) enum SettingError {
          upgrade finish` once all nodes run this version; nothing was changed"
     )]
     CannotReplace(Level),
-    /// The list is full, or the caller has filled its share.
+    /// The revocation list is full, or the caller's certificate has used up its share of the list.
     #[error(
         "{0} certificates are revoked, and the rest of the list is reserved for other operators: use another operator certificate, or \
          undo revocations that `unanimo audit` lists; nothing was changed"
@@ -165,8 +165,8 @@ impl DriverState {
         }
     }
 
-    /// Raises the cluster to the level that `choose` selects. Membership changes wait until the proposal has ended, because a new node that
-    /// does not support the level would stop, and still count as a voter.
+    /// Raises the cluster to the level that `choose` selects. Membership changes wait until the proposal has ended, because a node added
+    /// meanwhile might not support the level; it would then stop, but still count as a voter.
     async fn raise(
         self: &Arc<Self>,
         choose: fn(&[Member]) -> Result<Level, SettingError>,
@@ -204,7 +204,7 @@ impl DriverState {
         settings
     }
 
-    /// Whether the cluster has just formed: it has neither settings nor a time.
+    /// Whether the cluster has just formed: it has neither settings nor a cluster time.
     pub(super) fn is_new(&self) -> bool {
         let has_no_time = matches!(self.horizon(), Ok(horizon) if horizon == Horizon::default());
         self.replica.settings().is_none() && has_no_time
@@ -315,7 +315,7 @@ impl Driver {
         if (self.shared.replica.settings()).is_some_and(|settings| settings.identity == lost) {
             return Err(SettingError::OwnIdentity(lost));
         }
-        // A new leader has yet to read the clocks; the caller retries.
+        // Fails on a new leader that has not read the other nodes' clocks yet; the caller retries.
         let accepted = self.shared.time.majority_time().ok_or(DriverError::NotLeader)?;
         self.change(Setting::Predecessor {
             identity: lost,
@@ -377,7 +377,7 @@ impl DriverState {
             after = Some(*last);
             let page = page.into_iter();
             let named = page.filter(|(_, record)| record.unacknowledged.contains(participant));
-            // Concurrently, so that a page takes only as long as its slowest transaction.
+            // Checks the transactions concurrently, so that a page takes only as long as its slowest transaction.
             let checked = named.map(|(transaction, _)| self.unless_acknowledged(transaction, participant));
             let open = try_join_all(checked).await?;
             if let Some(open) = open.into_iter().flatten().next() {
@@ -387,8 +387,8 @@ impl DriverState {
     }
 
     /// Returns the transaction, unless the participant has acknowledged its decision. A transaction's task records all acknowledgements
-    /// together once the last one arrives. This method records the acknowledgements received so far. Otherwise the next leader would
-    /// redeliver the decision to a removed participant, which it could not reach.
+    /// together once the last one arrives. This method records those received so far without waiting, because the next leader would
+    /// otherwise redeliver the decision to the removed participant, which it cannot reach.
     async fn unless_acknowledged(
         &self,
         transaction: TransactionId,

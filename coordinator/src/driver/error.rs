@@ -30,7 +30,7 @@ pub(crate) enum DriverError {
         bytes: usize,
         stalled: usize,
     },
-    /// Too many calls are retries of active requests, whose transactions continue (R14).
+    /// Too many retried requests are waiting for the outcomes of active transactions (R14). The transactions themselves continue.
     #[error(
         "the transaction is active, and {calls} calls with {bytes} bytes of operations wait for the outcomes of repeated requests; outcome \
          unknown, retry"
@@ -53,7 +53,7 @@ pub(crate) enum DriverError {
         stored: RequestHash,
         asked: RequestHash,
     },
-    /// The transaction is closed, and there is no record of it (R7).
+    /// The transaction's id is below the watermark, and there is no record of it (R7).
     #[error(
         "transaction {transaction} has expired: its id is from {}, and outcomes of transactions from before {} are forgotten. Nothing \
          will happen under this id. If the id is new, its creator's clock is behind: correct it. If it is a retry, retry sooner or \
@@ -87,7 +87,8 @@ pub(crate) enum DriverError {
         participant: ParticipantId,
         limit: usize,
     },
-    /// The participant registers an address that is only valid on its own host, and the host is unknown.
+    /// The participant registers an address that is only valid on its own host, and the coordinator cannot tell which host the registration
+    /// came from.
     #[error(
         "participant {participant} registers the address {address}, which is only valid on its own host, and the registration's source \
          host is unknown: start the participant with an address that coordinators can reach"
@@ -96,7 +97,7 @@ pub(crate) enum DriverError {
         participant: ParticipantId,
         address: String,
     },
-    /// Not all nodes are known to support several addresses; nothing was registered.
+    /// The cluster's level is too low for a participant with several addresses; nothing was registered.
     #[error(
         "participant {participant} was not registered: its journal is shared by several processes, which needs level {}, and the cluster \
          is at level {level}; run `unanimo upgrade finish` once all nodes run this version",
@@ -113,7 +114,7 @@ pub(crate) enum DriverError {
          same outcome to this branch manually; see docs/operations/recovery.md"
     )]
     Lost { transaction: TransactionId },
-    /// An operator wants to abort a transaction that does not wait for votes here.
+    /// An operator wants to abort a transaction that is neither decided nor active on this leader.
     #[error(
         "transaction {transaction} is neither decided nor active, so it is not aborted: all its members may have prepared, and their \
          votes decide as soon as one of them inquires. If no member inquires, nothing holds locks for it"

@@ -1,8 +1,9 @@
 //! The driver: runs transactions on the leader, from the request to the last acknowledgement.
 //!
-//! The protocol itself is [`unanimo_core::Transaction`]; the driver executes its effects. [`requests`] answers clients, and participants in
-//! doubt; one task runs one transaction ([`transaction`]); [`participant_calls`] calls the members; [`state`] has what the tasks share, such
-//! as the proposer of Raft entries; [`operators`] serves operators; and [`takeover`] lets a new leader resume the work of the previous one.
+//! The protocol itself is [`unanimo_core::Transaction`]; the driver executes its effects. [`requests`] answers clients and in-doubt
+//! participants; one task runs one transaction ([`transaction`]); [`participant_calls`] calls the members; [`state`] has what the tasks
+//! share, such as the proposer of Raft entries; [`operators`] serves operators; and [`takeover`] lets a new leader resume the work of the
+//! previous one.
 //!
 //! Nothing in memory is needed for safety. A leader may lose all of it at any time: decisions are in the table (R1, R2),
 //! prepared branches are in the participants' journals (R3), and missing votes are requested again (R6).
@@ -59,7 +60,7 @@ pub(crate) struct Driver {
     requests: Arc<RequestState>,
 }
 
-/// State of registrations, inquiries and operators' commands that the tasks of transactions do not need.
+/// State for handling registrations, inquiries and operator commands. Transaction tasks do not need it.
 struct RequestState {
     newcomers: PendingRegistrations,
     doubts: InDoubtTransactions,
@@ -69,8 +70,8 @@ struct RequestState {
 }
 
 impl Driver {
-    /// Starts the driver of one node. It runs transactions while the node's replica leads. A leader continues for `quorum_timeout` without
-    /// replies from a majority.
+    /// Starts the driver of one node. It runs transactions while the node's replica leads. A leader stops running them after
+    /// `quorum_timeout` without replies from a majority.
     pub(crate) fn start(
         cluster: ClusterId,
         config: (LiveLimits, RetentionConfig),
@@ -146,7 +147,7 @@ impl Driver {
         self.shared.usage.load()
     }
 
-    /// Refuses new transactions, and waits until the callers of the active ones have their answers, for `timeout` at most.
+    /// Refuses new transactions, and waits up to `timeout` until the callers of the active ones have their answers.
     pub(crate) async fn drain(&self, timeout: Duration) {
         self.shared.running().hand_over();
         let deadline = Instant::now() + timeout;

@@ -17,10 +17,11 @@ use super::files::{Readers, exists, make_folder, rename, write};
 
 /// The folder of the authority, a sibling of the certificates' folders.
 pub(super) const AUTHORITY: &str = "authority";
-/// The authority's certificate, in its own folder and in all others.
+/// File name of the authority's certificate, both in the authority's folder and in each role's folder.
 pub(super) const AUTHORITY_CERTIFICATE: &str = "ca.crt";
 const AUTHORITY_KEY: &str = "ca.key";
-/// The folder of an authority whose files are incomplete. No role has this folder, because names start with a letter or digit.
+/// Temporary folder in which a new authority is written. It cannot collide with a role's folder, because role names start with a letter or
+/// digit.
 const UNFINISHED: &str = ".authority";
 
 /// The common name of every authority. No other common name has a space, so no certificate has the subject of its authority: OpenSSL would
@@ -36,7 +37,7 @@ const BACKDATING: Duration = DAY;
 pub(super) struct Authority {
     cluster: ClusterId,
     issuer: Issuer<'static, KeyPair>,
-    /// Its certificate in PEM.
+    /// The authority's certificate in PEM.
     pem: String,
     /// The authority's expiry, which caps the validity of the certificates that it signs.
     expires: SystemTime,
@@ -49,7 +50,7 @@ pub(super) struct IssuedCertificate {
     pub(super) certificate: String,
     pub(super) key: String,
     pub(super) authority: String,
-    /// As year, month and day.
+    /// The last day of validity, as year, month and day.
     pub(super) last_day: String,
 }
 
@@ -163,7 +164,7 @@ fn leaf_params(principal: &Principal) -> Result<CertificateParams, CertError> {
     params.distinguished_name = subject(cluster, &common_name(role));
     params.subject_alt_names = vec![SanType::URI(principal.to_string().try_into()?)];
     if role.kind() == RoleKind::Node {
-        // One name for all nodes, wherever they run, for clients that have to check a host name.
+        // Some clients have to check a host name, so all nodes share this DNS name, wherever they run.
         let name = format!("node.{cluster}.unanimo");
         params.subject_alt_names.push(SanType::DnsName(name.try_into()?));
     }

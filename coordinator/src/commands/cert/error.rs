@@ -29,7 +29,7 @@ pub enum CertError {
         /// The existing folder, left unchanged.
         folder: PathBuf,
     },
-    /// A folder for a new cluster has a certificate, but not its authority.
+    /// `unanimo cert init` found a role's certificate folder, but no authority folder beside it.
     #[error(
         "{folder} exists, and is unchanged, but the folder {authority} is missing: restore it, or choose another --folder for a new \
          cluster",
@@ -42,7 +42,7 @@ pub enum CertError {
         /// The folder of the authority.
         authority: PathBuf,
     },
-    /// The folder has another use.
+    /// The folder belongs to another role, or to the authority.
     #[error("{folder} belongs to {owner}, and is unchanged: choose another name", folder = folder.display())]
     Taken {
         /// The folder that the name maps to.
@@ -50,7 +50,7 @@ pub enum CertError {
         /// What the folder belongs to, as text for the message.
         owner: String,
     },
-    /// The folder lacks the certificate to renew, which names the participants that the client may use.
+    /// A client's old certificate is missing or unreadable, so the renewal cannot tell which participants the client may use.
     #[error(
         "{folder} has no readable tls.crt, which names the participants that the client may use: name them with --may-use, or delete the \
          folder to allow all",

@@ -1,4 +1,4 @@
-//! Writes the files of `unanimo cert`. Only their owner may read new private keys.
+//! Writes the files of `unanimo cert`. A new private key is readable only by the file's owner.
 
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};

@@ -61,10 +61,10 @@ pub enum CertCommand {
     },
     /// Make a certificate for an application that starts transactions.
     Client {
-        /// The client's name. Idempotency keys belong to it.
+        /// The client's name. Idempotency keys are scoped to this name.
         name: ClientId,
-        /// The participants that its transactions may have, separated by commas. By default all participants; with --replace, those of the
-        /// replaced certificate.
+        /// The participants that the client may use in its transactions, separated by commas. By default all participants; with --replace,
+        /// those of the replaced certificate.
         #[arg(long, value_delimiter = ',')]
         may_use: Vec<ParticipantId>,
         /// The folder, the validity, and whether the certificate replaces an older one.
@@ -216,7 +216,7 @@ fn without_certificate(roles: Vec<Role>, folder: &Path) -> Result<Vec<Role>, Cer
 fn issue(authority: &Authority, role: Role, change: &Change) -> Result<String, CertError> {
     let own = OwnFolder::of(&change.place.folder, &role);
     let role = own.check(role, change.replace)?;
-    // If the replaced certificate has leaked, its serial number is the only way left to revoke it.
+    // If the replaced certificate has leaked, the operator needs its serial number to revoke it.
     let replaced = own.certificate().map_or_else(String::new, |replaced| {
         format!("; it replaces the one with serial number {}", replaced.serial())
     });

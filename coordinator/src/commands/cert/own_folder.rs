@@ -13,7 +13,7 @@ use super::files::{Readers, exists, make_folder, write};
 
 const CERTIFICATE: &str = "tls.crt";
 const KEY: &str = "tls.key";
-/// The certificate before the last renewal. It stays valid until it expires or is revoked.
+/// File name of the certificate that the last renewal replaced. That certificate stays valid until it expires or is revoked.
 pub(in crate::commands) const REPLACED_CERTIFICATE: &str = "replaced.crt";
 
 /// The folder of one role.
@@ -89,7 +89,7 @@ impl OwnFolder {
     }
 }
 
-/// Removes white space before texts in PEM are compared, because line ends vary.
+/// Removes white space, so that PEM texts with different line endings compare equal.
 fn without_spaces(pem: &str) -> String {
     pem.split_whitespace().collect()
 }

@@ -19,7 +19,7 @@ impl ClusterOperator {
             Ok(Outcome(Decision::Abort(AbortReason::Requested))) => {
                 Ok(format!("transaction {transaction} is aborted\n"))
             }
-            // A service chooses the text of its reason, which may have several lines.
+            // The abort reason may be free text from a service, and may have several lines.
             Ok(Outcome(Decision::Abort(why))) => Ok(format!(
                 "transaction {transaction} was already aborted: {}\n",
                 in_one_line(&why.to_string())

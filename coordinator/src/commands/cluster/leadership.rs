@@ -63,7 +63,7 @@ impl NoLeader {
         })
     }
 
-    /// The leader, if a node hears from it, although this machine gets no answer.
+    /// The id of a leader that does not answer this machine, but that another node still hears from.
     pub(super) fn live_leader(self) -> Option<u64> {
         match self {
             Self::Unreachable { leader }
@@ -75,7 +75,7 @@ impl NoLeader {
         }
     }
 
-    /// The cause, for programs.
+    /// A machine-readable name of the cause.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::NotFormed => "not_formed",

@@ -8,12 +8,12 @@ use super::diagnosis::Diagnosis;
 use super::transactions::is_awaited;
 use super::view::ClusterView;
 
-/// Maximum number of waits that are followed. Each transaction costs a call to every node.
+/// Maximum number of wait-for edges to follow. Looking up each transaction costs a call to every node.
 const LONGEST_CHAIN: usize = 8;
 
 impl ClusterOperator {
-    /// Extends the diagnosis of a held lock to the end of its chain or to a deadlock. None if the lock's holder waits for no other
-    /// transaction.
+    /// Extends a `lock_held` diagnosis by following the lock holders until the chain ends or forms a deadlock. None if the lock's holder
+    /// waits for no other transaction.
     pub(super) async fn follow_locks(
         &self,
         view: &ClusterView,

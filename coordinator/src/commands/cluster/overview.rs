@@ -1,4 +1,4 @@
-//! The data of the page: the answers of `unanimo status`, and of `unanimo why` for the stuck transactions.
+//! The data that `unanimo page` shows: the output of `unanimo status`, and of `unanimo why` for the stuck transactions.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ const MAX_SHOWN_PARTICIPANTS: usize = 200;
 /// A cluster, its participants, and its stuck transactions.
 pub(crate) struct Overview {
     status: ClusterStatus,
-    /// Including participants that are not shown. None if they could not be read.
+    /// The number of all participants, including those not shown. None if the participants could not be read.
     participant_count: Option<usize>,
     stuck: Vec<Explanation>,
     /// Whether `stuck` is known to be complete.
@@ -32,7 +32,7 @@ pub(crate) struct Overview {
 }
 
 impl ClusterOperator {
-    /// Queries all nodes, and also the leader for the participants if the cache has expired.
+    /// Queries all nodes. Reads the participants from the leader only if the cache has expired.
     pub(crate) async fn overview(&self, cache: &mut ParticipantCache) -> Result<Overview, OperatorError> {
         let view = self.view().await?;
         let participants = cache.get(self.participants(&view)).await;
@@ -124,7 +124,7 @@ impl Overview {
         status.map_or(0, |status| status.wall_clock_unix_ms)
     }
 
-    /// The objects of `unanimo status --json`, and of `unanimo why --json` with its texts.
+    /// The JSON of `unanimo status --json` and, for each stuck transaction, that of `unanimo why --json` with state and members as text.
     pub(crate) fn object(&self) -> Value {
         let stuck = self.stuck.iter().map(Explanation::object_with_texts);
         json!({

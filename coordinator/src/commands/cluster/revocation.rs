@@ -86,7 +86,7 @@ fn revoked_certificate(
     Ok((serial, Some(expiry(&read))))
 }
 
-/// The certificate before the last renewal, unless it has expired.
+/// The certificate that the last renewal replaced, unless it has expired.
 fn replaced_certificate(folder: &Path) -> Option<Certificate> {
     let pem = std::fs::read(folder.join(REPLACED_CERTIFICATE)).ok()?;
     let replaced = Certificate::from_pem(&pem).ok()?;

@@ -17,10 +17,10 @@ pub(super) const LONG_WAIT: Duration = Duration::from_secs(10);
 const MAX_WAITING: usize = 1000;
 /// A node that lags behind by more entries needs attention. Under load a few hundred entries are in flight.
 const FAR_BEHIND: u64 = 10_000;
-/// Tolerated clock skew: ids of transactions and lines of logs have wall-clock times.
+/// Tolerated clock skew. Skew matters because transaction ids and log lines contain wall-clock times.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(1);
 const DAY_MS: u64 = 24 * 3600 * 1000;
-/// Remaining validity at which a renewal is due, for nodes of earlier versions, which do not report it.
+/// How many days before its expiry a certificate is due for renewal. Used for nodes of earlier versions, which report no due date.
 const RENEWAL_DAYS: u64 = 30;
 
 /// Whether a cluster needs an operator.
@@ -81,7 +81,7 @@ impl ClusterOperator {
         Ok(self.status_with(view, participants).await)
     }
 
-    /// Completes the status. An error in `participants` becomes a gap.
+    /// Builds the status from `view` and `participants`, and asks the leader for waiting transactions. Errors are recorded in `gaps`.
     pub(super) async fn status_with(
         &self,
         view: ClusterView,
@@ -91,7 +91,7 @@ impl ClusterOperator {
             Some(leader) => self.waiting(&leader.address).await,
             None => Ok(None),
         };
-        // A node may fail between two calls, and then operators need the rest of the status.
+        // A node may fail between two calls, and operators still need the rest of the status.
         let mut gaps = Vec::new();
         let participants = participants.unwrap_or_else(|error| {
             gaps.push(error.to_string());
@@ -146,7 +146,7 @@ impl ClusterOperator {
     }
 }
 
-/// Warns instead of failing: a node may fail between two calls, and then operators need the rest of the answer.
+/// Warns instead of failing: a node may fail between two calls, and operators still need the rest of the answer.
 pub(super) fn warn_of_gap(error: &OperatorError) {
     tracing::warn!(%error, "call to a node failed; the output is incomplete");
 }

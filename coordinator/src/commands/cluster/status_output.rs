@@ -228,7 +228,7 @@ mod tests {
     #[test]
     fn a_certificate_is_a_problem_once_its_renewal_is_due() {
         const DAY_MS: u64 = 24 * 3600 * 1000;
-        // On day 100. Node 3 has an earlier version, which does not report when the renewal is due.
+        // The clocks show day 100. Node 3 runs an earlier version, which does not report when the renewal is due.
         for (expires, due, of_earlier, problems) in
             [(102, 101, 131, 0), (102, 100, 131, 2), (102, 101, 129, 1)]
         {
@@ -248,7 +248,7 @@ mod tests {
 
     #[test]
     fn a_voter_that_does_not_follow_the_leader_is_a_problem() {
-        // Node 3 reaches the operator, and not the leader.
+        // Node 3 answers the operator, but may be cut off from the leader.
         let node = |node, leader| v1::GetStatusReply {
             node,
             leader,

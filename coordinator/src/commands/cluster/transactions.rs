@@ -46,9 +46,9 @@ pub struct TransactionList {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Extent {
     Complete,
-    /// Up to the operator's limit.
+    /// Reading stopped at the operator's limit.
     Limited,
-    /// Up to a timeout.
+    /// Reading stopped at a timeout.
     TimedOut,
 }
 
@@ -129,8 +129,8 @@ impl ClusterOperator {
     }
 }
 
-/// Keeps the more informative of two reports. In order of priority: it has a decision, it comes from the node that runs the transaction, it
-/// has more Yes votes. On a tie the first report stays.
+/// Keeps the more informative of two reports on a transaction. Prefers a report with a decision, then one from the node that runs the
+/// transaction, then the one with more Yes votes. On a tie the first report stays.
 pub(super) fn merge(found: &mut BTreeMap<String, v1::TransactionStatus>, next: v1::TransactionStatus) {
     let rank = |known: &v1::TransactionStatus| {
         let is_active = matches!(known.state(), State::Voting | State::Deciding);
@@ -214,7 +214,7 @@ impl TransactionList {
         }
     }
 
-    /// One transaction a line.
+    /// The list as text, one line per transaction.
     pub fn text(&self) -> String {
         let mut text: String = self.transactions.iter().map(line).collect();
         match self.extent {
@@ -233,7 +233,7 @@ impl TransactionList {
         text
     }
 
-    /// A JSON object a line.
+    /// The list as JSON, one object per line.
     pub fn json(&self) -> String {
         let lines = self
             .transactions
@@ -276,7 +276,7 @@ pub(super) fn decided(known: &v1::TransactionStatus) -> &'static str {
     }
 }
 
-/// The reason of an abort, in one line: a service chooses its text.
+/// The abort reason, joined into one line because it may be free text from a service.
 pub(super) fn abort_reason(known: &v1::TransactionStatus) -> Option<String> {
     match Outcome::try_from(known.outcome.clone()) {
         Ok(Outcome(Decision::Abort(why))) => Some(in_one_line(&why.to_string())),

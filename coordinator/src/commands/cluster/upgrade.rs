@@ -9,7 +9,7 @@ use super::view::{ClusterView, NodeView};
 use super::{ClusterOperator, OperatorError};
 
 impl ClusterOperator {
-    /// The versions of all nodes and participants, and what keeps the cluster at its level, as text.
+    /// The versions of all nodes and participants, and what prevents raising the cluster's level, as text.
     pub async fn upgrade_status(&self) -> Result<String, OperatorError> {
         let view = self.view().await?;
         let participants = self.participants(&view).await?;
@@ -89,8 +89,8 @@ mod tests {
     use super::super::view::NodeAnswer;
     use super::*;
 
-    /// A cluster at this level. For each node: the highest level that it supports, or None without an answer, and the commit of its
-    /// program.
+    /// A cluster at this level. `nodes` has each node's highest supported level (None if the node does not answer) and the Git commit of
+    /// its build.
     fn cluster(level: u32, nodes: [(Option<u32>, &str); 2]) -> ClusterView {
         let nodes = (1..).zip(nodes).map(|(id, (highest_level, commit))| {
             let answer = |highest_level| NodeAnswer {

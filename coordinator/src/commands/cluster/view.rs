@@ -1,4 +1,5 @@
-//! Collects the status of all nodes of a cluster, given any of them. A node that does not answer is listed with its error.
+//! Collects the status of all nodes of a cluster, starting from the address of any node. A node that does not answer is listed with its
+//! error.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -14,7 +15,7 @@ use super::{Operator, OperatorError};
 /// Timeout of a status call. A paused process accepts connections and never answers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The nodes of a cluster, as they answer an operator.
+/// The nodes of a cluster, with their answers to an operator's status calls.
 #[cfg_attr(test, derive(Default))]
 pub(super) struct ClusterView {
     /// Sorted by id.
@@ -25,7 +26,7 @@ pub(super) struct ClusterView {
 
 pub(super) struct NodeView {
     pub(super) id: u64,
-    /// The address at which it answers, or at which other nodes list it.
+    /// The address at which the node answers, or at which other nodes list it.
     pub(super) address: String,
     pub(super) is_voter: bool,
     /// The node's status, or the error of the call.
@@ -34,7 +35,7 @@ pub(super) struct NodeView {
 
 pub(super) struct NodeAnswer {
     pub(super) status: v1::GetStatusReply,
-    /// Time from the first call to any node until this answer.
+    /// Time from the start of the status collection until this answer arrived.
     pub(super) arrived: Duration,
     pub(super) took: Duration,
 }
@@ -129,7 +130,7 @@ impl ClusterView {
 #[derive(Default)]
 struct ShownCluster {
     name: String,
-    /// Empty if no given node knows it.
+    /// Empty if none of the nodes that the operator named knows the identity.
     identity: String,
 }
 
@@ -157,14 +158,14 @@ async fn ask(connector: &dyn Connector, address: &str, begun: Instant) -> Result
     })
 }
 
-/// The leader's member list. Without a leader, the list of the node with the latest term and log entry.
+/// The leader's member list. Without a leader, the list of the node with the highest term and applied index.
 fn members(nodes: &BTreeMap<u64, NodeView>) -> Vec<v1::NodeStatus> {
     let answers = nodes.values().filter_map(NodeView::status);
     let latest = answers.max_by_key(|status| (status.ready, status.epoch, status.applied_index));
     latest.map_or_else(Vec::new, |status| status.nodes.clone())
 }
 
-/// Refuses the answer of another node at a member's address: commands would reach the wrong node or cluster.
+/// Rejects an answer from a different node at a member's address, because commands would otherwise reach the wrong node or cluster.
 fn check_member(member: u64, cluster: &ShownCluster, answer: NodeAnswer) -> Result<NodeAnswer, String> {
     let is_ours = cluster.includes(&answer.status);
     if is_ours && answer.status.node == member {

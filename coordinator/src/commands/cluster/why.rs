@@ -75,7 +75,7 @@ fn combine(
     answers: Vec<Result<v1::GetTransactionsReply, OperatorError>>,
     has_leader: bool,
 ) -> Result<Option<v1::TransactionStatus>, OperatorError> {
-    // Only the leader knows that there is no such transaction.
+    // While there is a leader, only its answer can establish that there is no such transaction.
     let needed = if has_leader { 1 } else { answers.len() };
     let is_conclusive = answers.iter().take(needed).any(Result::is_ok);
     let (mut found, mut failed) = (BTreeMap::new(), None);
@@ -241,7 +241,7 @@ mod tests {
         let silent = || Err(OperatorError::NoLeader);
         let known = combine(vec![completing(7), completing(0)], true).unwrap();
         assert_eq!(known.unwrap().members[0].failed_calls, 7);
-        // Another node may know more than a leader that does not answer.
+        // If the leader does not answer, another node's report is used.
         assert!(combine(vec![silent(), completing(0)], true).unwrap().is_some());
         for (answers, has_leader, is_unknown) in [
             (vec![nothing(), silent()], true, true),

@@ -1,4 +1,4 @@
-//! Backup files on the operator's machine: received, checked and opened. No existing file is overwritten.
+//! Receives, checks and opens backup files on the operator's machine. No existing file is overwritten.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
@@ -17,7 +17,7 @@ use super::BackupError;
 use crate::ids::{IdSource as _, RandomIds};
 use crate::raft::BackupContents;
 
-/// Timeout for each piece. Before it sends the first one, the node takes a snapshot.
+/// Timeout for each piece. Long, because the node takes a snapshot before it sends the first piece.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Opens a backup and reads all of it. Changes nothing.
@@ -68,7 +68,7 @@ pub(super) async fn save(
 ) -> Result<(PathBuf, BackupContents), BackupError> {
     let is_folder = to.is_dir();
     let folder = if is_folder { to } else { folder_of(to) };
-    // The name is random, because other containers with the same folder may have the same process id.
+    // The name is random, because a process id is not unique among containers that share the folder.
     let name = format!("unanimo-{:032x}.unfinished", RandomIds.random());
     let unfinished = PartialFile(folder.join(name));
     write(pieces, &unfinished.0).await?;
@@ -109,7 +109,7 @@ impl Drop for PartialFile {
 }
 
 async fn write(mut pieces: Streaming<BackupPiece>, to: &Path) -> Result<(), BackupError> {
-    // Only its owner may read a backup, because it has the names of clients and their idempotency keys.
+    // A backup is readable only by its owner, because it contains the names of clients and their idempotency keys.
     let created = OpenOptions::new()
         .write(true)
         .create_new(true)

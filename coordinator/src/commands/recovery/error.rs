@@ -10,10 +10,10 @@ use unanimo_table::TableError;
 use crate::config::ConfigError;
 use crate::raft::{NodeId, StartError};
 
-/// Why a backup was not written or read, or a cluster not made from one.
+/// Why writing or reading a backup, or creating a cluster from one, failed.
 #[derive(Debug, Error)]
 pub enum BackupError {
-    /// The file is damaged or foreign.
+    /// The file is damaged, or is not a backup.
     #[error("{file} is no usable backup: {source}; unpack it if it is compressed, or use another one", file = file.display())]
     Unusable {
         /// Path of the backup.
@@ -59,7 +59,7 @@ pub enum BackupError {
         /// The cluster that the configuration names.
         expected: ClusterId,
     },
-    /// Without an identity, participants could not distinguish the cluster from a restored one.
+    /// The lost cluster had no identity, so participants could not distinguish it from a restored one.
     #[error(
         "the cluster was at level 0 and had no identity, so its participants could not tell it from a restored one. End the branches in \
          doubt in the services' data: commit if a member has, or if the initiator knows of a commit. Then form a cluster with a new \
@@ -77,7 +77,7 @@ pub enum BackupError {
         /// This id and all higher ones are free.
         free: u64,
     },
-    /// The configuration lists other nodes. Each node that is restored becomes a cluster of its own.
+    /// The configuration lists other nodes. This is refused, because each restored node would become a separate cluster.
     #[error(
         "the configuration lists other peers, but node {node} would form a cluster alone: list only this node in `peers`. Run the command \
          on one node only, and add the others with `unanimo add-node`. Nothing was written"
@@ -86,7 +86,7 @@ pub enum BackupError {
         /// The node id that the configuration names.
         node: NodeId,
     },
-    /// The clock of this machine is slow.
+    /// The clock of this machine is behind the cluster time in the backup.
     #[error(
         "the clock of this machine shows {}, and the data is from {}: correct the clock, because the new cluster uses it to determine \
          which transactions the lost one may have decided",
@@ -104,7 +104,7 @@ pub enum BackupError {
         /// The new node's data folder.
         folder: PathBuf,
     },
-    /// Both nodes have the same data folder.
+    /// The surviving node and the new node have the same data folder.
     #[error(
         "both nodes have the data folder {folder}, and the new one needs its own: move the data of the remaining node, and name its folder \
          in the file of --from (key data)",
@@ -129,7 +129,7 @@ pub enum BackupError {
     /// The certificate of the remaining node cannot be used.
     #[error("cannot probe the other nodes: {0}")]
     Certificate(String),
-    /// Other nodes of the cluster run.
+    /// Other nodes of the supposedly lost cluster are still running.
     #[error(
         "the cluster is not lost, because these nodes answer, and may have later decisions: {}. Restart the other nodes. Only if a \
          majority is gone for good, stop all running nodes and any other service that answers at a node's address. Nothing was written",
@@ -139,7 +139,7 @@ pub enum BackupError {
         /// The nodes that answer.
         running: Vec<String>,
     },
-    /// The operator has to accept what may be lost.
+    /// The operator has not passed `--accept-loss`. Holds the report of what may be lost.
     #[error("{0}\nNothing was written. To continue, repeat the command with --accept-loss")]
     NotAccepted(String),
 }

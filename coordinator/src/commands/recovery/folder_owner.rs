@@ -1,4 +1,4 @@
-//! Ownership of data folders that root prepares for a node of another user.
+//! Ownership of data folders that root prepares for a node that runs as another user.
 
 use std::fs;
 use std::io::{self, ErrorKind};

@@ -36,7 +36,7 @@ pub enum RecoveryCommand {
     },
     /// Make the data folder of the first node of a new cluster from a surviving node's data, after the permanent loss of a majority.
     Recover {
-        /// The configuration file of the remaining node, which must not run. Environment variables only set keys that the file lacks.
+        /// The configuration file of the surviving node, which must be stopped. Environment variables only set keys that the file lacks.
         #[arg(long, value_name = "FILE")]
         from: PathBuf,
         /// The configuration file of the first node, with an id that the lost cluster never had.
@@ -48,9 +48,9 @@ pub enum RecoveryCommand {
     },
     /// Decide transactions that the lost cluster may have decided, and that their members cannot decide.
     Resolve {
-        /// The decision that other members or initiators know.
+        /// The decision to record, as known from other members or from the initiators.
         decision: OperatorDecision,
-        /// The transactions, as the log of the leader names them.
+        /// The transaction ids, as shown in the leader's log output.
         #[arg(required = true)]
         transactions: Vec<TransactionId>,
         /// The reason, which `unanimo audit` shows.

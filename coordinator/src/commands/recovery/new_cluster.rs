@@ -27,7 +27,7 @@ use crate::raft::{BackupContents, FirstNode, Survivor, SurvivorParts};
 /// Maximum number of attempts to remove a file or folder.
 const MAX_REMOVAL_ATTEMPTS: u32 = 100;
 const REMOVAL_INTERVAL: Duration = Duration::from_millis(20);
-/// The temporary folder in which the log of a survivor is applied.
+/// The temporary folder in which the surviving node's Raft log is replayed.
 const SCRATCH: &str = "recovering";
 /// A node of the lost cluster that does not answer within this time counts as stopped.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -100,7 +100,7 @@ pub(super) async fn recover(from: &Path, config: &Path, accepts_loss: bool) -> R
     if !running.is_empty() {
         return Err(BackupError::NotLost { running });
     }
-    // After the probe, because the remedy is wrong for a cluster that still runs.
+    // Checked after the probe, because this error's remedy would be wrong for a cluster that is still running.
     check_only_peer(&config)?;
     folder.write(&first, &config, backup).await?;
     Ok(format!(
@@ -117,8 +117,8 @@ fn certificate_error(error: NodeCertificateError) -> BackupError {
     })
 }
 
-/// The configuration of the new node, with the environment variables that it will read at its start. With another folder or id, the node
-/// would start without the restored data.
+/// The configuration of the new node, with the environment variables that it will read at its start. If this command ignored them, the node
+/// could start with a different folder or id, and so without the restored data.
 fn load_new(file: &Path) -> Result<Config, ConfigError> {
     let draft = Draft::load(file)?;
     for replaced in draft.replaced() {
@@ -149,7 +149,7 @@ async fn running_members(contents: &BackupContents, connector: &dyn Connector) -
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// The first node, if the configuration fits the data.
+/// Describes the first node of the new cluster. Fails if the configuration or the clock does not fit the backup.
 fn first_node(contents: &BackupContents, config: &Config, now: Timestamp) -> Result<FirstNode, BackupError> {
     if contents.cluster != config.cluster {
         return Err(BackupError::OtherCluster {
@@ -180,7 +180,8 @@ fn first_node(contents: &BackupContents, config: &Config, now: Timestamp) -> Res
     })
 }
 
-/// Refuses a configuration with other peers, whose operator may repeat the command on each of them and get several clusters.
+/// Refuses a configuration that lists other peers, because the operator might repeat the command on each peer and so create several
+/// clusters.
 fn check_only_peer(config: &Config) -> Result<(), BackupError> {
     match config.peers.keys().all(|peer| *peer == config.node) {
         true => Ok(()),
@@ -252,7 +253,7 @@ impl NewFolder {
     fn clear(&self) {
         for entry in fs::read_dir(&self.path).into_iter().flatten().flatten() {
             let name = entry.file_name();
-            // The log of the survivor is applied in the temporary folder, which a drop guard removes.
+            // Keeps the temporary folder with the surviving node's replayed log, because a drop guard removes it.
             if name != LOST_AND_FOUND && name != SCRATCH {
                 remove(&entry.path());
             }

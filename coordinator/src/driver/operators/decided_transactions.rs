@@ -16,8 +16,8 @@ use crate::driver::{Driver, DriverError};
 const SCAN_LIMIT: usize = 1024;
 
 impl Driver {
-    /// A page of the transactions that were decided within this time, sorted by id, and the id after which the next page begins. None at
-    /// the end.
+    /// Returns a page of the transactions decided in the last `within`, sorted by id, and the cursor for the next page. The cursor is None
+    /// at the end of the list.
     pub(crate) async fn decided_transactions(
         &self,
         after: Option<TransactionId>,
@@ -46,7 +46,7 @@ impl Driver {
                 false => self.known(transaction).await,
             }
         });
-        // Concurrently, so that a page takes only as long as its slowest transaction.
+        // Queries the tasks concurrently, so that a page takes only as long as its slowest transaction.
         let known = try_join_all(known).await?;
         Ok((known.into_iter().flatten().collect(), Some(page.last)))
     }

@@ -43,7 +43,7 @@ pub(crate) enum TransactionState {
     Ended(Decision),
     /// Prepared participants are inquiring, and the transaction is neither decided nor active here.
     InDoubt,
-    /// The transaction is closed without a record (R7), so it is never decided.
+    /// The transaction's id is below the watermark and has no record (R7), so it will never be decided.
     Expired,
 }
 
@@ -99,14 +99,14 @@ impl Driver {
         Ok(known)
     }
 
-    /// What this node knows about a transaction, without the descriptions of its members. Takes [`TASK_TIMEOUT`] at most.
+    /// What this node knows about a transaction, without asking the members about their branches. Takes [`TASK_TIMEOUT`] at most.
     pub(in crate::driver) async fn known(
         &self,
         transaction: TransactionId,
     ) -> Result<Option<KnownTransaction>, DriverError> {
         let shared = &self.shared;
         let progress = shared.progress(transaction).await;
-        // Read before the record: a transaction that is closed at this point and has no record afterwards never gets one.
+        // Reads the watermark before the record: if the id is already closed and the later read finds no record, there will never be one.
         let horizon = shared.horizon()?;
         if let Some(record) = shared.record(transaction)? {
             self.requests.doubts.remove(transaction);
@@ -187,7 +187,8 @@ impl DriverState {
         KnownTransaction {
             transaction,
             since: self.time.wall_clock().since(record.decided_at),
-            // An abort without a request is recorded with the members that its initiator knew.
+            // An abort that was decided without knowing the request records only the members that its initiator knew, so `missing` may name
+            // others.
             members: record.members.union(&missing).map(member).collect(),
             state: match missing.is_empty() {
                 true => TransactionState::Ended(record.decision),

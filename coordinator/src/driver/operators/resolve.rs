@@ -1,4 +1,4 @@
-//! Decisions of operators for transactions that may have been decided by the lost cluster that this one replaces.
+//! `unanimo resolve`: after this cluster has replaced a lost one, an operator decides transactions that the lost cluster may have decided.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ pub(crate) enum ResolveError {
 }
 
 impl Driver {
-    /// Whether the lost cluster that this one replaces may have decided a transaction without a record here.
+    /// Whether the lost cluster that this one replaces may have decided this transaction, which has no record here.
     pub(crate) fn may_have_lost(&self, transaction: TransactionId) -> Result<bool, DriverError> {
         may_have_lost(&*self.shared, transaction)
     }

@@ -83,7 +83,7 @@ impl Driver {
             });
         }
         if !record.unacknowledged.contains(&participant) {
-            // An earlier request may have ended before its entry was applied, and so before the task was notified.
+            // Notifies the task anyway: an earlier settle request may have ended before its log entry was applied, without notifying it.
             shared.end_delivery(transaction, participant, None);
             return Ok(record.decision);
         }

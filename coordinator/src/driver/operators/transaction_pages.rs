@@ -1,5 +1,5 @@
-//! Lists the transactions that have not ended, in pages. Each page costs a bounded read of every source, and wakes the tasks of its
-//! transactions.
+//! Lists the transactions that have not ended, in pages. Each page costs a bounded read of three sources (inquiries, active transactions
+//! and the table), and wakes the tasks of its transactions.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -52,7 +52,8 @@ impl PageEnd {
 }
 
 impl Driver {
-    /// A page of transactions that have not ended, sorted by id, and the id after which the next page begins. None at the end.
+    /// Returns a page of transactions that have not ended, sorted by id, and the cursor for the next page. The cursor is None at the end of
+    /// the list.
     pub(crate) async fn transactions(
         &self,
         after: Option<TransactionId>,
@@ -73,7 +74,7 @@ impl Driver {
         found.extend(shared.undecided(after, filter.older_than, &mut end));
         let decided = shared.replica.unended_async(after, PAGE).await;
         let decided = decided.map_err(DriverError::storage)?;
-        // A page may be short, because transactions end while it is read.
+        // A short page does not mean that the table has no more, because transactions may end while the page is read.
         end.may_continue_after(decided.last().map(|(last, _)| *last));
         // Filters by the records first, to wake fewer tasks. No transaction is lost: a record's unacknowledged members are a superset of
         // the actual ones.
@@ -86,7 +87,7 @@ impl Driver {
         let page = found
             .into_iter()
             .filter(|found| end.is_none_or(|end| *found <= end));
-        // Concurrently, so that a page takes only as long as its slowest transaction.
+        // Queries the tasks concurrently, so that a page takes only as long as its slowest transaction.
         let known = try_join_all(page.map(|transaction| self.known(transaction))).await?;
         let known = known.into_iter().flatten();
         Ok((known.filter(|known| filter.admits(known)).collect(), end))

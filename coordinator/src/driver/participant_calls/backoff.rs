@@ -5,7 +5,7 @@ use std::time::Duration;
 use unanimo_core::participant::Backoff;
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
-/// Short, because other transactions wait for the locks of a participant that restarts.
+/// Short, because a restarted participant holds its locks until it gets the decision, and other transactions wait for them.
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
 /// A new backoff. Its initial delay follows the first failed call.

@@ -28,7 +28,7 @@ use crate::metrics::{self, IgnoredReply, Reply};
 use crate::misdirection::is_misdirected;
 use crate::raft::Replica;
 
-/// Maximum length of the reason for a No.
+/// Maximum length of the reason in a No vote.
 const REASON_CHARACTERS: usize = 256;
 
 /// The connections to each participant, one for each of its addresses that was called.
@@ -43,7 +43,7 @@ pub(crate) struct Participants {
     connections: Mutex<Connections>,
     health: HealthRegistry,
     pub(crate) windows: DeliveryWindows,
-    /// Above `limits.completing`, failed deliveries are left to the sweep.
+    /// Tells whether the load exceeds `limits.completing`. If so, failed deliveries are left to the sweep, which redelivers from the table.
     pub(super) transaction_usage: Arc<TransactionUsage>,
     /// Sent with each call.
     identity: IdentityHeader,
@@ -128,7 +128,8 @@ impl Participants {
         self.health.clear();
     }
 
-    /// Makes a call once. Skips the delivery of a decision if the participant's data is lost, because an operator has settled its branches.
+    /// Makes a call, without retries. Skips the delivery of a decision if the participant's data is lost, because an operator has settled
+    /// its branches.
     ///
     /// # Errors
     ///
@@ -355,9 +356,9 @@ impl Participants {
             .collect()
     }
 
-    /// Marks an address as failing, because its process could not serve a call. If another address of the participant does not fail, the
-    /// returned error [lets the caller retry there](failing_address::can_fail_over). A single address is not marked, but gets a new
-    /// connection if another service has answered.
+    /// Marks an address as failing, because its process could not serve a call. If the participant has another address that is not failing,
+    /// the returned error [lets the caller retry there](failing_address::can_fail_over). A participant's only address is not marked, but
+    /// gets a new connection if another service has answered.
     fn fail_over(
         &self,
         participant: &ParticipantId,
@@ -402,7 +403,8 @@ impl Participants {
         }
     }
 
-    /// The next call gets a new connection, unless another call has replaced this one. Pending calls keep their connection.
+    /// Discards this connection, unless another call has already replaced it, so that the next call gets a new one. Pending calls keep
+    /// their connection.
     fn replace(&self, participant: &ParticipantId, connection: &Arc<ParticipantConnection>) {
         if let Some(known) = self.connections().get_mut(participant) {
             known.retain(|known| !Arc::ptr_eq(known, connection));

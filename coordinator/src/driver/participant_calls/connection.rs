@@ -23,7 +23,7 @@ use super::liveness::{Liveness, OpenCall, connection_is_dead};
 use crate::metrics::Reply;
 use crate::misdirection::ConnectionAge;
 
-/// Timeout of one call. A resource manager may take longer to vote, because the retried call waits for the same vote.
+/// Timeout of one call. It does not limit how long a resource manager may take to vote, because the retried call waits for the same vote.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct ParticipantConnection {
@@ -104,7 +104,7 @@ impl ParticipantConnection {
         self.liveness.is_failing()
     }
 
-    /// To be held until a call that was [sent](Self::send) has its reply.
+    /// Returns a guard that the caller holds until a call that was [sent](Self::send) has its reply.
     pub(super) fn begin_call(&self) -> OpenCall {
         self.liveness.begin_call()
     }
@@ -154,8 +154,8 @@ impl ParticipantConnection {
         described.map(Response::into_inner)
     }
 
-    /// Sends a call over the stream. `listener` gets the answer with this number. None if the stream cannot take the call; the caller then
-    /// uses [`call`](Self::call).
+    /// Sends a call over the stream. `listener` receives the answer together with `number`. None if the stream cannot take the call; the
+    /// caller then uses [`call`](Self::call).
     pub(super) fn send(
         &self,
         listener: Arc<dyn Listener<ParticipantAnswer>>,

@@ -1,9 +1,9 @@
 //! Flow control of deliveries per participant: a window of 1,024, and a circuit breaker that probes while the participant is
 //! unreachable.
 //!
-//! Deliveries to an unreachable participant take turns as its probe, so a decision that the participant cannot carry out does not delay
-//! other decisions. At most 1,024 deliveries wait in memory. Further decisions are left to the sweep, which reads them from the table when
-//! the participant is reachable again.
+//! While a participant is unreachable, the waiting deliveries take turns as the probe call, so a decision that the participant cannot carry
+//! out does not delay other decisions. At most 1,024 deliveries wait in memory. Further decisions are left to the sweep, the leader's
+//! periodic pass over unacknowledged decisions, which reads them from the table when the participant is reachable again.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -19,8 +19,8 @@ use crate::metrics::{WaitingDecisions, waiting_decisions};
 
 /// Maximum number of concurrent deliveries to one participant. Large, because concurrent deliveries share the participant's forced writes.
 const WINDOW: usize = 1024;
-/// Maximum number of deliveries that wait in memory for one unreachable participant: a few MiB, and enough work until the sweep has read
-/// the rest.
+/// Maximum number of deliveries that wait in memory for one unreachable participant. They take a few MiB, and keep the participant busy
+/// after its return until the sweep has read the remaining decisions.
 const MAX_WAITING: usize = 1024;
 
 /// The windows of all participants that a decision was delivered to.
@@ -100,7 +100,7 @@ impl Drop for Permit {
     }
 }
 
-/// Drop guard: counts a waiting delivery, also if it is cancelled.
+/// Drop guard: counts a delivery as waiting until its wait ends or is cancelled.
 struct WaitingGuard<'a>(&'a DeliveryWindow);
 
 impl<'a> WaitingGuard<'a> {
@@ -227,8 +227,8 @@ impl Permit {
         }
     }
 
-    /// The call had no reply, or an error that other calls would get, too, such as `STORAGE_FAILED`. The participant counts as unreachable
-    /// unless another call has [`replied`](Self::replied) since this one started.
+    /// Records that the call got no reply, or an error that every call would get, such as `STORAGE_FAILED`. The participant counts as
+    /// unreachable unless another call has [`replied`](Self::replied) since this one started.
     pub(super) fn no_reply(self) {
         let mut state = self.window.state();
         if state.replies == self.replies_before && state.outage.is_none() {
@@ -281,7 +281,7 @@ mod tests {
             deliveries.spawn(deliver(windows.of(&name), Arc::clone(&participant)));
         }
         sleep(Duration::from_secs(1)).await;
-        // A full window, and the first probes.
+        // The calls so far are one full window and the first probes.
         let first = participant.calls.swap(0, Ordering::SeqCst);
         assert!((WINDOW..WINDOW + 10).contains(&first), "{first} calls");
         sleep(Duration::from_secs(60)).await;

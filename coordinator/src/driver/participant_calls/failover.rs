@@ -1,7 +1,7 @@
 //! Calls to a participant whose journal is shared by several processes, each at its own address.
 //!
 //! All calls of a transaction go to the same process, so that a retry reaches the process that works on the transaction. If that process is
-//! out of service, its calls go to the next address without a backoff. The failing address is probed, and gets no calls before it answers.
+//! out of service, its calls go to the next address without a backoff. The failing address is probed, and gets no calls until it answers.
 
 use std::collections::BTreeSet;
 use std::error::Error;
