@@ -1,7 +1,7 @@
 //! A/B comparison of two builds of this program, measured alternately.
 //!
-//! The other build may be of an earlier version, so both run as processes: with the flags of a single point, such as
-//! `--only`, and `--json`.
+//! The other build may be an earlier version, so both run as child processes. Each gets `--json` and the flags that select a single point,
+//! such as `--only`.
 
 use std::fmt;
 use std::io;
@@ -22,7 +22,7 @@ pub const MIN_PAIRS: u16 = 15;
 /// The two builds, the workload and the number of pairs.
 #[derive(Clone, Debug)]
 pub struct Comparison {
-    /// The `bench` of another build.
+    /// The `bench` executable of the other build.
     pub other: PathBuf,
     /// This program.
     pub this: PathBuf,
@@ -158,7 +158,7 @@ impl Comparison {
             program: program.to_owned(),
             source,
         };
-        // A build that is killed cannot remove its data.
+        // This process owns the folder, because a build that is killed cannot remove its own data.
         let folder = tempfile::tempdir_in(&self.folder).map_err(|source| CompareError::Folder {
             folder: self.folder.clone(),
             source,

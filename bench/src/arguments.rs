@@ -26,7 +26,7 @@ pub(crate) struct Arguments {
     pub(crate) bank: Storage,
     #[command(flatten)]
     pub(crate) pools: PoolSizes,
-    /// Use TLS on all connections. By default only the comparison of TLS with plain text does.
+    /// Use TLS on all connections. By default TLS is used only to compare it with plain text.
     #[arg(long, conflicts_with = "against")]
     pub(crate) tls: bool,
     /// Measure only the most important points, within two minutes.
@@ -36,7 +36,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["single", "retained"])]
     #[arg(value_parser = clap::value_parser!(u8).range(1..))]
     pub(crate) turns: Option<u8>,
-    /// Measure instead the cost of retaining this many decisions.
+    /// Measure the cost of retaining this many decisions, instead of the usual points.
     #[arg(long, value_name = "DECISIONS", conflicts_with = "single")]
     pub(crate) retained: Option<u64>,
     /// Measure one payment mode only, for profiling.

@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 pub(crate) use local_processes::ServerError as DatabaseError;
 use local_processes::{MariaDbServer, PostgresServer};
 
-/// Maximum branches in flight at a bank in PostgreSQL. Its server needs as many slots for prepared transactions.
+/// Maximum branches in flight at a bank that uses PostgreSQL. The server needs one prepared-transaction slot for each.
 pub(crate) const IN_FLIGHT: usize = 1024;
 
 /// Where the banks keep their accounts.
@@ -22,7 +22,7 @@ pub enum Storage {
     MariaDb,
 }
 
-/// Maximum connections of a bank to its server. None is the library's default.
+/// Maximum connections of a bank to its database server. `None` selects the library's default.
 #[derive(Args, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PoolSizes {
     /// With a database: maximum connections of each bank for operations.
@@ -41,7 +41,7 @@ pub enum DatabaseUrl {
     MariaDb(String),
 }
 
-/// The server of a bank, with its default settings, which include forced writes.
+/// The database server of a bank. It runs with its default durability settings, so its commits are forced writes.
 #[derive(Debug)]
 pub(crate) enum DatabaseServer {
     Postgres(PostgresServer),
@@ -111,7 +111,7 @@ impl PoolSizes {
         set.flatten()
     }
 
-    /// Changes the options of a resource manager.
+    /// Overrides a resource manager's pool sizes with those that are set here.
     pub(crate) fn set(self, connections: &mut usize, finishing_connections: &mut usize) {
         if let Some(size) = self.connections {
             *connections = size.into();
@@ -123,7 +123,7 @@ impl PoolSizes {
 }
 
 impl DatabaseServer {
-    /// The id of its first process, if it runs.
+    /// The id of the server's main process; `None` if the server is not running.
     pub(crate) fn process(&self) -> Option<u32> {
         match self {
             Self::Postgres(server) => server.process(),

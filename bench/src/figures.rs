@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::system::counters::{Counters, ResourceUsage};
 
-/// The measurement of one slice of time.
+/// The measurements of one slice: an uninterrupted interval of load in one payment mode.
 pub(crate) struct Slice {
     /// Payments a second.
     pub(crate) per_second: f64,

@@ -19,7 +19,7 @@ const ROUND: usize = 100;
 /// Bytes in one write: about the size of one transaction's record.
 const WRITE: usize = 256;
 
-/// Medians in microseconds.
+/// The hardware floor: median latencies of a forced write and of a call, in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Floor {
     /// One fdatasync after a small write into a preallocated file.
@@ -29,7 +29,8 @@ pub struct Floor {
 }
 
 impl Floor {
-    /// The lower bound of a transaction's latency, in microseconds: a forced write on each side, and three sequential calls.
+    /// The lower bound of a transaction's latency, in microseconds: a forced write at the participants, one at the coordinator, and three
+    /// sequential calls.
     pub(crate) fn transaction_us(self) -> f64 {
         2.0 * self.fdatasync + 3.0 * self.echo
     }

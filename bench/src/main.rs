@@ -107,7 +107,7 @@ async fn run(arguments: Arguments) -> Result<(), AnyError> {
         return print_lines(&compared, compared.to_json_lines(), arguments.json);
     }
     let results = bench::run(&place, &plan, say).await?;
-    // Printed first, so that a page that cannot be written does not lose the figures.
+    // Prints the figures first, so that they are not lost if writing the HTML page fails.
     print_lines(&results, results.to_json_lines(), arguments.json)?;
     if let Some(file) = &arguments.html {
         let written = fs::write(file, results.to_html());

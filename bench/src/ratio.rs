@@ -26,7 +26,7 @@ impl Ratio {
     pub(crate) fn of(ratios: impl Iterator<Item = f64>) -> Self {
         let mut ratios: Vec<f64> = ratios.collect();
         ratios.sort_by(f64::total_cmp);
-        // The medians of both halves, without the middle element of an odd number.
+        // The quartiles are the medians of the two halves. With an odd count, the middle element belongs to neither half.
         let half = ratios.len() / 2;
         let (lower, upper) = (&ratios[..half], &ratios[ratios.len() - half..]);
         Self {

@@ -1,4 +1,4 @@
-//! Measures how much many retained decisions cost in memory, throughput and restart time.
+//! Measures what a large number of retained decisions costs in memory, throughput and restart time.
 
 use std::fmt;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub struct RetentionCost {
     pub added_mib: f64,
     /// Transactions a second.
     pub per_second: f64,
-    /// Transactions a second of a new cluster, measured alternately.
+    /// Transactions a second of a new cluster, measured alternately with the cluster that retains the decisions.
     pub per_second_new: f64,
     /// Time until a restarted follower has caught up, in seconds.
     pub restart_seconds: f64,

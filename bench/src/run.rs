@@ -25,8 +25,8 @@ pub struct Plan {
     pub turns: Turns,
     /// Whether to add an open-loop measurement, at half the throughput measured with 64 in flight.
     pub open_loop: bool,
-    /// Number of groups of points. Each starts with a measurement of single transactions against the hardware floor, because a
-    /// machine can be disturbed for minutes.
+    /// Number of groups into which the points are split. Each group starts by comparing single transactions with the hardware floor. This
+    /// spreads that comparison over the run, because other load can disturb a machine for minutes.
     pub groups: NonZeroUsize,
     /// Whether each group also compares transactions of ten members with those of two.
     pub members: bool,

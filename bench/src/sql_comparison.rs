@@ -1,4 +1,4 @@
-//! Compares transactions of banks in a database with the same SQL without a coordinator.
+//! For banks that use a database: compares Unanimo transactions with running the same SQL without a coordinator.
 
 use std::collections::BTreeMap;
 use std::fmt;

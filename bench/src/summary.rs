@@ -40,8 +40,8 @@ pub struct Summary {
     pub longest_beyond_election_ms: Option<f64>,
     /// The hardware floor, medians of all turns.
     pub floor_us: Floor,
-    /// CPU steal as a share of the demanded CPU time. A high value makes the figures unreliable, above all those of single
-    /// payments.
+    /// CPU steal as a share of the demanded CPU time. A high value makes the figures unreliable, especially those measured with one payment
+    /// in flight.
     pub stolen_share: Option<f64>,
 }
 
@@ -87,7 +87,7 @@ fn ratio(of: Option<f64>, to: Option<f64>) -> Option<f64> {
     Some(of? / to?)
 }
 
-/// The figures of a mode at this number in flight and of members, with three coordinators and no hot account.
+/// The figures of a mode at the point that has the given `in_flight` and `members`, three coordinators and no hot account.
 pub(crate) fn find(
     measured: &[PointResult],
     way: PaymentMode,

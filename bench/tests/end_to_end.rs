@@ -40,15 +40,15 @@ fn each_way_to_pay_gives_figures_and_removes_its_data() {
         ("unanimo", Some("--tls")),
         ("interactive", Some("--tls")),
     ] {
-        // A disk that stalls for longer than the voting timeout makes the cluster refuse a payment, and a broken connection ends
-        // the run.
+        // Tries up to three times, because a disk that stalls for longer than the voting timeout makes the cluster refuse a payment, and a
+        // broken connection ends the run.
         let mut runs = (0..3).filter_map(|_| measure(data.path(), way, tls));
         let figures = runs.find(|figures| figures["refused"] == 0);
         let figures = figures.unwrap_or_else(|| panic!("{way}: every run fails or has refused payments"));
         let text = figures.to_string();
         assert!(figures["made"].as_u64() > Some(0), "{way}: {text}");
         assert!(figures["syncs"].as_f64() > Some(0.0), "{way}: {text}");
-        // Three coordinators, two banks, and the load itself.
+        // Three coordinators, two banks, and the load generator.
         assert_eq!(figures["processes"].as_object().unwrap().len(), 6);
         let left = std::fs::read_dir(data.path()).unwrap().count();
         assert_eq!(left, 0, "{way} left its data behind");
@@ -112,8 +112,8 @@ fn compare_with_sql(bank: &str) {
     let server =
         lines.map(|line| line.unwrap()["processes"]["bank-00-server"]["cpu_seconds_per_1000"].as_f64());
     assert!(server.flatten().sum::<f64>() > 0.0, "{text}");
-    // The server's few background writes count, too. But a background write may also flush a promise, which then needs no forced write of
-    // its own.
+    // The figure may be above 1, because the server's few background writes count, too. It may be below 1, because a background write may
+    // flush a promise, which then needs no forced write of its own.
     let forced = summary["forced_writes_per_promise"].as_f64().unwrap();
     assert!((0.9..1.5).contains(&forced), "{summary}");
     let left = std::fs::read_dir(data.path()).unwrap().count();

@@ -59,7 +59,7 @@ pub(crate) enum ObserverError {
 }
 
 impl Observer {
-    /// Connects lazily to the processes at these addresses: to the nodes with this connector, and to the probes in plain text.
+    /// Connects lazily to the processes at `addresses`. Coordinator nodes are reached through `connector`, and probes in plain text.
     pub(crate) fn new(addresses: &Addresses, connector: &dyn Connector) -> Result<Self, BadAddress> {
         let plain = TcpConnector::default();
         let coordinator = |address: &String| Ok(AdminClient::new(connector.channel(address)?));
@@ -135,7 +135,7 @@ impl Observer {
         Err(ObserverError::TimedOut { what })
     }
 
-    /// Resource usage of all processes, once no transaction is in flight.
+    /// Waits until no transaction is in flight, then reads the resource usage of all processes.
     pub(crate) async fn counters(&self, world: &World) -> Result<Counters, ObserverError> {
         let mut counters = Counters {
             raft_entries: self.wait_until_idle().await?.last_log_index,
@@ -152,7 +152,7 @@ impl Observer {
             counters.processes.insert(role.to_string(), used);
         }
         for (bank, process) in world.servers() {
-            // A server's forced writes are counted only by `count_promise_writes`.
+            // A database server's forced writes are counted only by `count_promise_writes`.
             let used = resource_usage(Usage::of_server(process)?, 0);
             counters.processes.insert(format!("{bank}-server"), used);
         }

@@ -28,7 +28,7 @@ const OPENING_BALANCE: u64 = 1_000_000_000;
 const MIN_FDATASYNC_US: f64 = 5.0;
 /// Warm-up at the start of each slice, which is not measured.
 const WARM_UP: Duration = Duration::from_millis(250);
-/// A slice without any payment is repeated with twice the duration, until the duration reaches this limit.
+/// A slice (one measured interval of load) without any payment is repeated with twice the duration, until the duration reaches this limit.
 const MAX_SLICE: Duration = Duration::from_secs(60);
 /// Timeout of opening a bank's accounts, and of reading its totals.
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
@@ -157,8 +157,8 @@ impl<'a> Stage<'a> {
         })
     }
 
-    /// Makes payments for this time, and returns when every decision is delivered. If no payment begins or ends in this time, for example
-    /// because the disk stalls, the slice is repeated with twice the duration.
+    /// Measures payments for the duration `lasting`, and returns when every decision is delivered. If no payment begins or none ends in
+    /// that interval, for example because the disk stalls, the slice is repeated with twice the duration.
     pub(crate) async fn slice(
         &mut self,
         way: PaymentMode,

@@ -26,7 +26,7 @@ pub const MAX_MEMBERS: u16 = 10;
 /// Settings for starting a cluster: the executable, the data folder and the kind of banks.
 #[derive(Clone, Debug)]
 pub struct Place {
-    /// This program, which also runs each of the processes.
+    /// The path of this executable, which also runs as each coordinator and bank.
     pub executable: PathBuf,
     /// The folder for the data of all processes, on a disk that honours fsync.
     pub folder: PathBuf,
@@ -92,7 +92,7 @@ impl Addresses {
         })
     }
 
-    /// The address of a process's probe. A bank serves it beside its other services.
+    /// The address of a process's probe. A bank serves the probe at its main address.
     pub(crate) fn probe(&self, role: Role) -> String {
         match role {
             Role::Coordinator(node) => self.ports.address(MAX_NODES + node - 1),
@@ -107,15 +107,15 @@ impl Addresses {
     }
 }
 
-/// The processes. Dropping it kills them, waits for their exit, and removes their data.
+/// Owns the processes of a cluster. Dropping it kills them, waits for their exit, and removes their data.
 pub(crate) struct World {
     // Dropped before the folder, so that no process writes into it during the removal.
     processes: Processes<Role>,
-    /// The servers of the banks, if they need one.
+    /// One database server for each bank; empty if the banks use no database.
     databases: Vec<DatabaseServer>,
     pools: PoolSizes,
     addresses: Addresses,
-    /// None in plain text.
+    /// `None` if the cluster runs without TLS.
     certificates: Option<Certificates>,
     folder: TempDir,
 }
@@ -185,7 +185,7 @@ impl World {
         &self.addresses
     }
 
-    /// The folders with the certificates of the load generator and of an operator. None in plain text.
+    /// The folders with the certificates of the load generator and of an operator; `None` if the cluster runs without TLS.
     pub(crate) fn callers(&self) -> Option<[PathBuf; 2]> {
         let certificates = self.certificates.as_ref()?;
         Some([certificates.of(LOAD), certificates.of_operator()])
@@ -204,7 +204,7 @@ impl World {
             .collect()
     }
 
-    /// The ids of the banks' database servers, if they need one.
+    /// The process ids of the banks' database servers; empty if the banks use no database.
     pub(crate) fn servers(&self) -> impl Iterator<Item = (Role, u32)> {
         let servers = (0..).zip(&self.databases);
         servers.filter_map(|(bank, server)| Some((Role::Bank(bank), server.process()?)))

@@ -7,7 +7,8 @@ use crate::figures::median;
 use crate::floor::{time_echo, time_fdatasync};
 use crate::{Floor, Pace, PaymentMode, Place, Size, Turns};
 
-/// One turn, in microseconds. Both values are measured within the same few seconds, so a slow machine affects both.
+/// The latencies measured in one turn, in microseconds. Both values are measured within the same few seconds, so a slow machine affects
+/// both.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct SingleTransactionTurn {
     /// The hardware floor, measured directly before the transactions.
@@ -16,7 +17,7 @@ pub struct SingleTransactionTurn {
     pub transaction: f64,
 }
 
-/// Measures the floor and then single transactions in each turn, on a new cluster.
+/// Starts a new cluster. Each turn measures the hardware floor, then transactions one at a time.
 pub(crate) async fn measure(place: &Place, turns: Turns) -> Result<Vec<SingleTransactionTurn>, StageError> {
     on_stage(place, Size::USUAL, false, async |stage| {
         let mut alone = Vec::new();

@@ -27,7 +27,7 @@ pub struct LeaderKills {
     pub kills: Vec<Kill>,
     /// Payments refused because of the kills, without any effect.
     pub refused: u64,
-    /// Start of each step in seconds, and its payments a second.
+    /// Throughput over time, for the chart: pairs of an interval's start, in seconds, and the payments a second in that interval.
     #[serde(skip)]
     pub rate: Vec<(f64, f64)>,
 }
@@ -46,7 +46,7 @@ pub struct Kill {
 }
 
 impl LeaderKills {
-    /// The maximum over all kills of the highest latency minus the election time.
+    /// By how much a kill's highest latency exceeded its election time, for the worst kill.
     pub fn longest_beyond_election_ms(&self) -> Option<f64> {
         let beyond = self
             .kills

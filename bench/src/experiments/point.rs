@@ -1,4 +1,4 @@
-//! One point: payment modes under the same load, measured alternately.
+//! A point is one combination of load and cluster size. Its payment modes are measured alternately; a turn measures each mode once.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -44,7 +44,7 @@ pub struct PointResult {
 }
 
 impl Point {
-    /// Plain calls and transactions between two banks.
+    /// A point that compares plain calls with transactions, between two banks.
     pub fn new(pace: Pace) -> Self {
         Self {
             pace,

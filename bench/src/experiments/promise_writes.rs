@@ -1,4 +1,4 @@
-//! Counts the forced writes of a database server for each promise of a bank, on a server that nothing else uses.
+//! Counts the forced writes of a database server for each promise (Yes vote) of a bank, on a server that nothing else uses.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::cluster::world::{CLUSTER, new_folder};
 use crate::databases::{DatabaseServer, PoolSizes};
 use crate::vault::{Change, MariaDbVault, PostgresVault};
 
-/// High enough that the server's background writes, a few each second, add at most 1%.
+/// The number of promises to make: high enough that the server's background writes, a few each second, add at most 1%.
 const PROMISES: u32 = 500;
 /// Timeout for the backend of a closed connection to exit.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -114,7 +114,7 @@ async fn prepare(
     }
 }
 
-/// The number of forced writes so far. The server may report a connection's writes only when the connection ends, so all other connections
+/// The number of forced writes so far. The server may not report a connection's writes until the connection ends, so all other connections
 /// have to be closed first.
 async fn forced_writes(client: &Client) -> Result<i64, BoxError> {
     let others = "select count(*) from pg_stat_activity where backend_type = 'client backend' and pid <> pg_backend_pid()";

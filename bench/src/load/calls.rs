@@ -42,7 +42,7 @@ impl Calls {
         self.refused += others.refused;
     }
 
-    /// Payments a second that ended in this interval.
+    /// Throughput in payments a second, counting the payments that ended in this interval.
     pub(crate) fn per_second(&self, from: Instant, until: Instant) -> f64 {
         let made = self
             .made
@@ -51,7 +51,7 @@ impl Calls {
         made.count() as f64 / (until - from).as_secs_f64()
     }
 
-    /// Latencies in microseconds of the payments that started in this interval, whenever they ended.
+    /// Latencies in microseconds of the payments that started in this interval, even if they ended after it.
     pub(crate) fn latencies(&self, from: Instant, until: Instant) -> Histogram<u64> {
         let mut latencies = empty_histogram();
         for call in self

@@ -88,7 +88,7 @@ pub(crate) enum PayError {
 #[derive(Clone)]
 pub(crate) struct Payer {
     pub(crate) client: Client,
-    /// Each bank under its name as a participant.
+    /// The participant id and the channel of each bank.
     pub(crate) banks: Vec<(ParticipantId, Channel)>,
     pub(crate) accounts: AccountRange,
 }

@@ -34,7 +34,8 @@ pub enum DataFolderError {
     },
 }
 
-/// Chooses the data folder: the named one, or else the system's temporary folder or, if that is in memory, the folder of this program.
+/// Chooses the data folder: `named` if it is given, otherwise the system's temporary folder. If the temporary folder is in memory or
+/// unusable, falls back to the folder of this program.
 pub fn folder_on_disk(named: Option<&Path>, executable: &Path) -> Result<PathBuf, DataFolderError> {
     if let Some(named) = named {
         return on_disk(named);
@@ -72,7 +73,7 @@ fn kind_of<'a>(folder: &Path, mounts: &'a str) -> Option<&'a str> {
     above.max_by_key(|(place, _)| place.len()).map(|(_, kind)| kind)
 }
 
-/// Bytes written so far to the disk under a folder. None if the system does not report them, as for overlay file systems.
+/// Bytes written so far to the block device that holds a folder. None if the system does not report them, as for overlay file systems.
 ///
 /// The `write_bytes` counter of a process is unsuitable: it counts whole folios of the page cache, which can be megabytes in size.
 pub(crate) fn written_bytes(folder: &Path) -> Option<u64> {

@@ -1,4 +1,4 @@
-//! Reports a process's forced writes to the benchmark, and answers the empty calls whose latency it measures.
+//! Reports a process's forced writes to the benchmark, and answers the empty calls with which the benchmark measures call latency.
 
 use tonic::{Request, Response, Status};
 
@@ -11,7 +11,7 @@ pub(crate) struct Probe {
 }
 
 impl Probe {
-    /// Reports these forced writes.
+    /// A probe that reports the counter `syncs`.
     pub(crate) fn new(syncs: Syncs) -> Self {
         Self { syncs }
     }

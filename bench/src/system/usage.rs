@@ -46,7 +46,7 @@ impl Usage {
             file: "/proc".to_owned(),
             problem: error.to_string(),
         })?;
-        // Reads the children before the server, whose counters include children that end in between.
+        // Reads the children first: if one exits before it is read, its CPU time is in the server's counters, which are read afterwards.
         let children: Vec<Self> = children
             .into_iter()
             .filter_map(|child| Self::of(child).ok())
@@ -72,8 +72,8 @@ fn read<T>(process: u32, name: &str, parse: fn(&str) -> Option<T>) -> Result<T, 
     parse(&text).ok_or_else(|| failed(format!("unexpected content {text:?}")))
 }
 
-/// User and system time from `/proc/PID/stat`, of the process and of its children that have ended. The program's name precedes them in
-/// parentheses, and may contain spaces and parentheses.
+/// Parses two CPU times (user plus system) from `/proc/PID/stat`: the process's own, and that of its exited children. These fields follow
+/// the program's name, which is in parentheses and may itself contain spaces and parentheses.
 fn cpu_ticks(stat: &str) -> Option<[u64; 2]> {
     let (_, after_name) = stat.rsplit_once(')')?;
     let mut fields = after_name.split_ascii_whitespace().skip(11);

@@ -9,17 +9,17 @@ use unanimo_core::TransactionId;
 use super::books::Books;
 use super::{Change, VaultError};
 
-/// Balances and holds of one bank's accounts. Holds are restored at recovery from the participant's journal, balances from the
-/// books.
+/// Balances and holds of one bank's accounts. Holds are restored at recovery from the participant's journal, balances from the books (the
+/// bank's persistent table).
 ///
 /// A debit may spend neither money that is held for other transactions, nor credits that are not yet on disk, which a crash would undo.
 pub(super) struct Accounts {
     books: Books,
     accounts: HashMap<u32, Account>,
     promises: HashMap<TransactionId, Change>,
-    /// Committed changes that are not yet in the journal.
+    /// Committed changes that are not yet in the bank's change journal.
     unsynced: Vec<AppliedChange>,
-    /// How many of `unsynced` are in the books.
+    /// How many entries at the start of `unsynced` have been written to the books.
     written: usize,
 }
 
@@ -27,7 +27,7 @@ pub(super) struct Accounts {
 pub(super) struct AppliedChange {
     pub(super) id: TransactionId,
     pub(super) change: Change,
-    /// False for a duplicate change, which may still have to be recorded.
+    /// False if the change had already been applied. It may still have to be recorded in the change journal.
     pub(super) is_new: bool,
 }
 
@@ -183,7 +183,7 @@ impl Accounts {
         Ok(())
     }
 
-    /// Takes the committed changes since the last call. They are in the books, and the caller has to record them in the
+    /// Takes the committed changes since the last call. They have been written to the books; the caller has to record them in the change
     /// journal.
     pub(super) fn take_unsynced(&mut self) -> Result<Vec<AppliedChange>, VaultError> {
         self.write_unsynced()?;
@@ -221,7 +221,7 @@ impl Accounts {
         change: Change,
     ) -> Result<Result<AppliedChange, Refusal>, VaultError> {
         let made = |is_new| Ok(Ok(AppliedChange { id, change, is_new }));
-        // `has` writes all earlier changes first: the balance that is written with this change includes them.
+        // `has` first writes all earlier changes to the books. That is required, because the balance written below includes them.
         if self.has(id)? {
             return made(false);
         }

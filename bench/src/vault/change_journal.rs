@@ -28,8 +28,8 @@ const PER_RECORD: usize = 1024;
 
 /// Makes changes durable with a small sequential write; the table receives them in batches. Clones share their state.
 ///
-/// Records hold ids and changes. Replay skips a change that the table has, so the overlap of journal and table and the order of
-/// concurrent changes do not matter.
+/// Records hold ids and changes. Replay skips a change that is already in the table. So a change may be in both the journal and the table,
+/// and concurrent changes may be recorded in any order.
 #[derive(Clone)]
 pub(super) struct ChangeJournal {
     journal: Journal,
@@ -78,8 +78,8 @@ impl ChangeJournal {
         Ok((changes, writer))
     }
 
-    /// Records changes that are in the books, at least in memory, and calls back when the record is durable. A change that is
-    /// recorded twice is applied once.
+    /// Appends changes to the journal, and calls `durable` when they are on disk. The changes must already be in the books, at least in the
+    /// memtable. A change that is recorded twice is applied once.
     pub(super) fn record(
         &self,
         changes: &[(TransactionId, Change)],
@@ -101,7 +101,7 @@ impl ChangeJournal {
         Ok(())
     }
 
-    /// Runs the callbacks of durable records. Has to run as long as the bank.
+    /// Runs the callbacks of durable records. Has to keep running for the lifetime of the bank.
     pub(super) async fn run_callbacks(self) {
         loop {
             self.written.more.notified().await;
@@ -109,7 +109,8 @@ impl ChangeJournal {
         }
     }
 
-    /// Releases the journal up to this record once a checkpoint has written its changes, which are already in the memtable.
+    /// Releases the journal's records up to `last` after the next checkpoint. Their changes are already in the memtable, so that checkpoint
+    /// makes them durable.
     fn release_after_checkpoint(&self, last: Sequence) {
         let journal = self.journal.clone();
         self.checkpointer.durable_soon(move |written| match written {
@@ -196,7 +197,7 @@ mod tests {
         TransactionId::new(Timestamp::from_unix_ms(1), number)
     }
 
-    /// Books with an open account, which `table` has on disk, after replay of the journal on `disk`.
+    /// Opens the books on `table` and replays the journal on `disk`. If `table` has no accounts yet, first creates them durably.
     fn open(disk: &SimulatedDisk, table: &MemoryTable) -> (Books, ChangeJournal, Writer, CheckpointWriter) {
         let table = Arc::new(table.clone());
         let books = Books::new(Arc::clone(&table) as _);

@@ -1,11 +1,11 @@
 //! The benchmark's bank. Unlike the reference bank (`bank-transfer`), it applies the same changes with and without a
 //! transaction, and has group commit.
 //!
-//! Plain and transactional changes share the books, the entry format and the journal, so the difference between them is the
-//! cost of the transaction. A plain change is acknowledged after its forced write. A transactional change is durable in the
-//! participant's journal since its prepare, so its own forced write lingers and is shared.
+//! Plain and transactional changes share the books, the entry format and the journal, so the difference between them is the cost of the
+//! transaction. A plain change is acknowledged after its forced write. A transactional change is already durable in the participant's
+//! journal once it is prepared, so its record in the bank's journal can linger and share a forced write with others.
 //!
-//! A bank in a database makes the same changes with SQL.
+//! A bank that keeps its accounts in a database makes the same changes with SQL.
 
 mod accounts;
 mod books;
@@ -73,8 +73,8 @@ impl From<VaultError> for ResourceError {
 }
 
 impl Vault {
-    /// Opens the bank over this table and this disk, with the table's checkpointer. Nothing becomes durable before the writer
-    /// runs.
+    /// Opens the bank over this table and this disk, with the table's checkpointer. No change becomes durable until the caller runs the
+    /// returned writer.
     fn open(
         disk: Arc<dyn Disk>,
         table: Arc<dyn Table>,
@@ -132,7 +132,7 @@ impl Vault {
         let (sender, durable) = oneshot::channel();
         let accounts = Arc::clone(&self.accounts);
         let changes: Vec<_> = made.iter().map(|made| (made.id, made.change)).collect();
-        // The callback settles the changes, because the future may be dropped before it completes.
+        // The callback marks the changes as durable, because this future may be dropped before the write completes.
         let callback = move |result: Result<(), JournalFailure>| {
             if result.is_ok() {
                 accounts

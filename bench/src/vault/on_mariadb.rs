@@ -1,4 +1,4 @@
-//! The bank on MariaDB: reservations in Unanimo's transactions, and the same changes in the server's plain transactions.
+//! The bank on MariaDB. It makes a change either as a reservation within a Unanimo transaction, or in a plain SQL transaction.
 
 use std::sync::Arc;
 
@@ -32,8 +32,9 @@ pub(crate) struct MariaDbVault {
     plain: Arc<PlainConnections<Conn>>,
 }
 
-/// The operations of transactions. A debit changes the balance when it is reserved, and a credit when it is confirmed, so that no
-/// transaction can spend money from an undecided transaction. Both run an `update` and an `insert`, like a plain change.
+/// Runs the operation of a branch as a reservation. A debit changes the balance when it is reserved, and a credit when it is confirmed, so
+/// that no transaction can spend money from an undecided transaction. Either kind runs one `update` and one `insert` in total, like a plain
+/// change.
 pub(crate) struct AccountReservation;
 
 impl Reservation for AccountReservation {
@@ -138,7 +139,7 @@ impl PlainConnection for Conn {
     type Error = Error;
 
     async fn connect(url: &str) -> Result<Self, Error> {
-        // Over TCP, like the resource manager. By default the driver would switch to the server's Unix socket.
+        // Connects over TCP, like the resource manager. By default the driver would switch to the server's Unix socket.
         let opts = OptsBuilder::from_opts(Opts::from_url(url)?).prefer_socket(false);
         Self::new(opts).await
     }

@@ -1,4 +1,4 @@
-//! The bank on PostgreSQL: the same SQL changes in Unanimo's transactions and in the server's plain transactions.
+//! The bank on PostgreSQL. It runs the same SQL either within a Unanimo transaction, or in a plain SQL transaction.
 
 use std::sync::Arc;
 
@@ -54,7 +54,7 @@ impl PostgresVault {
     }
 }
 
-/// The operation of a transaction.
+/// Runs the operation of a branch in a one-shot transaction.
 async fn run(sql: &mut Sql, operation: Bytes) -> Result<Vote, BoxError> {
     apply_change(sql, Change::decode(&operation)?).await
 }
@@ -69,7 +69,7 @@ async fn apply_change(sql: &Sql, change: Change) -> Result<Vote, BoxError> {
     Ok(Vote::Yes)
 }
 
-/// The queries of a call within a transaction, where a refusal is an error.
+/// Applies the change of a call that has joined an interactive transaction. A refusal is returned as an error, not as a vote.
 async fn apply_joined(sql: &mut Sql, change: Change) -> Result<(), BoxError> {
     match apply_change(sql, change).await? {
         Vote::Yes | Vote::ReadOnly => Ok(()),

@@ -64,7 +64,7 @@ impl vault_server::Vault for Vault {
         _: Request<wire::GetTotalsRequest>,
     ) -> Result<Response<wire::GetTotalsReply>, Status> {
         let vault = self.clone();
-        // Reading millions of changes blocks for longer than the keepalive timeout.
+        // Runs on a blocking thread, because reading millions of changes would stall a worker for longer than the keepalive timeout.
         let summing = tokio::task::spawn_blocking(move || vault.totals());
         let totals = summing
             .await

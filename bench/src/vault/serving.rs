@@ -37,7 +37,7 @@ pub struct VaultConfig {
     pub data: PathBuf,
     /// The folder with its certificate. None for plaintext.
     pub certificates: Option<PathBuf>,
-    /// The database server with its accounts. None if they are in the data folder.
+    /// The database server that holds the bank's accounts; `None` if they are in the data folder.
     pub database: Option<DatabaseUrl>,
     /// The sizes of its connection pools.
     pub pools: PoolSizes,
@@ -146,8 +146,8 @@ fn participant_parts(config: &VaultConfig, syncs: &Syncs) -> Result<Parts, Servi
 
 fn open_vault(config: &VaultConfig, syncs: &Syncs) -> Result<Vault, ServingError> {
     let sled = open_table(syncs, config.data.join("accounts"), "packed accounts")?;
-    // No background writer, because each of its small batches would rewrite whole blocks for a few accounts. By the next checkpoint most
-    // accounts have changed.
+    // The background writer is not started, because each of its small batches would rewrite whole blocks for a few accounts. A checkpoint
+    // writes the blocks more efficiently, since most accounts have changed by then.
     let (accounts, _) = WriteBackTable::new(Arc::new(PackedTable::new(sled)));
     let accounts: Arc<dyn Table> = Arc::new(accounts);
     let (checkpointer, writer) = Checkpointer::new(Arc::clone(&accounts));
