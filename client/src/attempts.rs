@@ -25,7 +25,7 @@ const REFUSALS_AT_ONE_ADDRESS: usize = 3;
 
 /// Why the retry loop ended without an answer.
 pub(crate) enum RetryFailure {
-    /// The last attempt was refused permanently, or the call timed out on a `PREMATURE` refusal.
+    /// The last attempt was refused permanently, or it was refused with `PREMATURE` and no time was left for a retry.
     Refused {
         reason: ErrorReason,
         message: String,
@@ -33,7 +33,7 @@ pub(crate) enum RetryFailure {
         may_have_started: bool,
         waited: Duration,
     },
-    /// Timed out, no node accepts connections from this client, or the call was made outside a tokio runtime.
+    /// The call timed out, no node accepts connections from this client, or the call was made outside a tokio runtime.
     NoAnswer {
         reason: ErrorReason,
         /// Whether an attempt may have started something. If not, each coordinator was unreachable or refused the call temporarily.
@@ -68,9 +68,9 @@ impl Attempts {
         self.retry(timeout, attempt).await
     }
 
-    /// Retries, starting at the preferred node. The loop ends with an answer, a permanent refusal, or the timeout, or once
-    /// no node accepts connections from this client. An attempt must end by the instant that it is given. Dropping the future is
-    /// safe: the cluster finishes what it has started.
+    /// Retries, starting at the preferred node. The loop ends with an answer, a permanent refusal, or the timeout, or once no node accepts
+    /// connections from this client. Each attempt must end by the deadline that is passed to `attempt`. Dropping the future is safe: the
+    /// cluster finishes what it has started.
     pub(crate) async fn retry<A, F: Future<Output = Result<A, Status>>>(
         &self,
         timeout: Duration,
@@ -97,7 +97,7 @@ impl Attempts {
             let answered = match node.connection() {
                 Ok(connection) => {
                     let answered = attempt(Arc::clone(&connection), until).await;
-                    // With one address, only a new connection can fail over: a load balancer or a name may lead to another node.
+                    // With one address, failover needs a new connection, which a load balancer or DNS may route to another node.
                     if self.nodes.count() == 1
                         && let Err(error) = &answered
                         && suggests_another_node(error, until)
@@ -169,7 +169,7 @@ impl Attempts {
                 waited,
                 last_error,
             };
-            // Retries would find the outcome, and hide the planted bug.
+            // With the planted bug M21 (a missing reply counts as an abort), stops here: a retry would find the outcome and hide the bug.
             if mutants::is_on(Mutant::M21) && may_have_started {
                 return Err(no_answer(ErrorReason::NoLeader));
             }
@@ -179,12 +179,12 @@ impl Attempts {
             if all_refuse {
                 return Err(no_answer(ErrorReason::BadState));
             }
-            // A zero hint must not cause a busy loop.
+            // A retry-after hint of zero must not cause a busy loop.
             let hint = unanimo_proto::retry_after(&error).map(|hint| hint.max(self.options.first_pause));
             let resume = Instant::now() + hint.unwrap_or(pause).min(MAX_TIMEOUT);
             if resume >= deadline {
                 return Err(match reason {
-                    // Reported as the cause, because an operator has to correct a clock.
+                    // Reports `PREMATURE` instead of a timeout, because an operator has to correct a clock.
                     Some(reason @ ErrorReason::Premature) => refused(reason, may_have_started),
                     _ => no_answer(reason.unwrap_or(ErrorReason::NoLeader)),
                 });
@@ -195,7 +195,7 @@ impl Attempts {
     }
 }
 
-/// Whether an attempt that had to end by `until` found a node that may be cut off from its peers, or that belongs to another cluster.
+/// Whether the error suggests that the node is cut off from its peers or belongs to another cluster. `until` is the attempt's deadline.
 fn suggests_another_node(error: &Status, until: Instant) -> bool {
     match unanimo_proto::reason_of(error) {
         Some(reason) => matches!(reason, ErrorReason::NoLeader | ErrorReason::WrongCluster),
@@ -214,9 +214,10 @@ fn started_nothing(error: &Status) -> bool {
 }
 
 impl RetryFailure {
-    /// Adjusts the result of a call that may lead to a commit. A refusal proves nothing about earlier attempts, except `EXPIRED`, after
-    /// which nothing more happens under the id. If no attempt has started anything, a first call counts as refused; after an earlier call,
-    /// which may have committed, the outcome is unknown.
+    /// Reclassifies the failure of a call that may lead to a commit. A refusal proves nothing about earlier attempts, so it becomes
+    /// `NoAnswer` if one of them may have started the transaction. The exception is `EXPIRED`, after which nothing more happens under the
+    /// id. If no attempt has started anything, `NoAnswer` becomes `Refused`, but only for a first call: an earlier call may have committed,
+    /// which leaves the outcome unknown.
     pub(crate) fn of_transaction(self, earlier: EarlierCall) -> Self {
         match (self.call_end(earlier), self) {
             (

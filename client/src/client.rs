@@ -91,9 +91,9 @@ impl Client {
         Self::of_participant(options, connector, IdentityHeader::of(Caller::Cluster))
     }
 
-    /// Restricts the client to the cluster with this identity, which `unanimo status` shows. A cluster whose nodes all lost their
-    /// data forms anew under its old name, and would run retried requests twice; with an identity it refuses them, with
-    /// [`ErrorReason::WrongCluster`]. The identity also applies to the client's clones.
+    /// Restricts the client to the cluster with this identity, which `unanimo status` shows. If all nodes lose their data, a new cluster
+    /// forms under the old name and would run a retried request a second time. If the client sends the old cluster's identity, the new
+    /// cluster refuses the request with [`ErrorReason::WrongCluster`]. The identity also applies to the client's clones.
     #[must_use]
     pub fn with_identity(self, identity: ClusterIdentity) -> Self {
         self.attempts.nodes.identity().set(Some(identity));
@@ -125,8 +125,8 @@ impl Client {
         &self.options.cluster
     }
 
-    /// A new transaction id, from the local clock and random bits. For five seconds, this process's first
-    /// [`submit`](Self::submit) with the id assumes that there was no earlier call, so do not let another process submit it in that time.
+    /// A new transaction id, from the local clock and random bits. Do not let another process submit the id in the next five seconds:
+    /// during that time, this process's first [`submit`](Self::submit) with the id assumes that there was no earlier call.
     pub fn new_transaction(&self) -> TransactionId {
         NEW_IDS.make()
     }
@@ -136,9 +136,9 @@ impl Client {
     /// The outcome is final. `submit` retries until it has an answer or `timeout` has passed. It is idempotent: calling it again
     /// with the same id and branches gives the same outcome (R12).
     ///
-    /// If no coordinator accepts the request within `timeout`, the error is definite for the first call with an id that
-    /// [`new_transaction`](Self::new_transaction) has just made. Any other call may retry one that has committed, so the outcome
-    /// is [unknown](SubmitError::Unknown).
+    /// If no coordinator accepts the request within `timeout`, the error is definite only if this is the first call with an id that
+    /// [`new_transaction`](Self::new_transaction) has just made. Any other call may be a retry of one that has committed, so the outcome is
+    /// [unknown](SubmitError::Unknown).
     ///
     /// There is no read-your-writes guarantee: participants apply the decision after this call returns, usually within milliseconds, and an
     /// unreachable participant applies it when it is back. Until then the transaction's locks are held.
@@ -163,8 +163,8 @@ impl Client {
     /// retention window, the same key with the same branches gives the outcome of the same transaction, from any process of this
     /// client and through any node (R12). Also returns that transaction's id.
     ///
-    /// The same key with other branches is refused with [`ErrorReason::RequestMismatch`], which names the hashes of both.
-    /// An abort is an outcome, too: to run the same request again after one, use a new key.
+    /// The same key with other branches is refused with [`ErrorReason::RequestMismatch`], which names the hashes of both. An abort is an
+    /// outcome, too: to run an aborted request again, use a new key.
     pub async fn submit_with_key(
         &self,
         key: &IdempotencyKey,
@@ -177,7 +177,7 @@ impl Client {
             ..self.submit_request(transaction, branches)
         };
         let submitted = self.submit_with_retries((transaction, EarlierCall::SameKey), request, timeout);
-        // The key may be bound to another transaction.
+        // The span carries no transaction id, because the key may already be bound to another transaction.
         let submitted = begin_span(SUBMIT, None).scope(submitted);
         submitted.await.map_err(|error| match error {
             SubmitError::Unknown {
@@ -247,7 +247,8 @@ impl Client {
                 RetryFailure::Refused { message, .. } if end == CallEnd::Expired => {
                     SubmitError::Expired { transaction, message }
                 }
-                // The id is new: for any other id this refusal maps to `Expired` or `Unknown`.
+                // Only a new id reaches this arm, so the local clock is wrong. For any other id this refusal maps to `Expired` or
+                // `Unknown`.
                 RetryFailure::Refused {
                     reason: reason @ (ErrorReason::Expired | ErrorReason::Premature),
                     message,
@@ -430,8 +431,8 @@ impl Client {
             .map_err(CallError::from)
     }
 
-    /// Registers a participant with its address and the end of its journal (R11). For participants. [`ErrorReason::Outdated`] is
-    /// permanent: the participant runs on a stale copy of its data.
+    /// Registers a participant with its address and its witness: the generation and journal position (R11). For participants.
+    /// [`ErrorReason::Outdated`] is permanent: the participant runs on a stale copy of its data.
     pub async fn register(&self, registering: &RegisterMessage, timeout: Duration) -> Result<(), CallError> {
         self.register_at(registering, timeout).await.map(drop)
     }
@@ -462,13 +463,14 @@ impl Client {
             .map_err(CallError::from)
     }
 
-    /// Whether the last answer of every node was that it belongs to another cluster. A single node may be misconfigured.
+    /// Whether the last answer of every node was that it belongs to another cluster. One such answer is not enough, because that node may
+    /// be misconfigured.
     #[doc(hidden)]
     pub fn reaches_only_other_clusters(&self) -> bool {
         self.attempts.nodes.are_foreign()
     }
 
-    /// Whether every node has refused this client, or was refused by it, because of a certificate or the lack of one.
+    /// Whether TLS prevents calls to every node: the node requires TLS, or one side has refused the other's certificate.
     #[doc(hidden)]
     pub fn is_refused_by_all(&self) -> bool {
         self.attempts.nodes.are_all_refused()
@@ -528,7 +530,8 @@ fn check_request(request: &v1::SubmitRequest) -> Result<(), String> {
     let Err(too_large) = check_size(request) else {
         return Ok(());
     };
-    // A request within the highest limits of any cluster fits into a message, so validation finds the part that is too large.
+    // Every request within the highest configurable limits fits into a message. This request does not, so validating it against those
+    // limits names the part that is too large.
     let branches = operation_branches(request.branches.clone());
     let checked = branches.map(|branches| unanimo_core::Request::new(branches, Limits::default()));
     Err(match checked {

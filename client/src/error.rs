@@ -21,13 +21,13 @@ pub enum ClientError {
 /// Why `submit` has no outcome.
 #[derive(Debug, Error)]
 pub enum SubmitError {
-    /// The request was refused permanently and started nothing; or it was the first with its id, and until the timeout each
-    /// coordinator refused it temporarily or was unreachable ([`ErrorReason::NoLeader`]). Definite for *this call*: it had no
-    /// effect and will have none.
+    /// Either the request was refused permanently and started nothing, or this was the first call with its id and every attempt before the
+    /// timeout found a coordinator that was unreachable or refused it temporarily ([`ErrorReason::NoLeader`]). Definite for *this call*: it
+    /// had no effect and will have none.
     ///
     /// It proves nothing about an earlier call with the same id or key that ended in [`Unknown`](Self::Unknown) or
-    /// [`KeyUnknown`](Self::KeyUnknown). That earlier call may still commit, because its prepared members inquire about the decision; a
-    /// leader with lower limits, for example, refuses a retry of a request that another leader has started. After such a call, get the
+    /// [`KeyUnknown`](Self::KeyUnknown). That earlier call may still commit, because its prepared members inquire about the decision. For
+    /// example, a new leader with lower limits refuses the retry of a request that its predecessor has started. After such a call, get the
     /// outcome with [`Client::outcome`](crate::Client::outcome), or with the same request under the same key, before you submit the request
     /// under a new id or key.
     #[error("this call was refused and had no effect: {message}")]
@@ -46,9 +46,9 @@ pub enum SubmitError {
         /// The explanation, with the age limit.
         message: String,
     },
-    /// The call timed out or no coordinator accepted this client's connections, and this call or an earlier one may have started the
-    /// transaction; or an attempt was refused after another one that may have started it. Indefinite: it may have committed, may still
-    /// commit, or may never commit.
+    /// An attempt of this call or of an earlier call may have started the transaction, and no outcome arrived: the call timed out, no
+    /// coordinator accepted this client's connections, or a later attempt of this call was refused. Indefinite: the transaction may have
+    /// committed, may still commit, or may never commit.
     #[error(
         "the outcome of transaction {transaction} is unknown after {waited:?} ({last_error}); \
          submit it again with the same id, or ask for its outcome by id"
@@ -96,7 +96,8 @@ pub enum CommitError {
         /// The transaction without branches.
         transaction: TransactionId,
     },
-    /// Calls of the transaction have no reply yet. The commit was not sent, and the transaction aborts at its deadline at the latest.
+    /// Some calls to services within the transaction are still in flight. The commit was not sent, and the transaction aborts at its
+    /// deadline at the latest.
     #[error(
         "{calls} calls of transaction {transaction} are still in flight; nothing was committed. Await their replies first"
     )]
@@ -114,8 +115,8 @@ pub enum CommitError {
         /// Why it cannot commit.
         doom: Doom,
     },
-    /// The commit was refused permanently and started nothing; or it was the first, through
-    /// [`InteractiveTransaction::commit`](crate::InteractiveTransaction::commit), and no coordinator accepted it until the timeout.
+    /// Either the commit was refused permanently and started nothing, or it was the transaction's first commit call, made through
+    /// [`InteractiveTransaction::commit`](crate::InteractiveTransaction::commit), and no coordinator accepted it before the timeout.
     /// Definite for *this call*; it proves nothing about an earlier one that ended in [`Unknown`](Self::Unknown), as
     /// [`SubmitError::Refused`] explains.
     #[error("this commit was refused and had no effect: {message}")]
@@ -134,9 +135,9 @@ pub enum CommitError {
         /// The explanation, with the age limit.
         message: String,
     },
-    /// The call timed out or no coordinator accepted this client's connections, and this call or an earlier one may have committed the
-    /// transaction; or an attempt was refused after another one that may have committed it. Indefinite: it may have committed, may still
-    /// commit, or may never commit.
+    /// An attempt of this call or of an earlier call may have committed the transaction, and no outcome arrived: the call timed out, no
+    /// coordinator accepted this client's connections, or a later attempt of this call was refused. Indefinite: the transaction may have
+    /// committed, may still commit, or may never commit.
     #[error(
         "the outcome of transaction {transaction} is unknown after {waited:?} ({last_error}); \
          commit it again with the same participants, or ask for its outcome by id"
@@ -206,7 +207,8 @@ pub enum Doom {
         /// The error of the call.
         last_error: String,
     },
-    /// A reply without a branch report: the service is not a participant, or a proxy answered.
+    /// A reply had no valid branch report, the header in which a participant says whether it has joined. Either the service is not a
+    /// participant, or a proxy answered.
     #[error(
         "a reply has no valid branch report ({problem}): the service is not a participant, or a proxy answered"
     )]

@@ -24,8 +24,7 @@ use unanimo_trace::{Span, TraceContext};
 use crate::attempts::MAX_TIMEOUT;
 use crate::{CallError, Client, CommitError, Doom};
 
-/// Timeout of the abort of a dropped transaction. Participants that it does not reach release their work at the transaction's
-/// deadline.
+/// Timeout for aborting a dropped transaction. Participants that the abort does not reach release their work at the transaction's deadline.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A transaction in which the application calls the services itself.
@@ -34,8 +33,8 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// participant that has joined, so [`commit`](Self::commit) knows the members. Their work is not visible to others before the
 /// commit.
 ///
-/// Participants release work that is not committed by the deadline. A transaction that is dropped without commit or abort is
-/// aborted in the background, on a best-effort basis: once, and only inside a tokio runtime.
+/// Participants release work that is not committed by the deadline. A transaction that is dropped without commit or abort is aborted in the
+/// background, on a best-effort basis: with a single abort call, and only if it is dropped inside a tokio runtime.
 pub struct InteractiveTransaction {
     client: Client,
     shared: Arc<SharedTransaction>,
@@ -64,7 +63,7 @@ struct Progress {
     ended: bool,
 }
 
-/// How long a participant holds its work.
+/// A participant's time limit for holding its unprepared work, when that limit ends before the transaction's deadline.
 struct Hold {
     participant: ParticipantId,
     time: Duration,
@@ -107,13 +106,13 @@ impl InteractiveTransaction {
         }
     }
 
-    /// The id. Store it before the commit if the process must learn the outcome after a crash: [`Client::outcome`].
+    /// The transaction's id. Store it before the commit if the process must learn the outcome after a crash, with [`Client::outcome`].
     pub fn transaction(&self) -> TransactionId {
         self.shared.transaction
     }
 
-    /// A channel whose calls belong to this transaction. Only for participants: after a reply without a branch report the
-    /// transaction can only be aborted.
+    /// A channel whose calls belong to this transaction. Use it only to call services that are participants. Any other service replies
+    /// without a branch report, after which the transaction can only be aborted.
     ///
     /// ```no_run
     /// # async fn example(client: unanimo_client::Client, channel: tonic::transport::Channel) {
@@ -133,7 +132,7 @@ impl InteractiveTransaction {
         }
     }
 
-    /// The participants that have joined, by the replies so far.
+    /// The participants that have joined, according to the replies so far.
     pub fn participants(&self) -> Members {
         self.shared.lock().branches.keys().cloned().collect()
     }
@@ -179,8 +178,8 @@ impl InteractiveTransaction {
         committed
     }
 
-    /// Aborts the transaction. The participants release their work; a participant that no reply has named does so at the deadline. Returns
-    /// the decision, which is Commit only if another process has committed the same id.
+    /// Aborts the transaction. The participants release their work. A participant whose reply has not arrived is unknown to the client, and
+    /// releases its work at the deadline. Returns the decision, which is Commit only if another process has committed the same id.
     ///
     /// # Errors
     ///
@@ -221,7 +220,7 @@ impl Drop for InteractiveTransaction {
 impl SharedTransaction {
     fn context(&self) -> Result<HeaderValue, Status> {
         let remaining = self.ends.saturating_duration_since(Instant::now());
-        // The wire has whole milliseconds, and 0 means that the deadline has passed.
+        // The wire format carries whole milliseconds, and 0 means that the deadline has passed.
         if remaining < Duration::from_millis(1) {
             let transaction = self.transaction;
             return Err(BadContext::Expired { transaction }.into());
@@ -294,7 +293,7 @@ impl Progress {
         });
     }
 
-    /// A transaction whose work was released cannot commit.
+    /// Dooms the transaction if a participant's hold has expired, because that participant has released its work.
     fn check_holds(&mut self) {
         let over = self
             .earliest_hold
@@ -315,7 +314,7 @@ impl Progress {
             ..
         } = report;
         let known = self.branches.get(&participant);
-        // Each start has its own generation, and joined work is in memory only.
+        // A different generation means that the participant has restarted and lost its joined work, which is kept only in memory.
         let restarted = known.is_some_and(|known| *known != generation);
         match state {
             BranchState::Untouched => {}

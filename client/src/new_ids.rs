@@ -1,7 +1,7 @@
 //! Transaction ids that this process has just made.
 //!
-//! If the cluster refuses an id as expired, an earlier call may have committed the transaction. A new id has no earlier call, so its
-//! refusal means that the clock of this machine is wrong.
+//! If the cluster refuses an id as expired, an earlier call may have committed the transaction. A new id cannot have had an earlier call,
+//! so the same refusal then means that the clock of this machine is wrong.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,10 +13,10 @@ use unanimo_proto::transport::{Clock as _, SystemClock};
 /// Maximum number of tracked ids. An evicted id counts as already submitted.
 const CAPACITY: usize = 1024;
 
-/// After this time another process may have submitted the id. Much shorter than any retention window.
+/// How long an id counts as new; after that, another process may have submitted it. Much shorter than any retention window.
 const NEW_FOR: Duration = Duration::from_secs(5);
 
-/// Shared by all clients of the process, because an id may be submitted through another client.
+/// Shared by all clients of the process, because one client may make an id and another submit it.
 pub(crate) static NEW_IDS: NewIds = NewIds(Mutex::new(VecDeque::new()));
 
 pub(crate) struct NewIds(Mutex<VecDeque<(TransactionId, Instant)>>);

@@ -23,9 +23,10 @@ use unanimo_trace::Span;
 
 use crate::preference::Preference;
 
-/// Maximum number of runtimes with a connection. With more in use, connections are evicted and reopened repeatedly.
+/// Maximum number of tokio runtimes that each keep a connection to the node. If more runtimes call it, connections are evicted and reopened
+/// repeatedly.
 const MAX_RUNTIMES: usize = 8;
-/// Minimum age of a connection that is replaced, and minimum time between attempts to replace it. Prevents a reconnect storm.
+/// Minimum age of a connection before it may be replaced, and minimum time between attempts to replace it. Prevents a reconnect storm.
 const REPLACEMENT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a replacement may take to connect and to answer a health check.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -38,7 +39,8 @@ pub(crate) struct Node {
     address: String,
     preference: Preference,
     identity: IdentityHeader,
-    /// None if the only connection belongs to the runtime in which the client was created.
+    /// `None` if the connector cannot be shared. The node then has a single connection, which belongs to the runtime in which the client
+    /// was created.
     connector: Option<Arc<dyn Connector>>,
     /// Oldest first.
     connections: Mutex<Vec<(runtime::Id, Arc<Connection>)>>,
@@ -53,7 +55,7 @@ pub(crate) type NodeClient = CoordinatorClient<InterceptedService<Channel, Ident
 pub(crate) struct Connection {
     pub(crate) client: NodeClient,
     stream: StreamClient<Initiators>,
-    /// The connector's count of renewals when this connection was made. A later renewal invalidates the connection.
+    /// The connector's count of certificate renewals when this connection was made. A later renewal invalidates the connection.
     renewals: u64,
     /// When this connection was made, or when the last attempt to replace it began.
     interval_start: Mutex<Instant>,
@@ -97,8 +99,8 @@ impl Node {
         self.has_accepted.store(true, Ordering::Relaxed);
     }
 
-    /// Notes that the node has denied permission for a call. Returns whether it seems to refuse every call of this client: the first
-    /// refusal after an accepted call may apply only to the refused request.
+    /// Notes that the node has denied permission for a call. Returns whether the node seems to refuse every call of this client. That is
+    /// false for the first denial after an accepted call, because it may concern only that request.
     pub(crate) fn note_forbidden(&self) -> bool {
         !self.has_accepted.swap(false, Ordering::Relaxed)
     }
@@ -135,8 +137,9 @@ impl Node {
 
     /// Replaces a connection of the calling runtime in the background. Calls in flight complete on the old one.
     ///
-    /// Calls use the old connection until a node has answered on the new one. A load balancer without a ready node accepts connections
-    /// and closes them, which would leave the outcome of a call unknown, whereas the old node's refusals are definite.
+    /// Calls use the old connection until a node has answered on the new one. The reason is that a load balancer without a ready node
+    /// accepts connections and closes them. A call on such a connection would have an unknown outcome, whereas the old node's refusals are
+    /// definite.
     pub(crate) fn replace(self: &Arc<Self>, old: Arc<Connection>) {
         let Some(connector) = &self.connector else {
             return;

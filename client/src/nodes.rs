@@ -13,8 +13,8 @@ use crate::preference::Preference;
 
 /// All nodes, with a preferred one.
 ///
-/// Any node serves any call, because followers forward it to the leader. So the client stays with a node that answers, and fails
-/// over from one that does not. A follower that answers a stream names the leader, which later calls prefer.
+/// Any node serves any call, because followers forward it to the leader. So the client stays with a node that answers, and fails over from
+/// one that does not. A follower names the leader in its replies on the stream, and later calls prefer that leader.
 #[derive(Clone)]
 pub(crate) struct Nodes {
     nodes: Arc<[Arc<Node>]>,
@@ -22,8 +22,8 @@ pub(crate) struct Nodes {
     identity: IdentityHeader,
     /// Nodes whose last answer was that they belong to another cluster.
     foreign: Arc<Mutex<BTreeSet<usize>>>,
-    /// Nodes that require TLS or refused the client's certificate, or whose certificate the client refused. An answer to a call removes
-    /// the node.
+    /// Nodes that require TLS or refused the client's certificate, or whose certificate the client refused. A node leaves this set when it
+    /// answers a call.
     tls_failed: Arc<Mutex<BTreeSet<usize>>>,
 }
 
@@ -108,7 +108,7 @@ impl Nodes {
         }
     }
 
-    /// Whether every node belongs to another cluster, by their last answers.
+    /// Whether every node belongs to another cluster, according to its last answer.
     pub(crate) fn are_foreign(&self) -> bool {
         let foreign = self.foreign.lock().unwrap_or_else(PoisonError::into_inner);
         foreign.len() == self.nodes.len()

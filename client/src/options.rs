@@ -12,7 +12,7 @@ pub struct ClientOptions {
     /// The coordinator nodes as `host:port`. One reachable node is enough.
     pub coordinators: Vec<String>,
     /// Timeout of one attempt, after which the client retries at another node with the same id. A retry does not disturb a running
-    /// transaction: both calls get its outcome. The default of 3 s is longer than an election, so that slow answers rarely cause
+    /// transaction: both attempts get its outcome. The default of 3 s is longer than an election, so that slow answers rarely cause
     /// retries.
     pub attempt_timeout: Duration,
     /// Initial backoff after a failed attempt. It doubles with each further failure.

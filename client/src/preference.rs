@@ -8,9 +8,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 use unanimo_proto::v1;
 
-/// How long hints to an unreachable leader are ignored. Other nodes may reach it and forward calls.
+/// How long the client ignores leader hints that name a node it could not reach. Other nodes may still reach that leader and forward calls
+/// to it.
 const AVOIDED_FOR: Duration = Duration::from_secs(2);
-/// How long hints to a leader are ignored after TLS or a certificate prevented a call to it.
+/// How long the client ignores leader hints that name a node with which it had a TLS or certificate failure.
 const REFUSED_FOR: Duration = Duration::from_secs(60);
 
 /// The node to try first.
@@ -18,7 +19,7 @@ const REFUSED_FOR: Duration = Duration::from_secs(60);
 pub(crate) struct Preference {
     addresses: Arc<[String]>,
     preferred: Arc<AtomicUsize>,
-    /// Until when hints to each node are ignored.
+    /// For each node, the time until which leader hints that name it are ignored.
     avoided: Arc<Mutex<BTreeMap<usize, Instant>>>,
 }
 
@@ -67,7 +68,7 @@ impl Preference {
     /// Prefers the leader that a node names.
     pub(crate) fn follow(&self, answers: &v1::InitiatorAnswers) {
         let leader = &answers.leader_address;
-        // The leader may be configured here with another address; then calls reach it through followers.
+        // This client may know the leader under a different address. Then the hint is ignored, and followers forward the calls.
         let Some(leader) = self.addresses.iter().position(|known| known == leader) else {
             return;
         };

@@ -41,13 +41,13 @@ use unanimo_proto::{
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of calls that get no answer. Long enough to send them.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Enough answers for a call that [`before_timeout`] retries for three minutes, with about ten attempts each time.
+/// A number of scripted answers that lasts while [`before_timeout`] repeats a call for three minutes, at about ten attempts a call.
 const MANY: usize = 3000;
 
 /// The reaction of the coordinator to one call.
 enum Answer {
     Decide(Decision),
-    /// Waits at the barrier when a submit arrives, and again before it commits.
+    /// Waits at the barrier when a submit arrives, and again before it answers Commit.
     CommitAfter(Arc<Barrier>),
     Fail(Status),
     Hang,
@@ -203,7 +203,7 @@ impl Coordinator for ScriptedCoordinator {
         Err(refusal(ErrorReason::Outdated, "from an old copy"))
     }
 
-    /// Without streams the client makes unary calls.
+    /// Refuses the stream, so that the client falls back to unary calls.
     async fn exchange(
         &self,
         _: Request<Streaming<v1::InitiatorCalls>>,
@@ -249,8 +249,8 @@ async fn submit(client: &Client, timeout: Duration) -> (TransactionId, Result<De
     (transaction, client.submit(transaction, branches, timeout).await)
 }
 
-/// Submits new transactions of `maker` until the coordinator has received one, and returns that transaction with its error. On a busy
-/// machine the first attempts may time out before they arrive.
+/// Submits transactions through `client`, each with a new id from `maker`, until the coordinator has received one, and returns that
+/// transaction with its error. On a busy machine the first attempts may time out before they arrive.
 async fn submit_until_received(
     coordinator: &ScriptedCoordinator,
     maker: &Client,
@@ -268,8 +268,8 @@ async fn submit_until_received(
     }
 }
 
-/// The result of a call that ends before `SHORT_TIMEOUT`, because its next attempt would be later. On a busy machine the timeout may cut
-/// off an attempt. Its outcome is then unknown, and the call is retried.
+/// Repeats `call` until it returns before `SHORT_TIMEOUT`, which the client does when its next attempt would start after the timeout. On a
+/// busy machine the timeout may instead cut off an attempt and leave the outcome unknown; such a result is discarded.
 async fn before_timeout<T>(call: impl AsyncFn() -> T) -> T {
     let deadline = Instant::now() + TIMEOUT * 3;
     loop {
@@ -702,8 +702,8 @@ async fn a_forgotten_interactive_transaction_may_have_committed() {
     let error = forgotten.commit(TIMEOUT).await.unwrap_err();
     assert!(matches!(error, CommitError::Expired { .. }), "{error}");
     assert!(!error.is_definite() && error.to_string().contains(&id), "{error}");
-    // A refused commit aborts the transaction, so that its holds are released. Any abort of the expired transaction would
-    // arrive before this one.
+    // A refused commit aborts the transaction, so that its holds are released. The expired transaction must not be aborted: if it were, its
+    // abort would arrive first and fail the assertions below.
     let refused = joined(&client).await;
     let id = refused.transaction().to_string();
     let error = refused.commit(TIMEOUT).await.unwrap_err();
@@ -758,7 +758,7 @@ async fn the_next_call_fails_over_after_a_refusal() {
     assert_eq!((one.asked().len(), other.asked().len()), (1, 1));
 }
 
-/// A client may lack permission for one participant, and its other calls stay with the leader.
+/// A client may lack permission for just one participant, so a single refusal must not move its other calls away from the leader.
 #[tokio::test]
 async fn after_an_accepted_call_only_a_second_refusal_causes_failover() {
     let accepted = || Answer::Decide(Decision::Commit);
