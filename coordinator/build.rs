@@ -1,4 +1,4 @@
-//! Determines the commit of the source code, for `unanimo --version` and other outputs of the version.
+//! Determines the commit of the source code, for `unanimo --version` and wherever else the version is shown.
 //!
 //! Sources, in order of precedence: the variable `UNANIMO_COMMIT`, for builds without a repository; cargo's record in a packaged crate;
 //! git. Without any of them the version has no commit.
@@ -40,7 +40,7 @@ fn packaged() -> Option<String> {
 }
 
 fn checked_out() -> Option<String> {
-    // A copied folder may be inside an unrelated repository.
+    // Checks that git tracks this crate, because a copy of the source may lie inside an unrelated repository.
     git(&["ls-files", "--error-unmatch", "Cargo.toml"])?;
     let commit = hash(&git(&["rev-parse", "HEAD"])?)?;
     for path in watched() {
@@ -51,12 +51,13 @@ fn checked_out() -> Option<String> {
 
 /// The files whose change triggers another lookup of the commit.
 ///
-/// A release build always has the checked-out commit. Other builds would have to recompile this crate and its dependents after
-/// each commit, so they look it up only when code has changed, which recompiles them anyway.
+/// A release build always reports the checked-out commit, at the cost of recompiling this crate and its dependents after each commit. Other
+/// builds look up the commit only when source code has changed, which causes that recompilation anyway.
 fn watched() -> Vec<PathBuf> {
     let release = std::env::var("PROFILE").is_ok_and(|profile| profile == "release");
     let paths = if release {
-        // In a worktree these files are not in `.git`. The reflog gets a line for each commit and each checkout.
+        // Asks git for the paths, because in a worktree these files are not in `.git`. The reflog gets a line for each commit and each
+        // checkout.
         let inside = ["HEAD", "logs/HEAD"].map(|name| git(&["rev-parse", "--git-path", name]));
         inside.into_iter().flatten().map(PathBuf::from).collect()
     } else {

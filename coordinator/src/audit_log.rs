@@ -1,7 +1,7 @@
-//! The log lines of operators' commands, for export.
+//! Writes operators' commands to the node's log output, from which the audit trail can be exported.
 //!
-//! Each node logs each entry that it applies. After a crash it applies the latest entries again, which may repeat their lines. Entries that
-//! arrive in a snapshot are not logged.
+//! Each node logs each audit entry that it applies. After a crash it applies the latest entries again, which may repeat their lines.
+//! Entries that arrive in a snapshot are not logged.
 
 use unanimo_core::table::AuditEntry;
 
@@ -10,8 +10,8 @@ pub(crate) fn recorded(entry: &AuditEntry) {
     log(entry, "command of an operator");
 }
 
-/// Logs an entry that is missing from the audit trail, because the cluster has none yet or could not record it. Only the node that
-/// received the command logs it.
+/// Logs an entry that is missing from the audit trail, because the cluster has no audit trail yet or could not record the entry. Only the
+/// node that received the command logs it.
 pub(crate) fn unrecorded(entry: &AuditEntry) {
     log(
         entry,
@@ -19,7 +19,7 @@ pub(crate) fn unrecorded(entry: &AuditEntry) {
     );
 }
 
-/// The name `cluster_time` must not change, because exports of the log refer to it.
+/// The field name `cluster_time` must not change, because exports of the log refer to it.
 fn log(entry: &AuditEntry, event: &str) {
     let (caller, command) = (&*entry.caller, &*entry.command);
     let (node, cluster_time) = (entry.node, entry.time.date());

@@ -1,18 +1,18 @@
 //! Brings a node that starts without data into a cluster, and refuses one that has lost its data (R11).
 //!
-//! **Forming.** The node polls all peers in its configuration. Once all have replied that they belong to no cluster either, it
-//! writes a marker and waits. When all nodes wait, the one with the lowest id forms the cluster, and its Raft contacts the others.
+//! **Forming.** The node polls all peers in its configuration. Once all have replied that they belong to no cluster either, it writes the
+//! `Waiting` marker and waits. When all nodes wait, the one with the lowest id forms the cluster, and its Raft contacts the others.
 //!
-//! **Joining.** The node waits for the leader to confirm that its id was never used. Followers may not have applied the addition
-//! or removal of this id yet.
+//! **Joining.** The node waits for the leader to confirm that its id was never used. A follower cannot confirm that, because it may not
+//! have applied the addition or removal of this id yet.
 //!
 //! **Lost data.** A node whose disk was wiped looks new, but its peers know it. It may have voted and acknowledged entries, so it refuses
-//! to start. A node that was only stopped while the cluster formed still has the marker. It writes a second marker before its first reply
-//! to a member, so a node with the second marker and no log has lost its data. A node with only the first
-//! marker also refuses to start if it has confirmed log entries to a peer.
+//! to start. A node that was stopped, but not wiped, during cluster formation still has its `Waiting` marker. A node writes the `Formed`
+//! marker before its first reply to a member, so a node with `Formed` and no log has lost its data. A node with only `Waiting` also refuses
+//! to start if a peer reports that the node has acknowledged log entries.
 //!
 //! **Wrong configuration.** Nodes may be configured for different clusters, or two nodes with the same id. A node whose configuration
-//! contradicts most of its peers ends; the others wait until the configuration is corrected.
+//! contradicts most of its peers exits; the others wait until the configuration is corrected.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,9 +57,9 @@ enum PeerReply {
 struct MemberReply {
     /// This node is among the members.
     is_listed: bool,
-    /// This node's id was used at some time.
+    /// This node's id belongs, or once belonged, to a member.
     is_known: bool,
-    /// This node has confirmed entries to the peer, so it has, or had, a log.
+    /// This node has acknowledged log entries to the peer, so it has, or had, a log.
     has_confirmed: bool,
     /// The peer leads and has applied all earlier decisions.
     leads: bool,
@@ -67,7 +67,8 @@ struct MemberReply {
 }
 
 impl Bootstrap {
-    /// `admitted` is set once this node may take part: it was part of the cluster before, or it is new.
+    /// `admitted` is set once this node may take part in the cluster: either it already was a member, or its peers have confirmed that it
+    /// is new.
     pub(crate) fn new(
         local: LocalNode,
         config: &Config,
@@ -87,8 +88,8 @@ impl Bootstrap {
         }
     }
 
-    /// Brings this node into its cluster, without a timeout, and then watches whether it is a copy of a member. Returns only with the
-    /// reason why the node has to end.
+    /// Forms or joins the cluster, without a timeout, then watches for evidence that this node runs from a stale copy of a member's data
+    /// folder. Returns only when the node has to exit, with the reason.
     pub(crate) async fn run(self) -> BootstrapError {
         match self.enter_cluster().await {
             Ok(()) => BootstrapError::Copy {
@@ -117,7 +118,8 @@ impl Bootstrap {
         let mut log_at = Instant::now();
         loop {
             let replies: Vec<PeerReply> = join_all(peers.iter().map(|peer| self.poll(peer))).await;
-            // Checked after the replies: once this node has a log, peers that know it are no evidence of lost data.
+            // Checks after the replies have arrived, because this node may have received a log meanwhile. A peer that knows its id is then
+            // no evidence of lost data.
             if self.replica.is_formed() {
                 return Ok(());
             }
@@ -245,8 +247,9 @@ impl Bootstrap {
         Ok(())
     }
 
-    /// Refuses to start if a peer's report shows that this node has lost its log. Until the node has confirmed that it is new, a peer that
-    /// knows its id is evidence enough. Afterwards the peer must have received confirmations from the node, or have seen it removed.
+    /// Refuses to start if a peer's report shows that this node has lost its log. Before the node has written its `Waiting` marker
+    /// (`is_new`), a peer that knows its id is evidence enough. After that, the peer must report that the node has acknowledged log entries
+    /// or was removed.
     fn check_no_data_lost(
         &self,
         replies: &[PeerReply],

@@ -1,4 +1,4 @@
-//! Errors of a node that forms or joins a cluster. They end the node.
+//! Errors of a node that forms or joins a cluster. The node exits after any of them.
 
 use std::io;
 
@@ -35,7 +35,7 @@ pub enum BootstrapError {
         /// This node.
         node: NodeId,
     },
-    /// Most peers belong to another cluster than this node's configuration says, or have other ids.
+    /// Most peers report a cluster or a node id that differs from this node's configuration.
     #[error(
         "the configuration of node {node} contradicts most of its peers: {}. Correct `cluster`, `node` or `peers` in it",
         problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")

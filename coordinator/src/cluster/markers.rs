@@ -52,7 +52,7 @@ impl Markers {
         let (folder, text) = (Arc::clone(&self.folder), self.text.clone());
         move || {
             let file = match folder.create(marker.file()) {
-                // The process that created it may have crashed before its sync.
+                // Syncs the directory anyway, because the process that created the marker may have crashed before doing so.
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return folder.sync_directory(),
                 created => created?,
             };

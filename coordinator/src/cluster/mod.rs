@@ -1,7 +1,7 @@
 //! Cluster membership (R11).
 //!
-//! A node without data forms a cluster with its peers or joins one; a node that has lost its data is refused. Members that have
-//! moved are listed at their new address, and a process that runs from a copy of a member's data folder ends.
+//! A node without data forms a cluster with its peers or joins one; a node that has lost its data is refused. When a member moves, the
+//! membership is updated with its new address. A process that runs from a copy of a member's data folder exits.
 
 mod bootstrap;
 mod error;

@@ -19,7 +19,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a new node may take to confirm with its peers that it is new.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A node that does not reply for this long counts as dead. A restart, a stalled disk or a lost packet takes less.
+/// A node that does not reply for this long counts as dead. A restart, a stalled disk or a lost packet causes a shorter silence.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Queries other nodes, and changes the membership on the leader. Cheap to clone.
@@ -33,7 +33,7 @@ pub(crate) struct ClusterNodes {
 /// The caller that adds a node or corrects its address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Requester {
-    /// An operator, or a caller in plain text.
+    /// An operator, or any caller over a connection without TLS.
     Operator,
     /// The node itself, which may only correct its address.
     Node,
@@ -101,8 +101,8 @@ pub(crate) enum AddError {
 }
 
 impl AddError {
-    /// True if the node runs from a copy of a member's data folder. It must end: while the member is down, the copy could take
-    /// its place.
+    /// True if the node runs from a copy of a member's data folder. The copy must exit, because it could take the member's place while the
+    /// member is down.
     pub(crate) fn is_copy(&self) -> bool {
         matches!(self, Self::DuplicateNode { .. } | Self::Outdated { .. })
     }
@@ -122,15 +122,16 @@ impl ClusterNodes {
         }
     }
 
-    /// Adds a new node, or corrects the address of a member that has moved. Returns false if nothing had to change, because the node
-    /// votes at this address.
+    /// Adds a new node, or corrects the address of a member that has moved. Returns false if nothing had to change, because the node is
+    /// already a voter at this address.
     pub(crate) async fn add(
         &self,
         node: NodeId,
         address: String,
         requester: Requester,
     ) -> Result<bool, AddError> {
-        // An interrupted change has to be finished first: between its two steps a new node counts as a voter.
+        // An interrupted membership change has to be finished first, because between its two steps (joint consensus) a new node already
+        // counts as a voter.
         self.replica.finish_change().await?;
         let peer = PeerNode::new(node, address.as_str(), &*self.connector)?;
         let term = self.replica.status().term;
@@ -147,7 +148,7 @@ impl ClusterNodes {
             MemberState::RemovedLearner => self.until_started(&peer).await?,
             MemberState::Learner => match self.until_started(&peer).await {
                 Ok(answer) => answer,
-                // An earlier attempt, which may still run, has added this learner.
+                // An earlier call added this learner and may still be in progress, so the learner is removed only if it is dead.
                 Err(gone) => match self.remove_dead_learner(&peer).await? {
                     true => return Err(gone),
                     false => return Err(MembershipError::CatchingUp { node }.into()),
@@ -177,7 +178,7 @@ impl ClusterNodes {
         }
     }
 
-    /// Removes a node that does not vote yet, if its process is gone. Returns true if it was removed.
+    /// Removes a learner if its process is gone. Returns true if it was removed.
     async fn remove_dead_learner(&self, peer: &PeerNode) -> Result<bool, MembershipError> {
         let (nodes, peer) = (self.clone(), peer.clone());
         let node = peer.node;
@@ -185,7 +186,7 @@ impl ClusterNodes {
         self.replica.remove_dead_learner(node, is_gone).await
     }
 
-    /// The status of a peer, unless it belongs to another cluster of the same name.
+    /// The status of a peer. Fails if the peer belongs to another cluster of the same name.
     pub(super) async fn status(&self, peer: &PeerNode) -> Result<Answer, PeerError> {
         let answer = peer.status(&self.local.cluster).await?;
         let ours = self
@@ -223,7 +224,8 @@ impl ClusterNodes {
         })
     }
 
-    /// Waits until the node has found that it is new. If the leader listed it earlier, the node would conclude that its disk was lost.
+    /// Waits until the node has confirmed with its peers that it is new. If the leader added it to the membership before that, the node
+    /// would find its id known and conclude that its disk was lost.
     async fn until_new(&self, peer: &PeerNode) -> Result<Answer, AddError> {
         let (node, address) = (peer.node, peer.address.clone());
         let deadline = Instant::now() + BOOTSTRAP_TIMEOUT;
@@ -252,7 +254,7 @@ impl ClusterNodes {
         }
     }
 
-    /// Checks that a member runs at its new address with all its data, and at no other.
+    /// Checks that a member runs at its new address with all its data, and that no second process runs as this member at the old address.
     async fn check_moved(&self, peer: &PeerNode, listed: String) -> Result<Answer, AddError> {
         let (node, address) = (peer.node, peer.address.clone());
         let not_moved = |source| AddError::NotMoved {
@@ -276,11 +278,12 @@ impl ClusterNodes {
                 address,
             });
         }
-        // Read before the node's last entry, because the node may confirm more at any time.
+        // Reads the match index before asking for the node's last log index. In the opposite order, entries acknowledged in between would
+        // make the node look stale.
         let confirmed = self.replica.match_index(node);
         let answer = self.status(peer).await.map_err(not_moved)?;
         if let Err(outdated) = check_log(peer, answer.status.last_log_index, confirmed) {
-            // A newer leader may have truncated entries that the node confirmed only to this leader.
+            // Proves leadership first, because a newer leader may have truncated entries that the node acknowledged only to this leader.
             self.replica.prove_leadership(term).await?;
             return Err(outdated);
         }
@@ -288,7 +291,8 @@ impl ClusterNodes {
     }
 }
 
-/// A node that lacks entries that it has confirmed runs from an old copy, and may lack votes as well.
+/// Refuses a node whose log lacks entries that it has acknowledged. It runs from a stale copy of its data, and may also have forgotten its
+/// Raft votes.
 fn check_log(peer: &PeerNode, last: u64, confirmed: Option<u64>) -> Result<(), AddError> {
     match confirmed {
         Some(confirmed) if last < confirmed => Err(AddError::Outdated {
