@@ -20,6 +20,7 @@ use unanimo_postgres::{Connector, Sql};
 use crate::database::with_timeout;
 use crate::message::Message;
 use crate::outbox::tables::tables;
+use crate::pool::POSTGRES_READ_COMMITTED;
 use crate::relay::log::Log;
 use crate::relay::options::{RelayError, RelayOptions};
 use crate::relay::queues::{OutboxRow, Refusal};
@@ -47,9 +48,6 @@ const PAGE_BYTES: i64 = 8 << 20;
 const SETTINGS: &str = "set enable_seqscan = off; set enable_bitmapscan = off; set enable_hashjoin = off; set enable_mergejoin = off; \
                         set jit = off; set max_parallel_workers_per_gather = 0; set plan_cache_mode = force_generic_plan; \
                         set synchronous_commit = off; set statement_timeout = '60s'; set lock_timeout = '30s'";
-
-/// Serializable reads would fail at the messages of branches in doubt, and abort the service's transactions.
-const READ_COMMITTED: &str = "set default_transaction_isolation = 'read committed'";
 
 /// The lock that allows only one active relay for a table `unanimo_outbox`, of which each schema may have one. Returns the table's OID,
 /// or null if another relay has the lock.
@@ -155,7 +153,7 @@ impl PostgresDatabase {
 
     pub(crate) async fn connect(&self) -> Result<PostgresOutbox, BoxError> {
         let sql = with_timeout(TIMEOUT, self.connector.connect()).await?;
-        with_timeout(TIMEOUT, sql.client().batch_execute(READ_COMMITTED)).await?;
+        with_timeout(TIMEOUT, sql.client().batch_execute(POSTGRES_READ_COMMITTED)).await?;
         Ok(PostgresOutbox {
             sql,
             source: self.source.clone(),

@@ -69,9 +69,9 @@ impl<D: Database, S> SagaTimer<D, S> {
 
     async fn apply_limit(&self, step: &str, limit: Duration) -> Result<bool, BoxError> {
         with_default_timeout(async {
-            let mut lease = self.pool.take().await?;
+            let mut lease = self.pool.start().await?;
             let has_more = tables::apply_limit(&mut lease.connection, &self.saga.name, step, limit).await?;
-            lease.give_back();
+            self.pool.finish(lease).await?;
             Ok(has_more)
         })
         .await
@@ -120,10 +120,9 @@ impl<D: Database, S> SagaTimer<D, S> {
     /// Deletes up to 1000 ended sagas with one statement, because a statement for each could fall behind the load.
     async fn forget(&self) -> Result<(), BoxError> {
         with_default_timeout(async {
-            let mut lease = self.pool.take().await?;
+            let mut lease = self.pool.start().await?;
             tables::forget(&mut lease.connection, &self.saga.name, now()).await?;
-            lease.give_back();
-            Ok(())
+            self.pool.finish(lease).await
         })
         .await
     }
