@@ -23,7 +23,7 @@ use crate::{Options, RunError, RunbookOptions, follow_runbook};
 
 /// Timeout of one transfer, long enough for many elections.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Maximum duration of the load during a change of TLS, which normally ends it earlier. Each step of the change has a timeout.
+/// Maximum duration of the load during a TLS change. The load normally ends earlier, with the change, whose steps each have a timeout.
 const MAX_TLS_CHANGE_LOAD: Duration = Duration::from_secs(3600);
 /// The exit code on bad input, the same as clap's for bad arguments.
 const BAD_INPUT: u8 = 2;
@@ -82,7 +82,7 @@ async fn run_subcommand(command: Command) -> Result<ExitCode, AnyError> {
         }
         Command::Bank(bank) => {
             end_with_parent()?;
-            // Starts before the participant, which registers its metrics with the recorder that is installed at that time.
+            // The exporter starts first, because the participant registers its metrics with the recorder that is installed when it starts.
             let _exporter = match bank.metrics {
                 Some(address) => Some(export_metrics(address).await?),
                 None => None,
@@ -94,7 +94,7 @@ async fn run_subcommand(command: Command) -> Result<ExitCode, AnyError> {
 }
 
 async fn transfer(arguments: RunArguments) -> Result<ExitCode, AnyError> {
-    // Installed before the run, which has to end its processes when it is interrupted.
+    // Installs the signal handlers before the run starts, so that an interrupted run can end its processes.
     let interrupted = until_terminated()?;
     // Validates all transfers before any process starts.
     let (work, input, seed) = read_work(&arguments)?;
@@ -138,7 +138,7 @@ async fn conclude(
     folder: Folder,
     json: bool,
 ) -> Result<ExitCode, AnyError> {
-    // Dropping the future ends the processes.
+    // Dropping `run` ends the processes.
     let report = tokio::select! {
         report = run => report,
         () = interrupted => {

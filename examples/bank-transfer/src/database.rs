@@ -17,7 +17,7 @@ use unanimo_postgres::tokio_postgres::{self, NoTls, SimpleQueryMessage};
 use crate::banks::postgres_bank::IN_FLIGHT;
 use crate::{AccountId, BankName, Cents, Operation, opening_balances};
 
-/// Last lines of the server's log in a report of a failure.
+/// How many lines from the end of the server's log a failure report shows.
 const TAIL_LINES: usize = 20;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -153,7 +153,7 @@ impl Database {
         .await
     }
 
-    /// The last lines of its log.
+    /// The last lines of the server's log.
     pub fn log_tail(&self) -> String {
         let log = fs::read_to_string(&self.log).unwrap_or_else(|error| format!("(unreadable: {error})"));
         let lines: Vec<&str> = log.lines().collect();
@@ -165,7 +165,7 @@ impl Database {
         )
     }
 
-    /// The number of transactions that are prepared or reserved.
+    /// The number of transactions that the database still has prepared (PostgreSQL) or holds reservations for (MariaDB).
     pub(crate) async fn prepared(&self) -> Result<u64, DatabaseError> {
         let count = async |from: &str| {
             let rows = self.query(&format!("select count(*) from {from}")).await?;
@@ -273,7 +273,7 @@ impl Database {
     }
 }
 
-/// Starts a server in a folder of this name. The folder belongs to the run, and is kept after a failure.
+/// Starts a server in the folder `parent/name`. Dropping the server leaves that folder in place, so that a failed run can keep it.
 fn start(product: Product, parent: &Path, name: &str) -> Result<(Server, String, PathBuf), BoxError> {
     let folder = parent.join(name);
     match product {
@@ -300,7 +300,7 @@ fn start(product: Product, parent: &Path, name: &str) -> Result<(Server, String,
 
 async fn query_postgres(url: &str, sql: &str) -> Result<Vec<Row>, tokio_postgres::Error> {
     let (client, connection) = tokio_postgres::connect(url, NoTls).await?;
-    // The client reports errors of the connection. The task ends when the client is dropped.
+    // The task's result is ignored, because connection errors also reach the client. The task ends when the client is dropped.
     tokio::spawn(connection);
     let messages = client.simple_query(sql).await?.into_iter();
     let rows = messages.filter_map(|message| match message {

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-// The code is in the library, because async functions are compiled in the crate that awaits them, and would be compiled twice.
+// The code is in the library: async functions are compiled in each crate that awaits them, so awaiting them here would compile them twice.
 fn main() -> ExitCode {
     bank_transfer::command()
 }

@@ -23,9 +23,9 @@ pub struct Report {
     pub input: String,
     /// The seed of generated transfers.
     pub seed: Option<u64>,
-    /// Transfers in the input, or those submitted within the given time.
+    /// Transfers in the input; for a time-limited load, the transfers submitted in that time.
     pub transfers: u64,
-    /// Submitted transfers: all, unless an outcome was unknown.
+    /// Submitted transfers. Equals `transfers`, unless an unknown outcome ended the load early.
     pub submitted: u64,
     /// Committed transfers.
     pub committed: u64,
@@ -33,7 +33,7 @@ pub struct Report {
     pub aborted: u64,
     /// Aborted transfers by reason.
     pub aborted_by_reason: BTreeMap<String, u64>,
-    /// Transfers that were aborted as `busy`, by obstacle.
+    /// Transfers that were aborted as `busy`, by what blocked them.
     pub busy_by_obstacle: BTreeMap<String, u64>,
     /// Transfers refused before they were started.
     pub refused: u64,
@@ -55,9 +55,9 @@ pub struct Report {
     pub audits_refused: u64,
     /// Audits whose outcome the auditor did not receive.
     pub audits_unknown: u64,
-    /// The sum of all accounts before.
+    /// The sum of all balances before the transfers.
     pub total_before: u128,
-    /// The sum of all accounts after.
+    /// The sum of all balances after the transfers.
     pub total_after: u128,
     /// Number of leader kills.
     pub leader_kills: u64,
@@ -182,7 +182,7 @@ fn rounded(number: f64) -> f64 {
     (number * 1000.0).round() / 1000.0
 }
 
-/// Counts aborted transfers by the name of their reason, skipping reasons without a name.
+/// Counts aborted transfers, grouped by what `name` returns for their reason. Skips a transfer if `name` returns `None`.
 fn count_aborted(
     submitted: &[SubmittedTransfer],
     name: fn(&AbortReason) -> Option<String>,

@@ -32,7 +32,7 @@ use crate::workload::progress::Progress;
 
 /// Timeout of the cluster's start. It takes about two seconds.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// Timeout until every transaction has finished everywhere. Killed processes run again by then.
+/// Timeout for all transactions to finish everywhere after the load. Killed processes are restarted before this wait begins.
 const REST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Options of a run.
@@ -48,7 +48,7 @@ pub struct Options {
     pub load: LoadOptions,
     /// The faults to inject.
     pub schedule: Schedule,
-    /// A change of TLS instead of the faults, after which the load ends.
+    /// A TLS change to carry out instead of the faults. The load ends when the change is complete.
     pub tls_change: Option<TlsChange>,
     /// Interval of audits during the transfers, if any.
     pub audit_every: Option<Duration>,
@@ -58,7 +58,7 @@ pub struct Options {
     pub on_mariadb: Vec<BankName>,
     /// The number of processes of each bank with a database. If it is set, the bank's journal is in the database, too.
     pub bank_processes: Option<u16>,
-    /// Alert rules, of which none may fire.
+    /// A file of alert rules. The run fails if one of them fires.
     pub alerts: Option<PathBuf>,
     /// The folder for the data of all processes. It exists and is empty.
     pub folder: PathBuf,
@@ -296,7 +296,7 @@ async fn run_and_audit(
     }))
 }
 
-/// The clients of the processes.
+/// The clients that call the coordinators and banks, and their credentials.
 struct Callers {
     observer: Observer,
     application: Application,
@@ -332,7 +332,8 @@ impl Callers {
     }
 }
 
-/// The number of transactions that each database keeps prepared, after the participants had time to resolve orphans.
+/// The number of transactions that each database still has prepared. Waits up to `REST_TIMEOUT` for the participants to resolve orphaned
+/// ones.
 async fn left_prepared(
     databases: &Databases,
     progress: &Progress,

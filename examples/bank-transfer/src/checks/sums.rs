@@ -1,4 +1,4 @@
-//! Checks the sums that audits read during the transfers.
+//! Checks the sums that audit transactions read while the transfers ran.
 
 use unanimo_core::Decision;
 
@@ -21,7 +21,7 @@ pub struct AuditCounts {
     pub wrong: u64,
 }
 
-/// Checks that committed audits read the right sum, and that aborted ones left no entry.
+/// Checks that committed audits read the right sum, and that no bank recorded a sum for an aborted audit.
 pub(crate) fn audit_sums(evidence: &Evidence, violations: &mut Vec<Violation>) -> AuditCounts {
     let expected = total(&evidence.opening);
     let mut counts = AuditCounts::default();

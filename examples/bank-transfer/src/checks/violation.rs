@@ -108,7 +108,7 @@ pub enum Violation {
     AccountsDiffer {
         /// The account that appeared or vanished.
         account: AccountId,
-        /// True if it is new.
+        /// True if the account appeared, false if it vanished.
         appeared: bool,
     },
     /// The sum of all balances has increased.
@@ -138,12 +138,12 @@ pub enum Violation {
     WrongAudit {
         /// The id of the audit's transaction.
         transaction: TransactionId,
-        /// The sum that it read.
+        /// The sum that the audit read.
         found: u128,
         /// The right sum.
         expected: u128,
     },
-    /// A bank has no sum of a committed audit, or has one of an aborted audit.
+    /// A bank recorded no sum for a committed audit, or recorded a sum for an aborted audit.
     #[error("half an audit: the outcome of audit {transaction} is {outcome}, but {bank} has {} sum for it", if *.has_sum { "a" } else { "no" })]
     HalfAudit {
         /// The id of the audit's transaction.
@@ -175,7 +175,7 @@ pub enum Violation {
         /// The transaction with several ledger entries.
         transaction: TransactionId,
     },
-    /// Transactions keep their locks in a database, although all are decided.
+    /// A database still has prepared transactions, with their locks, although every transaction is decided.
     #[error(
         "left prepared: the database of {bank} has {}",
         counted(*count, "prepared transaction", "prepared transactions")

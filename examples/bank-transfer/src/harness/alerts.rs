@@ -12,11 +12,11 @@ use unanimo_coordinator::VERSION_AND_COMMIT;
 
 use crate::workload::progress::Progress;
 
-/// How long alerts may be active because the processes are starting.
+/// Grace period for alerts that the start of the processes causes.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_EVERY: Duration = Duration::from_millis(500);
 
-/// The alerts of a run.
+/// Watches the alerts of a run on a private Prometheus server.
 pub(crate) struct AlertMonitor {
     prometheus: PrometheusServer,
     targets: usize,
@@ -54,7 +54,7 @@ impl AlertMonitor {
         Ok(())
     }
 
-    /// The reason why alerts do not count yet: a process is not scraped, or an alert is still active.
+    /// Why the cluster has not settled yet: a process is not scraped, or an alert is still active. `None` once it has settled.
     fn unsettled(&self) -> Result<Option<String>, String> {
         let targets = query_api(&self.prometheus, "targets")?;
         let targets = targets["activeTargets"].as_array().into_iter().flatten();
@@ -70,7 +70,7 @@ impl AlertMonitor {
     }
 }
 
-/// The alerts in one of these states, each with its subject.
+/// The alerts in one of these states, each as its name followed by the node, participant, consumer or instance that it concerns.
 pub fn alerts_in(prometheus: &PrometheusServer, states: &[&str]) -> Result<BTreeSet<String>, String> {
     let found = query_api(prometheus, "alerts")?;
     let alerts = found["alerts"].as_array().into_iter().flatten();
@@ -85,7 +85,7 @@ pub fn alerts_in(prometheus: &PrometheusServer, states: &[&str]) -> Result<BTree
     Ok(in_state.map(name).collect())
 }
 
-/// The `data` of a reply.
+/// Queries the Prometheus API, and returns the `data` field of the reply.
 fn query_api(prometheus: &PrometheusServer, what: &str) -> Result<Value, String> {
     let reply = prometheus.get(&format!("/api/v1/{what}"));
     let reply = reply.ok_or("Prometheus does not answer")?;

@@ -20,7 +20,7 @@ use crate::database::{Database, Databases};
 pub const CLUSTER: &str = "bank-transfer";
 /// Coordinator nodes. Three of them tolerate the loss of one.
 pub const NODES: u64 = 3;
-/// Timeout for stopping a process, which waits up to 5 s for its active transactions.
+/// Timeout of a graceful stop, during which the process waits up to 5 s for its active transactions.
 pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One of the processes.
@@ -30,7 +30,7 @@ pub enum Role {
     Coordinator(u64),
     /// The process of the named bank.
     Bank(BankName),
-    /// Another process of a bank whose journal is in its database, numbered from 2.
+    /// An additional process of a bank that keeps its journal in its database. These processes are numbered from 2.
     AdditionalBankProcess(BankName, u16),
 }
 
@@ -139,7 +139,7 @@ impl Addresses {
     }
 }
 
-/// The processes. Dropping it kills them and waits for their exit.
+/// The processes of a run. Dropping the cluster kills them and waits for their exit.
 pub struct Cluster {
     processes: Processes<Role>,
     programs: Programs,
@@ -183,7 +183,7 @@ impl Programs {
         let mut others = [&self.other_coordinator, &self.other_bank].into_iter().flatten();
         others.all(|program| {
             let help = Command::new(program).args(["bank", "--help"]).output();
-            // A program that does not run is reported when it is started.
+            // A program that cannot run counts as lacking TLS here; the error is reported later, when the cluster starts it.
             help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains("--certificates"))
         })
     }
@@ -203,14 +203,14 @@ impl Programs {
 }
 
 impl Cluster {
-    /// Starts all processes with their data in this folder, in plain text.
+    /// Starts all processes without TLS, with their data in this folder.
     pub fn start(programs: &Programs, folder: &Path) -> Result<Self, ProcessError> {
         Self::start_with(programs, folder, (None, Tls::Off), Databases::new(), None, false)
     }
 
-    /// Starts all processes, with the accounts of some banks in these databases. Each such bank has `processes` processes that share
-    /// its journal in the database; by default it has one, with the journal in its data folder. With `has_metrics` all processes serve
-    /// metrics.
+    /// Starts all processes. A bank in `databases` keeps its accounts there. If `processes` is set, each such bank runs that many
+    /// processes, which share a journal in the database; otherwise it runs one, with the journal in its data folder. With `has_metrics`,
+    /// all processes serve metrics.
     pub fn start_with(
         programs: &Programs,
         folder: &Path,
@@ -288,7 +288,7 @@ impl Cluster {
         self.processes.kill(role)
     }
 
-    /// Restarts a process gracefully, with this setting.
+    /// Restarts a process gracefully, with this TLS setting.
     pub async fn restart(&mut self, role: Role, tls: Tls) -> Result<(), ProcessError> {
         self.processes.stop(role, STOP_TIMEOUT).await?;
         self.tls.insert(role, tls);
@@ -314,7 +314,7 @@ impl Cluster {
         self.processes.check()
     }
 
-    /// Polls until `poll` succeeds. Its error names what is missing.
+    /// Calls `poll` until it succeeds. An error from `poll` names the condition that is not met yet.
     pub async fn wait_until_ready(
         &mut self,
         within: Duration,
@@ -336,7 +336,7 @@ impl Cluster {
 
     fn settings(&self, node: u64) -> Table {
         let mut settings = self.tls_settings(node);
-        // A killed bank resends its votes after its restart, which takes seconds on a busy machine.
+        // The voting timeout is long because a killed bank votes only after its restart, which takes seconds on a busy machine.
         let limits = Table::from_iter([("voting_timeout_ms".to_owned(), 30_000.into())]);
         settings.insert("limits".to_owned(), limits.into());
         if let Some(address) = self.metrics_of(Role::Coordinator(node)) {

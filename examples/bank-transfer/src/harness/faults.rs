@@ -44,8 +44,8 @@ pub struct InjectedFaults {
 }
 
 impl InjectedFaults {
-    /// Saves the number of violations that a process of a bank has counted, because a kill resets it. Violations after this
-    /// call are lost.
+    /// Saves a bank process's count of protocol violations, because a kill resets the count. Violations between this call and the kill go
+    /// uncounted.
     pub(crate) async fn save_violation_count(&mut self, observer: &Observer, role: Role) {
         let (Role::Bank(bank) | Role::AdditionalBankProcess(bank, _)) = role else {
             return;
@@ -77,7 +77,7 @@ enum KilledProcess {
 }
 
 impl KilledProcess {
-    /// Whether it is a process or the database server of a bank.
+    /// Whether the victim belongs to a bank: one of its processes, or its database server.
     fn is_of_bank(&self) -> bool {
         matches!(
             self,
@@ -104,14 +104,14 @@ pub struct Faults<'a> {
     extent: Extent,
     started: Instant,
     down: Vec<(Instant, KilledProcess)>,
-    /// The restarts of database servers, each until the server accepts connections.
+    /// Tasks that restart database servers. Each task ends when its server accepts connections.
     database_restarts: JoinSet<Result<(), DatabaseError>>,
     elections: JoinSet<Option<Duration>>,
     injected: InjectedFaults,
 }
 
 impl<'a> Faults<'a> {
-    /// Prepares this schedule for a load of this extent, which starts with this call.
+    /// Prepares to carry out `schedule` during a load of this extent. The schedule's times count from this call.
     pub fn new(
         cluster: &'a mut Cluster,
         observer: Observer,
@@ -133,7 +133,7 @@ impl<'a> Faults<'a> {
         }
     }
 
-    /// Kills and restarts until the load has ended and all processes run. Fails if a process exits unexpectedly.
+    /// Kills and restarts processes until the load has ended and all of them run again. Fails if a process exits unexpectedly.
     pub async fn inject(mut self) -> Result<InjectedFaults, FaultError> {
         let mut reached = self.progress.subscribe();
         loop {
@@ -151,7 +151,7 @@ impl<'a> Faults<'a> {
                 break;
             }
             let next_restart = self.down.iter().map(|(due, _)| *due).min();
-            // No kill follows the load, and one that is due would make the loop spin.
+            // Periodic kills stop with the load. Waking for an overdue one after that would make the loop spin.
             let next_kill = self.schedule.next_repeat().filter(|_| !now.over);
             let next_kill = next_kill.map(|due| self.started + due);
             let wake = [next_restart, next_kill]
@@ -184,7 +184,7 @@ impl<'a> Faults<'a> {
                         && self.observer.all_banks_answer().await
                 }
             };
-            // The current time, because the status queries take a while.
+            // Reads the clock again, because the status queries take a while.
             let now = self.started.elapsed();
             if can_spare {
                 let fault = self.schedule.take_repeat(victim, now);
@@ -266,7 +266,7 @@ impl<'a> Faults<'a> {
         Ok(())
     }
 
-    /// Waits for a leader during an election.
+    /// Returns the leader's node id. If an election is under way, waits for its result.
     async fn find_leader(&self) -> Result<u64, FaultError> {
         let deadline = Instant::now() + LEADER_TIMEOUT;
         while Instant::now() < deadline {

@@ -59,12 +59,12 @@ impl Observer {
         })
     }
 
-    /// The bank's own service.
+    /// A client of the `Bank` service at the bank's first process.
     pub fn bank(&self, bank: BankName) -> BankClient<Channel> {
         self.banks[&Role::Bank(bank)].clone()
     }
 
-    /// The services of all processes of a bank.
+    /// Clients of the `Bank` service at each process of a bank.
     pub fn processes_of(&self, bank: BankName) -> impl Iterator<Item = BankClient<Channel>> {
         let of_bank = self.banks.iter().filter(move |(role, _)| match role {
             Role::Bank(of) | Role::AdditionalBankProcess(of, _) => *of == bank,
@@ -79,7 +79,7 @@ impl Observer {
         let leading = statuses.filter_map(async |status| {
             status.filter(|status| status.role() == get_status_reply::Role::Leader && status.ready)
         });
-        // The first reply is enough: a killed node would cost a timeout.
+        // Returns at the first reply from a ready leader, because waiting for a killed node would cost a timeout.
         std::pin::pin!(leading).next().await
     }
 
@@ -108,12 +108,12 @@ impl Observer {
         BankName::ALL.iter().all(registered)
     }
 
-    /// Whether every coordinator's log has all entries that the leader has applied, so that one can be killed.
+    /// Whether every coordinator's log has all entries that the leader has applied. Only then is it safe to kill a coordinator.
     pub async fn all_coordinators_caught_up(&self) -> bool {
         let Some(leader) = self.leader().await else {
             return false;
         };
-        // Queried after the leader, so they may be ahead of it.
+        // The nodes are queried after the leader, so their logs may be ahead of the index that it reported.
         for &node in self.coordinators.keys() {
             let caught_up = self.status(node).await.is_some_and(|status| {
                 status.leader == leader.node && status.last_log_index >= leader.applied_index
@@ -125,7 +125,7 @@ impl Observer {
         true
     }
 
-    /// Whether every process of the banks answers, so that one can be killed. A process that restarts answers after its recovery.
+    /// Whether every bank process answers. Only then is it safe to kill one. A restarted process answers once it has recovered.
     pub async fn all_banks_answer(&self) -> bool {
         for &role in self.banks.keys() {
             if self.statistics(role).await.is_none() {
@@ -175,7 +175,7 @@ impl Observer {
         Some(reply.ok()?.ok()?.into_inner())
     }
 
-    /// Whether a process refuses this observer because of its certificate, or because it has none.
+    /// Whether a process refuses this observer because the observer's certificate is rejected or missing.
     pub async fn is_refused_by(&self, role: Role) -> bool {
         let error = match role {
             Role::Coordinator(node) => {

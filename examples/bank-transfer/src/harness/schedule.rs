@@ -42,7 +42,7 @@ impl Fault {
     }
 }
 
-/// The extent of a load.
+/// The length of a load: a number of transfers, or a duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extent {
     /// A number of transfers.
@@ -52,8 +52,8 @@ pub enum Extent {
 }
 
 impl Extent {
-    /// Progress in percent. For a number of transfers, this is the highest percentage before the next one finishes, so that with few
-    /// transfers a fault comes early rather than never.
+    /// Progress in percent. A load that counts transfers rounds up to just below the percentage that the next transfer will reach, so that
+    /// with few transfers a fault comes early rather than never.
     pub(crate) fn percent(self, finished: usize, elapsed: Duration) -> u128 {
         match self {
             Self::Transfers(all) => ((finished as u128 + 1) * 100 - 1) / (all.max(1) as u128),
@@ -73,10 +73,10 @@ pub struct Schedule {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct PeriodicFault {
-    /// The next victim comes first.
+    /// The victims in rotation, with the next one at the front.
     victims: VecDeque<Victim>,
     every: Duration,
-    /// Slot of the next fault, from the start of the load. Slots are `every` apart, however late a fault is.
+    /// Scheduled time of the next fault, from the start of the load. Slots stay `every` apart even if a fault is postponed.
     slot: Duration,
     /// Delay of the next fault, if it is postponed.
     delay: Duration,
@@ -109,8 +109,8 @@ impl Schedule {
         }
     }
 
-    /// Kills the leader, the banks in turn, and the database servers of these banks in turn, each at its interval if given. Without
-    /// an interval of their own the servers are killed in turn with the banks.
+    /// Schedules periodic kills for each interval that is given: of the leader, of the banks in turn, and of the database servers of
+    /// `on_database` in turn. Without `database_every`, the database servers join the banks' rotation.
     pub fn repeated(
         leader_every: Option<Duration>,
         bank_every: Option<Duration>,
@@ -140,7 +140,7 @@ impl Schedule {
             })
         };
         let mut repeated: Vec<PeriodicFault> = repeats.into_iter().filter_map(repeat).collect();
-        // Kills with the same interval are spread over it, so that the effects of each can be distinguished.
+        // Kills that share an interval are staggered across it, so that their effects can be told apart.
         for index in 0..repeated.len() {
             let every = repeated[index].every;
             let count = |repeats: &[PeriodicFault]| {
@@ -174,7 +174,7 @@ impl Schedule {
         due.filter_map(|repeat| repeat.victims.front().copied()).collect()
     }
 
-    /// Takes a periodic fault that is due. The next one comes in the next slot, also after a postponed fault.
+    /// Takes a periodic fault that is due. The following fault keeps its regular slot, even if this one was postponed.
     pub(crate) fn take_repeat(&mut self, victim: Victim, now: Duration) -> Fault {
         for repeat in self.of(victim) {
             while repeat.slot <= now {
@@ -186,7 +186,7 @@ impl Schedule {
         Fault::of(victim)
     }
 
-    /// Delays a fault while too few other processes run. After the maximum delay the victim waits for the next slot.
+    /// Postpones a fault because too few other processes run. If the delay would exceed `DELAY_MAX`, the fault moves to a later slot.
     pub(crate) fn postpone(&mut self, victim: Victim, until: Duration) {
         for repeat in self.of(victim) {
             while repeat.slot + DELAY_MAX < until {

@@ -162,7 +162,7 @@ impl ChangeUnderLoad<'_> {
         self.settle().await
     }
 
-    /// Waits until all processes serve, and then for some transfers.
+    /// Waits until all processes serve requests, and then until `TRANSFERS` more transfers have finished.
     async fn settle(&mut self) -> Result<(), TlsChangeError> {
         let Self {
             cluster,
@@ -189,7 +189,7 @@ impl ChangeUnderLoad<'_> {
         let enough = progress.now().finished + TRANSFERS;
         let finished = async || {
             let reached = progress.now();
-            // An unknown outcome ends the load, and the report names it.
+            // A transfer with an unknown outcome ends the load early. That is no error here, because the report shows it.
             match reached.finished >= enough || reached.over {
                 true => Ok(()),
                 false => Err(format!(
@@ -227,7 +227,7 @@ impl ChangeUnderLoad<'_> {
     }
 }
 
-/// The folders of all processes, the application and the observer.
+/// The certificate folders of all processes, the application and the observer.
 fn folders(certificates: &Certificates) -> impl Iterator<Item = PathBuf> {
     let nodes = (1..=NODES).map(move |node| certificates.of_node(node));
     let banks = BankName::ALL.map(|bank| certificates.of(bank.participant().as_str()));

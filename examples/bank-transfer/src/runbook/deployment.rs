@@ -23,7 +23,7 @@ use crate::{BankFiles, BankName};
 
 /// Timeout of one step. A command waits up to a minute for a node that does not answer.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(150);
-/// Poll interval: each command is a process, and the load needs the CPUs as well.
+/// Pause between polls, because each command starts a process that competes with the load for CPU time.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The processes, their addresses and their certificates.
@@ -33,7 +33,7 @@ pub(super) struct Deployment {
     certificates: Certificates,
     ports: PortBlock,
     assigned_addresses: u16,
-    /// The highest id so far. Ids are never reused.
+    /// The highest node id so far. Ids are never reused.
     last_id: u64,
 }
 
@@ -81,7 +81,7 @@ impl Deployment {
         self.last_id
     }
 
-    /// The ids of all current and future members.
+    /// The ids of all nodes, including those that have not joined the cluster yet.
     pub(super) fn nodes(&self) -> Vec<u64> {
         self.addresses.nodes()
     }
@@ -97,7 +97,7 @@ impl Deployment {
     /// Writes the configuration file of a node, with all nodes as peers.
     pub(super) fn configure(&self, node: u64, joins: bool) -> Result<(), ProcessError> {
         let mut settings = toml::toml! {
-            // A bank that restarts votes late on a busy machine.
+            // The voting timeout is long because, on a busy machine, a bank's restart delays its votes.
             [limits]
             voting_timeout_ms = 30000
             [raft]
@@ -129,7 +129,7 @@ impl Deployment {
                 .map(str::to_owned)
                 .to_vec(),
         };
-        // Unlike the other processes, a node does not exit when its parent dies.
+        // Unlike a bank, `unanimo serve` does not exit when its parent dies, so `setpriv` has the kernel kill it then.
         let options = StartOptions {
             wrapper: ["setpriv", "--pdeathsig", "KILL"].map(str::to_owned).to_vec(),
             environment: Vec::new(),
@@ -187,7 +187,7 @@ impl Deployment {
         self.addresses.remove(role);
     }
 
-    /// Polls until `poll` succeeds. Its error names what is missing. Fails if a process exits meanwhile.
+    /// Calls `poll` until it succeeds. An error from `poll` names the condition that is not met yet. Fails if a process exits meanwhile.
     pub(super) async fn until<T>(
         &mut self,
         mut poll: impl AsyncFnMut() -> Result<T, String>,

@@ -15,7 +15,7 @@ pub(super) struct Drill<'a> {
     pub(super) deployment: &'a mut Deployment,
     pub(super) operator: Operator,
     pub(super) traffic: Traffic,
-    /// Each lost cluster counts as a killed leader.
+    /// The faults so far. Each lost cluster counts as one leader kill.
     pub(super) injected: InjectedFaults,
 }
 
@@ -30,8 +30,8 @@ impl Drill<'_> {
         newest.unwrap_or_else(|| unreachable!("the cluster has a node"))
     }
 
-    /// Retries a command to a node until it exits with this code and prints all these texts: under load the leader may change at
-    /// any time.
+    /// Runs a command that calls a node, until the command exits with `code` and prints every text in `says`. Retries are needed because
+    /// the leader may change at any time under load.
     pub(super) async fn run_remote(
         &mut self,
         arguments: &[&str],
@@ -55,7 +55,7 @@ impl Drill<'_> {
         checked.map_err(Problem::Runbook)
     }
 
-    /// Waits until `unanimo status` finds nothing that needs attention, and then for some transfers. Returns the status.
+    /// Waits until `unanimo status` finds nothing that needs attention, and then until more transfers have finished. Returns the status.
     pub(super) async fn settle(&mut self) -> Result<Value, Problem> {
         let operator = &self.operator;
         let nodes = self.deployment.addresses();

@@ -45,9 +45,9 @@ const SEED: u64 = 1;
 /// Options of the runbook drill.
 #[derive(Clone, Debug)]
 pub struct RunbookOptions {
-    /// The folder with `unanimo` and `bank-transfer` of the version that forms the cluster.
+    /// The folder with the `unanimo` and `bank-transfer` executables of the version that the cluster starts with.
     pub from: PathBuf,
-    /// The folder with the version to which the cluster is upgraded, whose commands the operator uses.
+    /// The folder with the executables of the version to upgrade to. The operator runs this version's `unanimo`.
     pub to: PathBuf,
     /// The folder for the data of all processes. It exists and is empty.
     pub folder: PathBuf,
@@ -170,8 +170,8 @@ async fn finish_and_audit(mut drill: Drill<'_>, before: Load) -> Result<Report, 
     }))
 }
 
-/// Adds the outcomes that initiators received from a lost cluster. The successor cluster may lack an outcome if no member was in
-/// doubt, and may have another reason for the same abort, but must not have the opposite decision.
+/// Adds to `recorded` the outcomes that initiators received from a lost cluster. The successor cluster may lack a decision if no member was
+/// in doubt, and may record a different reason for an abort, but must not record the opposite decision.
 fn add_lost_outcomes(recorded: &mut BTreeMap<TransactionId, Decision>, submitted: &[SubmittedTransfer]) {
     for transfer in submitted {
         let Some(reported) = transfer.received.decision() else {

@@ -40,8 +40,8 @@ impl Drill<'_> {
             .map(drop)
     }
 
-    /// Loses all disks, and restores the cluster from a backup. Each transfer has ended before the backup, so nothing may be
-    /// missing. Returns these transfers.
+    /// Deletes the data of all nodes, and restores the cluster from a backup. The load is stopped before the backup, so the restored
+    /// cluster must have every decision. Returns the stopped load's transfers.
     pub(super) async fn restore(&mut self, release: &Release, progress: &Progress) -> Result<Load, Problem> {
         let load = self.traffic.stop().await;
         self.until_at_rest().await?;
@@ -69,7 +69,8 @@ impl Drill<'_> {
         Ok(load)
     }
 
-    /// Loses the leader and another node under load. The remaining node may lack the latest decisions.
+    /// Kills and wipes the leader and one follower under load, then recovers the cluster from the remaining node, which may lack the latest
+    /// decisions.
     pub(super) async fn recover(&mut self, release: &Release) -> Result<(), Problem> {
         let (leader, followers) = self.leader_and_followers().await?;
         let [lost, last] = followers[..] else {
@@ -97,7 +98,7 @@ impl Drill<'_> {
         self.complete_successor(places, release, lost_at).await
     }
 
-    /// Kills these nodes, deletes their data, and returns the time.
+    /// Kills these nodes, deletes their data, and returns the time of the kill.
     fn lose(&mut self, nodes: &[u64]) -> Result<Instant, Problem> {
         let (lost_at, before) = (Instant::now(), SystemClock.now());
         self.deployment.lose(nodes)?;
@@ -106,8 +107,8 @@ impl Drill<'_> {
         Ok(lost_at)
     }
 
-    /// Configures the first node of the successor cluster, at an address that the banks know. Returns its id, and the addresses
-    /// for the others.
+    /// Configures the first node of the successor cluster, at an address that the banks know. Returns the node's id, and the addresses for
+    /// the other nodes.
     async fn configure_successor(&mut self) -> Result<(u64, Vec<String>), Problem> {
         let mut places = self.deployment.addresses();
         for node in self.deployment.nodes() {
@@ -119,7 +120,7 @@ impl Drill<'_> {
         Ok((first, places))
     }
 
-    /// Waits until the banks belong to the new cluster, and adds the other nodes.
+    /// Waits until the banks have registered with the new cluster, and adds the other nodes.
     async fn complete_successor(
         &mut self,
         places: Vec<String>,

@@ -54,7 +54,7 @@ impl Traffic {
         }
     }
 
-    /// Restarts the application with a client that knows other nodes.
+    /// Restarts the application with a new client, after the cluster's nodes have changed.
     pub(super) async fn restart_with(&self, client: Client) {
         self.application.restart_with(client).await;
     }

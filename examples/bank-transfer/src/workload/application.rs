@@ -18,7 +18,7 @@ impl Application {
         Self { client }
     }
 
-    /// The client, for one transaction.
+    /// Borrows the client for one transaction. A restart waits until the guard is dropped.
     pub(crate) async fn client(&self) -> RwLockReadGuard<'_, Client> {
         self.client.read().await
     }

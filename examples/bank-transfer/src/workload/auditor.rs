@@ -12,7 +12,8 @@ use super::progress::Progress;
 use crate::BankName;
 use crate::banks::bank_request::BankRequest;
 
-/// How far ahead an audit's cut is: about the time its request takes to reach the banks.
+/// How far in the future an audit sets its cut, the time from which new transfers wait for the audit. This is about as long as the request
+/// takes to reach the banks.
 const CUT_AHEAD: Duration = Duration::from_millis(15);
 
 /// An audit that was submitted.
@@ -20,7 +21,7 @@ const CUT_AHEAD: Duration = Duration::from_millis(15);
 pub struct SubmittedAudit {
     /// The id under which the audit's outcome can be queried.
     pub transaction: TransactionId,
-    /// The outcome that the auditor received. The banks have the sums.
+    /// The outcome that the auditor received. The sums that the audit read are stored at the banks.
     pub received: SubmitOutcome,
 }
 

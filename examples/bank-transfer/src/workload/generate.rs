@@ -14,12 +14,12 @@ pub const SAMPLE: &str = include_str!("../../data/transfers.csv");
 /// The sample's name in errors.
 pub const SAMPLE_NAME: &str = "data/transfers.csv (the sample)";
 
-/// In cents. Exceeds the sum of all balances: 2,000 accounts with 1000.00 each.
+/// An amount in cents that exceeds the sum of all balances: 2,000 accounts with 1000.00 each.
 const BEYOND_ANY_BALANCE: u64 = 500_000_000;
 
 /// Generates transfers; deterministic for a seed.
 ///
-/// The distribution is skewed: few accounts are busy, one hot account is in 8% of the transfers, and 25% stay within a bank.
+/// The distribution is skewed: a few accounts are busy, one hot account is in 8% of the transfers, and 25% stay within a bank.
 /// About 3% have to be refused, for an unknown account or an excessive amount. More are refused once busy accounts run dry.
 pub fn generate(transfers: usize, seed: u64) -> Vec<Transfer> {
     Generator::new(seed).take(transfers).collect()
@@ -93,7 +93,7 @@ fn transfer(place: u64, random: &mut StdRng) -> Transfer {
     }
     let cents = match random.random_range(0..1000) {
         0..20 => BEYOND_ANY_BALANCE + random.random_range(0..100_000),
-        // Most amounts are round.
+        // About half of the amounts are round.
         20..500 => random.random_range(1..=16) * 500,
         _ => random.random_range(1..=12_000),
     };

@@ -36,7 +36,7 @@ const MAX_LINE_BYTES: usize = 64 * 1024;
 /// One row of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transfer {
-    /// The line of its file, from 1.
+    /// The row's line number in the file, from 1.
     pub row: u64,
     /// The debited account.
     pub from: AccountId,
@@ -160,7 +160,8 @@ fn parse(row: u64, values: [&[u8]; HEADER.len()]) -> Result<Transfer, RowProblem
             value: shortened(value.as_bytes()),
             problem,
         })?,
-        // The no-break space that separates thousands is the same byte in all single-byte Windows code pages.
+        // The amount may have a no-break space between thousands. That is the same byte in all single-byte Windows code pages, so decoding
+        // as Windows-1252 covers them all.
         Err(not_utf8) => {
             let (value, _) = WINDOWS_1252.decode_without_bom_handling(values[2]);
             value.trim().parse().map_err(|_| not_utf8)?

@@ -87,15 +87,15 @@ impl Load {
     /// Merges the results of this load and the next one.
     pub(crate) fn followed_by(mut self, next: Self) -> Self {
         self.submitted.extend(next.submitted);
-        // All histograms have the same bounds.
+        // The addition cannot fail, because all histograms have the same bounds.
         self.latencies += next.latencies;
         self.elapsed += next.elapsed;
         self
     }
 }
 
-/// Submits transfers until all have an outcome. After the first timeout no more are started: the cluster is unavailable, and
-/// each would time out.
+/// Submits transfers until all have an outcome. Starts no more after the first unknown outcome, usually a timeout, because the cluster is
+/// then unavailable and each further transfer would time out, too.
 pub async fn submit_all(
     application: Application,
     work: Work,
@@ -118,7 +118,7 @@ pub async fn submit_all(
     while let Some(worker) = workers.join_next().await {
         match worker {
             Ok(some) => answers.extend(some),
-            // A worker panicked: the set is only aborted when this future is dropped.
+            // The error must be a panic, because workers are cancelled only when this future is dropped.
             Err(error) => std::panic::resume_unwind(error.into_panic()),
         }
     }

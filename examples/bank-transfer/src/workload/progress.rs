@@ -16,7 +16,7 @@ pub struct Progress {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LoadProgress {
-    /// Transfers with a known outcome, or timed out.
+    /// Transfers that have an outcome or have timed out.
     pub(crate) finished: usize,
     /// Whether the load has ended.
     pub(crate) over: bool,
@@ -31,7 +31,7 @@ impl Progress {
         Self::drawn_on(ProgressDrawTarget::stderr(), transfers)
     }
 
-    /// A progress without display.
+    /// Tracks progress without displaying it.
     pub fn hidden(transfers: usize) -> Self {
         Self::drawn_on(ProgressDrawTarget::hidden(), Some(transfers))
     }

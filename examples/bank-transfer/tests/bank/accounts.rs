@@ -94,7 +94,7 @@ fn holds_are_restored_after_a_restart() {
 
 #[test]
 fn a_commit_lost_in_a_crash_can_be_redone_despite_concurrent_prepares() {
-    // The first credit is visible, and may be lost in the crash.
+    // The credit is visible before it is durable, so the crash may lose it, depending on the seed.
     for seed in 0..16 {
         let mut world = World::new([0, 0, 0]);
         assert_eq!(world.prepare(1, credit(0, 50)), None);

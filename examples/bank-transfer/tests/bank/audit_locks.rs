@@ -13,7 +13,7 @@ use crate::world::{World, cents, credit, debit, id, tx};
 
 type PrepareFuture = Pin<Box<dyn Future<Output = Result<Preparation, ResourceError>>>>;
 
-/// Prepares an audit with a cut long ago: all new transfers wait.
+/// Prepares an audit whose cut is far in the past, so that all new transfers wait for it.
 fn start_audit(bank: &Bank, number: usize) -> PrepareFuture {
     start(
         bank,
@@ -178,7 +178,7 @@ async fn a_transfer_waits_for_an_audit_up_to_its_timeout() {
 #[tokio::test(start_paused = true)]
 async fn transfers_begun_before_the_cut_still_pass() {
     let mut world = World::new([100, 0, 0]);
-    // The times of all ids are long ago, so the cut has passed.
+    // The timestamps of all test ids are far in the past, so the cut has already passed.
     let cut = tx(5).timestamp();
     assert_eq!(world.prepare(1, debit(0, 30)), None);
     let mut audit = start(&world.bank, 6, BankRequest::Audit { cut });
@@ -230,7 +230,7 @@ async fn the_lock_is_restored_after_a_restart_and_held_until_the_decision() {
     assert!(now(&mut transfer).is_some(), "the decision releases the lock");
     world.checkpoint();
     committing.await.unwrap();
-    // Restores once more, as after a crash between the commit and its record: the audit is already applied.
+    // Restores the audit again although it is already applied, as after a crash between the commit and its journal record.
     let mut world = world.crash(1);
     world
         .bank
@@ -258,8 +258,8 @@ async fn a_commit_lost_in_a_crash_is_redone_under_the_lock() {
     assert_eq!(world.balances()[0], 70, "the state that the audit has read");
 }
 
-/// The argument in `src/banks/audit_locks.rs` as a test: the audit reads at one bank after half of a transfer is applied, and waits at the
-/// other bank for the second half.
+/// Tests the consistency argument in `src/banks/audit_locks.rs`: the audit reads at one bank after half of a transfer is applied, and waits
+/// at the other bank for the second half.
 #[tokio::test(start_paused = true)]
 async fn an_audit_of_two_banks_never_sees_half_a_transfer() {
     let (mut here, mut there) = (World::new([100, 0, 0]), World::new([100, 0, 0]));

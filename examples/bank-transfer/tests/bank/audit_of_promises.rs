@@ -10,7 +10,7 @@ use crate::evidence::{assert_found, evidence, no_funds, planted, promise_at_star
 #[test]
 fn aborted_although_every_bank_had_prepared() {
     let mut evidence = evidence();
-    // The south has prepared too, and yet the third transfer and the second audit were aborted.
+    // The south bank has prepared too, and yet the third transfer and the second audit were aborted.
     let south = evidence.promised.get_mut(&BankName::South).unwrap();
     south.extend([tx(4), tx(51)].map(promise_at_start));
     let found = audit(&evidence);

@@ -37,7 +37,7 @@ async fn bank(folder: &std::path::Path) -> (tokio::task::JoinHandle<()>, Channel
             .unwrap_err();
         panic!("the bank stopped: {error}");
     });
-    // The listener accepts connections early; the first call waits for recovery.
+    // The listener is already bound, so connecting succeeds before the bank has recovered; the first call waits for the recovery.
     let channel = Channel::from_shared(format!("http://{address}")).unwrap();
     (
         serving,

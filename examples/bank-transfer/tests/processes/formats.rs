@@ -18,12 +18,12 @@ use unanimo_client::{Client, Decision, IdempotencyKey};
 use unanimo_coordinator::{Config, Operator};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// Two banks with twenty accounts of a thousand each.
+/// The sum of all balances: each of the two banks has twenty accounts that opened with 1000.00.
 const TOTAL_CENTS: u64 = 4_000_000;
-/// The first transfer, with its idempotency key.
+/// The transaction id and the idempotency key of the first transfer in the archive.
 const FIRST: (&str, &str) = ("01a29b82-7604-7c5d-bc5b-d8e3707fb902", "invoice 4711");
 
-/// The bank's sums, once no branch is in doubt.
+/// The bank's total balance and number of ledger entries, once no branch is in flight or in doubt.
 async fn settled(address: &str) -> (u64, u64) {
     let deadline = Instant::now() + TIMEOUT;
     loop {
@@ -46,7 +46,7 @@ async fn settled(address: &str) -> (u64, u64) {
 
 /// Runs a node on this folder.
 fn coordinator(address: &str, data: &Path) {
-    // The only node of its cluster. The log has an earlier address, which the node corrects.
+    // This is the only node of its cluster. The archived Raft log has the node's old address, which the node updates.
     let text = format!(
         "cluster = \"{CLUSTER}\"\nnode = 1\nlisten = \"{address}\"\ndata = \"{}\"\n[limits]\nvoting_timeout_ms = 60000\n\
          [raft]\nlog_segment_mib = 8\n[[peers]]\nnode = 1\naddress = \"{address}\"\n",

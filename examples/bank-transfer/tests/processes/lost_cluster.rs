@@ -1,4 +1,4 @@
-//! Coordinators that start with empty folders form a new cluster under the old name. It must not duplicate committed transactions.
+//! Coordinators that start with empty folders form a new cluster under the old name, which must not repeat committed transactions.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -198,7 +198,7 @@ async fn a_paid_invoice_is_not_paid_again_after_the_cluster_has_lost_its_data() 
     pay(&client, INVOICE).await.unwrap();
     until_paid(&bank, 2).await;
     service.stop().await;
-    // After a restart the participant still serves the new cluster. Only another invoice needs its vote.
+    // After a restart the participant still serves the new cluster. The test pays a new invoice, because a repeated one needs no vote.
     let service = Service::start(&address, &service_data, bank.clone()).await;
     let (_, decision) = pay(&client, "invoice 4712").await.unwrap();
     assert_eq!(decision, Decision::Commit);

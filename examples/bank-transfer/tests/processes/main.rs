@@ -1,6 +1,6 @@
 //! The program as users run it, with real processes and databases.
 
-// In a test a panic is the report.
+// Tests report failures by panicking.
 #![allow(clippy::unwrap_used)]
 
 #[path = "../../../../coordinator/tests/coordinator/disk_faults/mod.rs"]

@@ -27,7 +27,7 @@ const RUNBOOK: &str = include_str!("../../../../docs/operations/runbook.md");
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Timeout for alerts to clear after the faults. Each stall of the machine may cause an alert, because the rules are accelerated.
 const CLEAR_TIMEOUT: Duration = Duration::from_secs(300);
-/// Two evaluations of the rules. The start of the processes cannot cause alerts that fire later.
+/// The time of two rule evaluations. An alert that first fires after this time is not caused by the start of the processes.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 /// If a few transfers and a query take longer, the machine has stalled, which may cause alerts.
 const STALL_THRESHOLD: Duration = Duration::from_millis(500);
@@ -36,10 +36,11 @@ const STALL_THRESHOLD: Duration = Duration::from_millis(500);
 const SILENCE: Duration = Duration::from_secs(8);
 
 const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
-/// The number of processes. The ports for their metrics follow those of their servers.
+/// The number of processes. In the port block, their server ports come first and their metrics ports next.
 const PROCESSES: u16 = 5;
 
-/// The shipped rules with the next smaller unit in each `for:` and each range: seconds instead of minutes. Thresholds stay.
+/// The shipped rules, sped up: each `for:` and each range gets the next smaller unit, such as seconds for minutes. Thresholds are
+/// unchanged.
 fn accelerated(rules: &str) -> String {
     let accelerate = |word: &str| {
         let (number, rest) = word.split_at(word.find(|c: char| !c.is_ascii_digit())?);
@@ -121,7 +122,7 @@ fn query(prometheus: &PrometheusServer, expression: &str) -> Option<Vec<Value>> 
     }
 }
 
-/// The alerts that fire, each with its subject.
+/// The alerts that fire, each as its name followed by the node, participant or instance that it concerns.
 fn firing(prometheus: &PrometheusServer) -> BTreeSet<String> {
     alerts_in(prometheus, &["firing"]).unwrap()
 }
@@ -144,7 +145,7 @@ async fn until_fired(prometheus: &PrometheusServer, alerts: &[&str]) {
 }
 
 /// Runs transfers until no alert has fired for a while. An alert that fires after the cluster has settled fails the test, unless the
-/// machine has stalled: the rules are accelerated.
+/// machine has stalled, which is enough to trigger the accelerated rules.
 async fn stay_silent_under_load(prometheus: &PrometheusServer, client: &Client) {
     let deadline = Instant::now() + TIMEOUT;
     let (mut silent_since, mut slowest) = (Instant::now(), Duration::ZERO);
@@ -152,7 +153,7 @@ async fn stay_silent_under_load(prometheus: &PrometheusServer, client: &Client) 
     while silent_since.elapsed() < SILENCE {
         transfers(client, 8).await;
         let firing = firing(prometheus);
-        // Includes the pause before the transfers.
+        // The measured time includes the sleep at the end of the previous round.
         slowest = slowest.max(begun.elapsed());
         begun = Instant::now();
         if !firing.is_empty() {

@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use crate::program::{run, stderr, stdout};
 
-/// Attempts of a run: a process that gets no CPU time may lose its lease or a connection, which aborts transfers, too.
+/// Maximum attempts of a run. A process starved of CPU time may lose its lease or a connection, which also aborts transfers.
 const ATTEMPTS: u32 = 5;
 
 /// Runs transfers while the leader, a bank and the database of this bank are killed, and returns the report.
@@ -96,7 +96,7 @@ fn kills_of_bank_processes_abort_no_transfer() -> bool {
     let mut reasons = report["aborted_by_reason"].as_object().unwrap().keys();
     let is_usual =
         reasons.all(|reason| ["insufficient funds", "unknown account", "busy"].contains(&reason.as_str()));
-    // Only locks of other transfers make a bank busy, not the death of one of its processes.
+    // A bank may be `busy` because other transfers hold locks, but not because one of its processes died.
     let mut obstacles = report["busy_by_obstacle"].as_object().unwrap().keys();
     let is_available = is_usual && obstacles.all(|obstacle| obstacle.to_lowercase().contains("lock"));
     if !is_available {

@@ -49,7 +49,7 @@ pub enum InputError {
         /// The input file's name, for the message.
         file: String,
     },
-    /// More than [`MAX_ROWS`].
+    /// The file has more than [`MAX_ROWS`] transfers.
     #[error("input file {file}, row {row}: more than {MAX_ROWS} transfers; split the file")]
     TooManyRows {
         /// The input file's name, for the message.
@@ -57,7 +57,7 @@ pub enum InputError {
         /// The first row above the limit.
         row: u64,
     },
-    /// A line is too long for a table.
+    /// A line exceeds the length limit, so the file is probably not CSV.
     #[error(
         "input file {file}, row {row}: the line is longer than {MAX_LINE_BYTES} bytes; is this a CSV file?"
     )]
@@ -94,9 +94,9 @@ fn listed(bad: &[BadRow], count: usize) -> String {
 /// A bad row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadRow {
-    /// The line of its file, from 1.
+    /// The row's line number in the file, from 1.
     pub row: u64,
-    /// The error in it.
+    /// What is wrong with the row.
     pub problem: RowProblem,
 }
 

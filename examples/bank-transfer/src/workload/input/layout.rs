@@ -21,9 +21,9 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// Reads up to the header. `None` if the file has no rows.
+    /// Reads lines up to and including the header. `None` if the file has no rows.
     pub(super) fn read(lines: &mut Lines<impl Read>) -> Result<Option<Self>, InputError> {
-        // For the error: the row with most column names, or a transfer without a header above it.
+        // The row that the error shows: the one with the most column names or, if no row has any, the first transfer.
         let mut shown: Option<(usize, u64, String)> = None;
         while let Some((row, line)) = lines.next()? {
             if let Some(layout) = Self::of_header(line) {
@@ -36,7 +36,7 @@ impl Layout {
             {
                 shown = Some((names, row, shortened(line.trim_ascii())));
             }
-            // Titles above the header are skipped; transfers must not be.
+            // A title above the header is skipped, but a transfer there is an error, because skipping it would lose it.
             if is_transfer || row > MAX_ROWS_ABOVE {
                 break;
             }
@@ -70,7 +70,7 @@ impl Layout {
         })
     }
 
-    /// Whether all values of the line are empty, as often below a spreadsheet's table.
+    /// Whether all values of the line are empty. Spreadsheets often write such lines below a table.
     pub(super) fn is_blank(&self, line: &[u8]) -> bool {
         line.iter()
             .all(|byte| byte.is_ascii_whitespace() || *byte == self.separator || *byte == b'"')
@@ -84,7 +84,8 @@ impl Layout {
             return Err(RowProblem::OpenQuote);
         }
         let record = fields(line, self.separator).ok_or(RowProblem::OpenQuote)?;
-        // Spreadsheets omit empty values at the end of a row. An additional value may be half of a decimal number.
+        // A row may be shorter than the header, because spreadsheets omit trailing empty values. It must not be longer, because the extra
+        // value may be half of a number that was split at its decimal comma.
         if record.len() > self.columns || self.places.iter().any(|place| *place >= record.len()) {
             return Err(RowProblem::Columns {
                 found: record.len(),
@@ -113,7 +114,7 @@ fn names_in(line: &[u8]) -> usize {
         .count()
 }
 
-/// Whether the line has two accounts, as every transfer.
+/// Whether the line looks like a transfer: it names at least two accounts.
 fn is_transfer(line: &[u8]) -> bool {
     let is_account = |word: &&[u8]| str::from_utf8(word).is_ok_and(|word| word.parse::<AccountId>().is_ok());
     words(line).filter(is_account).count() >= 2
@@ -125,7 +126,8 @@ fn words(line: &[u8]) -> impl Iterator<Item = &[u8]> {
         .map(<[u8]>::trim_ascii)
 }
 
-/// Splits a row. `None` if it has several records: quotes within unquoted values have joined their lines.
+/// Splits a row into its values. `None` if the row is really several CSV records, which happens when stray quotes inside unquoted values
+/// make separate lines look like one row.
 fn fields(line: &[u8], separator: u8) -> Option<ByteRecord> {
     if !line.contains(&b'"') {
         // Fast path for nearly all lines: a CSV reader for each line would be many times slower.
@@ -151,7 +153,7 @@ fn fields(line: &[u8], separator: u8) -> Option<ByteRecord> {
     (!has_more).then_some(record)
 }
 
-/// Removes spaces before quotes: a quote opens a value only at the value's start.
+/// Removes spaces before opening quotes, because the CSV reader recognises an opening quote only as the first byte of a value.
 fn without_spaces_before_quotes(line: &[u8], separator: u8) -> Vec<u8> {
     let mut tidy = Vec::with_capacity(line.len());
     for byte in line {

@@ -77,7 +77,7 @@ impl<R: Read> Lines<R> {
         Ok(Some((row, &self.text)))
     }
 
-    /// Appends the next line to the text. False at the end.
+    /// Appends the next line to `text`. Returns false at the end of the input.
     fn append_line(&mut self) -> Result<bool, InputError> {
         let start = self.text.len();
         self.row += 1;

@@ -35,9 +35,9 @@ pub(crate) fn busy() -> Decision {
     })
 }
 
-/// Two accounts at each bank with 100 cents, and three transfers of 10 cents: between the banks, committed; within the north,
-/// committed; between the banks, aborted. One committed audit that read 400 cents, and one that was refused after the north had
-/// prepared.
+/// Evidence of a correct run. Each bank opens two accounts of 100 cents. Of three transfers of 10 cents, the first commits between the
+/// banks, the second commits within the north bank, and the third, between the banks, aborts. One audit commits and reads 400 cents;
+/// another aborts after the north bank has prepared it.
 pub(crate) fn evidence() -> Evidence {
     let accounts = ["north-000001", "north-000002", "south-000001", "south-000002"].map(id);
     let opening: BTreeMap<AccountId, Cents> = accounts
@@ -98,7 +98,7 @@ pub(crate) fn evidence() -> Evidence {
     evidence
 }
 
-/// A promise at the start of the transaction.
+/// A promise (a Yes vote) dated at the start of its transaction.
 pub(crate) fn promise_at_start(transaction: TransactionId) -> (TransactionId, Timestamp) {
     (transaction, transaction.timestamp())
 }

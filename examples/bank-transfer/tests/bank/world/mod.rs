@@ -85,7 +85,7 @@ impl World {
         );
     }
 
-    /// Drops all memory and, chosen by the seed, unsynced writes.
+    /// Simulates a crash: drops all in-memory state, and the unsynced writes that the seed selects.
     pub(crate) fn crash(self, seed: u64) -> Self {
         self.table.crash(seed);
         Self::over(self.table)
@@ -100,7 +100,7 @@ impl World {
         let bank = self.bank.clone();
         let mut preparing = pin!(bank.prepare(tx(number), operation.clone()));
         let prepared = preparing.as_mut().now_or_never().unwrap_or_else(|| {
-            // A credit counts only after a checkpoint.
+            // The prepare is waiting for a credit, which can be spent only after a checkpoint has made it durable.
             self.checkpoint();
             preparing.now_or_never().unwrap()
         });
