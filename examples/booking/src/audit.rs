@@ -20,7 +20,7 @@ pub enum Violation {
     HalfBooked {
         /// The transaction that some ledgers lack.
         transaction: TransactionId,
-        /// The services that have it.
+        /// The services whose ledgers have the transaction.
         at: Vec<ServiceKind>,
     },
     /// The journey was reported as booked, but no ledger has it.

@@ -60,7 +60,7 @@ impl fmt::Display for ProcessName {
     }
 }
 
-/// The processes. Dropping it kills them and waits for their exit.
+/// The processes of a run. Dropping the cluster kills them and waits for their exit.
 pub struct Cluster {
     processes: Processes<ProcessName>,
     executable: PathBuf,
@@ -98,7 +98,7 @@ impl Cluster {
         &self.addresses
     }
 
-    /// Kills a service and restarts it. With a crash point, it then kills itself there.
+    /// Kills a service and restarts it. If `crash_at` is set, the new process kills itself at that crash point.
     pub fn restart(&mut self, service_kind: ServiceKind, crash_at: Option<&str>) -> Result<(), ProcessError> {
         let role = ProcessName::Service(service_kind);
         self.processes.kill(role)?;
@@ -119,7 +119,7 @@ impl Cluster {
         matches!(status, Ok(Some(status)) if status.signal() == Some(Signal::SIGKILL as i32))
     }
 
-    /// Polls until `poll` succeeds. Its error names what is missing.
+    /// Calls `poll` until it succeeds. An error from `poll` names the condition that is not met yet.
     pub async fn wait_until_ready(
         &mut self,
         within: Duration,
@@ -149,7 +149,7 @@ impl Cluster {
     }
 }
 
-/// Always sets the variable, so that the process does not inherit it.
+/// Start options with this crash point. Sets `CRASH_AT` even if there is none, so that the process does not inherit a value.
 fn crashing_at(point: Option<&str>) -> StartOptions {
     StartOptions {
         environment: vec![(CRASH_AT.to_owned(), point.unwrap_or_default().to_owned())],

@@ -71,7 +71,7 @@ impl fmt::Display for CrashPoint {
     }
 }
 
-/// The configured crash, if any. Clones share the count.
+/// The configured crash, if any. Clones share the countdown of passes through the crash point.
 #[derive(Clone, Debug, Default)]
 pub struct CrashPlan {
     point: Option<CrashPoint>,
@@ -98,7 +98,7 @@ impl FromStr for CrashPlan {
 }
 
 impl CrashPlan {
-    /// Reads the environment variable. Without one, or with an empty one, the service does not crash.
+    /// Reads the variable named by `CRASH_AT`. If it is unset or empty, the service does not crash.
     pub fn from_environment() -> Result<Self, String> {
         match std::env::var(CRASH_AT) {
             Ok(text) if !text.is_empty() => text.parse(),
@@ -106,7 +106,7 @@ impl CrashPlan {
         }
     }
 
-    /// Reports a step. Does not return if the service is to crash there.
+    /// Records that the service has reached `point`. Kills the process if the planned crash is due.
     pub fn pass(&self, point: CrashPoint) {
         if self.point == Some(point) && self.passes_left.fetch_sub(1, Ordering::SeqCst) == 1 {
             // SIGKILL: no destructor runs, and no buffer is flushed.
@@ -116,7 +116,7 @@ impl CrashPlan {
     }
 }
 
-/// A layer that recognises the crash points in calls of coordinators.
+/// A layer that triggers the crash points around the `Prepare` and `Commit` calls from coordinators.
 #[derive(Clone)]
 pub(crate) struct CrashLayer(pub(crate) CrashPlan);
 
@@ -151,7 +151,7 @@ where
     }
 
     fn call(&mut self, mut request: http::Request<B>) -> Self::Future {
-        // Messages within a stream cannot be distinguished here, so streams are refused. Coordinators fall back to unary calls.
+        // This layer cannot see the messages inside a stream, so it refuses streams. Coordinators then fall back to unary calls.
         if self.plan.point.is_some() && request.uri().path() == EXCHANGE {
             *request.uri_mut() = http::Uri::from_static(UNKNOWN_METHOD);
         }

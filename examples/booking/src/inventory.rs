@@ -21,7 +21,7 @@ use crate::wire::Claim;
 pub const SEATS: u64 = 240;
 /// Rooms of the hotel.
 pub const ROOMS: u64 = 200;
-/// The limit of each card, in cents: a few journeys.
+/// The limit of each card, in cents: enough for a few journeys.
 pub const CARD_LIMIT_CENTS: u64 = 100_000;
 /// Maximum length of a traveller's or card's name.
 const NAME_BYTES: usize = 64;

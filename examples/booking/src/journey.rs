@@ -14,8 +14,8 @@ use crate::wire::payment_client::PaymentClient;
 use crate::wire::seats_client::SeatsClient;
 use crate::wire::{ChargeRequest, TakeRoomRequest, TakeSeatRequest};
 
-/// Deadline of a journey's interactive transaction: many times its usual duration, also on a busy machine. Claims of a traveller who has
-/// disappeared are released after it.
+/// Time limit of a journey's interactive transaction: many times its usual duration, even on a busy machine. If the traveller disappears,
+/// the services release the claims after this time.
 pub const TIME: Duration = Duration::from_secs(30);
 /// Timeout of one call to a service.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
@@ -40,7 +40,7 @@ pub enum Outcome {
     Refused(TransactionId, ServiceKind),
     /// The journey failed for another reason, and nothing is booked.
     Failed(Option<TransactionId>, String),
-    /// The outcome is unknown. The audit accepts a booked journey and one without effects.
+    /// The outcome is unknown. The audit accepts the journey if it is booked at all services or at none.
     Unknown(TransactionId, String),
 }
 

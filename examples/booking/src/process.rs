@@ -88,7 +88,7 @@ pub enum ServiceError {
 
 /// Runs a service until it fails.
 pub async fn run(config: ServiceConfig) -> Result<(), ServiceError> {
-    // Bound first: a second service at the same address fails here, before it touches any file.
+    // Binds the listener first, so that a second service at the same address fails before it touches any file.
     let listener = TcpListener::bind(&config.listen)
         .await
         .map_err(|source| ServiceError::Listen {

@@ -1,7 +1,7 @@
 //! Crashes every service at every step of a transaction. Each journey has to be booked at all three services or at none, and
 //! its traveller has to receive the right outcome.
 
-// In tests a panic is the report.
+// Tests report failures by panicking.
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;
@@ -52,7 +52,7 @@ async fn crash_at_point(
     outcomes: &mut Vec<Outcome>,
 ) -> bool {
     let what = format!("{service_kind} {point}");
-    // Crashes at the second occurrence, so that one journey precedes it.
+    // The service crashes the second time it reaches the point, so that one journey passes the point first.
     cluster
         .restart(service_kind, Some(&format!("{point}:2")))
         .unwrap();
@@ -64,7 +64,7 @@ async fn crash_at_point(
         return false;
     }
     let orders = travellers(service_kind, point, attempt);
-    // Sequential where it matters which journey triggers the crash.
+    // For crash points after the vote, journeys run one at a time, because the checks depend on which journey triggers the crash.
     let at_once = if point.is_before_promise() { CONCURRENCY } else { 1 };
     let (results, ()) = tokio::join!(
         travel.book(orders, at_once),
