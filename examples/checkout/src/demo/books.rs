@@ -63,7 +63,7 @@ impl fmt::Display for Effects {
     }
 }
 
-/// Reads the databases once all messages and transactions are finished, which is after the customers' answers.
+/// Waits until all messages and transactions are finished, which may be after the customers got their answers, then reads the databases.
 pub(super) async fn read(deployment: &mut Deployment) -> Result<Books, BoxError> {
     let orders = PostgresConnector::new(&deployment.postgres("orders"), None).await?;
     let payments = PostgresConnector::new(&deployment.postgres("payments"), None).await?;
@@ -71,7 +71,7 @@ pub(super) async fn read(deployment: &mut Deployment) -> Result<Books, BoxError>
     let mails = PostgresConnector::new(&deployment.postgres("mails"), None).await?;
     let stock = MariaDbConnector::new(&deployment.mariadb(), None, None)?;
     let count_unfinished = async || -> Result<[i64; 4], BoxError> {
-        // The order matters: an order that is committed between two queries is counted by the later one.
+        // The sequence of the queries matters: an order that commits between two of them is counted by the later one.
         Ok([
             number(&orders, PREPARED).await?,
             number(&payments, UNCHARGED).await?,
