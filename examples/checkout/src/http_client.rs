@@ -27,7 +27,7 @@ impl Default for HttpClient {
 }
 
 impl HttpClient {
-    /// Posts JSON, and returns the response with any status.
+    /// Posts JSON, and returns the response, whatever its status.
     pub async fn post(
         &self,
         url: &str,

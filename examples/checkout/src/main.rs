@@ -12,8 +12,8 @@ use unanimo_messages::BoxError;
 
 /// Simulates customers who click twice on their orders, kills all processes in turn, and audits the effects of the orders.
 ///
-/// Runs with idempotency keys, and then without. Starts all services, PostgreSQL, MariaDB and NATS, and stops them at the end. Exits with code 0
-/// only if with the keys each placed order has one charge, one reservation and one mail, and the others have none.
+/// Runs with idempotency keys, and then without. Starts all services, PostgreSQL, MariaDB and NATS, and stops them at the end. Exits with
+/// code 0 only if, in the run with keys, each placed order has one charge, one reservation and one mail, and the other orders have none.
 #[derive(Debug, Parser)]
 #[command(name = "checkout", version, args_conflicts_with_subcommands = true)]
 struct Arguments {
@@ -22,7 +22,7 @@ struct Arguments {
     /// The number of customers in each run.
     #[arg(long, default_value_t = 260)]
     customers: usize,
-    /// The processes to kill, spread evenly over the customers. All of them by default.
+    /// The processes to kill, at even intervals during the run. All of them by default.
     #[arg(long, value_enum, value_delimiter = ',', value_name = "PROCESS")]
     kill: Vec<Process>,
     /// Print the summary as a JSON object.

@@ -57,7 +57,8 @@ pub struct Order {
     cents: i64,
 }
 
-/// A branch of the order's transaction. PostgreSQL commits the row once the other services have promised the payment and the goods.
+/// Records an order, as this service's branch of the order's transaction. PostgreSQL commits the row once the other services have promised
+/// the payment and the goods.
 ///
 /// `None` stands for an order that the shop does not take.
 pub async fn record(sql: &mut Sql, order: Option<Order>) -> Result<Vote, BoxError> {
@@ -88,7 +89,7 @@ impl Mailer {
         if self.inbox.once(&mut sql, &received).await? {
             let find = "select customer, item, quantity from orders where id = $1";
             let order = sql.query_opt(find, &[&received.key]).await?;
-            // The payment service may learn of the decision first. The message is retried.
+            // The payment service may learn the decision before this service does. The error makes the consumer retry the message.
             let order = order.ok_or("the order is not committed here yet")?;
             let (customer, item, quantity): (String, String, i32) =
                 (order.get(0), order.get(1), order.get(2));

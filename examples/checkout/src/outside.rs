@@ -60,13 +60,13 @@ async fn run(settings: ExternalServiceSettings, table: &str, router: Router) -> 
     Ok(axum::serve(listener, router).await?)
 }
 
-/// Charge, response and key are committed together.
+/// Records a charge. The layer commits it together with the response and the idempotency key.
 async fn charge(sql: Transaction<PostgresConnection>, Json(charge): Json<Charge>) -> StatusCode {
     let insert = "insert into charges (customer, cents) values ($1, $2)";
     status(sql.execute(insert, &[&charge.customer, &charge.cents]).await)
 }
 
-/// A row in this table stands for a sent mail.
+/// Simulates sending a mail by inserting a row into `mails`.
 async fn send(sql: Transaction<PostgresConnection>, Json(mail): Json<Mail>) -> StatusCode {
     let insert = "insert into mails (customer, content) values ($1, $2)";
     status(sql.execute(insert, &[&mail.customer, &mail.content]).await)

@@ -119,7 +119,8 @@ pub async fn answer(client: &Client, key: &IdempotencyKey, basket: &Basket) -> R
         }
         Ok((_, Decision::Abort(reason))) => (StatusCode::CONFLICT, refusal(reason)).into_response(),
         Err(error) if is_mismatch(&*error) => {
-            // The price is part of the order. It may have changed since an unanswered request, which may have succeeded.
+            // The price is part of the order. It may have changed since an earlier request with this key, which got no answer but may have
+            // succeeded.
             let known = "an order with this key and another content or price may have been placed: ask the shop before you use a new key";
             (StatusCode::UNPROCESSABLE_ENTITY, known).into_response()
         }
@@ -146,7 +147,7 @@ fn is_mismatch(error: &(dyn Error + Send + Sync + 'static)) -> bool {
 fn refusal(reason: AbortReason) -> String {
     match reason {
         AbortReason::VotedNo { reason, .. } => reason,
-        // For example a presumed abort after a leader change. An order with another key is a new attempt.
+        // For example a presumed abort after a leader change. The customer can try again with a new key.
         _ => "the order was interrupted; please order again".to_owned(),
     }
 }
@@ -170,8 +171,8 @@ async fn place(
     let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     let mut attempt = 1;
     loop {
-        // The outcome of a key is final, even if a service was only busy. So each attempt has its own key, and a retried request
-        // gets the same outcomes in the same order.
+        // An idempotency key always returns its first outcome, even an abort caused by a busy service, so each attempt needs its own key. A
+        // retried request derives the same keys, and so gets the same outcomes in the same order.
         let key = IdempotencyKey::new(&format!("{key} {attempt}"))?;
         let left = deadline.saturating_duration_since(Instant::now());
         let (id, decision) = client.submit_with_key(&key, branches.clone(), left).await?;
@@ -185,9 +186,9 @@ async fn place(
     }
 }
 
-/// The backoff after an attempt that may succeed later. Transaction ids rise with time, so an id before `begun` belongs to an
-/// earlier request, which has backed off already. If a retry backed off again for each old attempt, it might never reach a
-/// new attempt.
+/// The backoff after an attempt that aborted for a transient reason. It is zero if the attempt's id is below `begun`: ids rise with time,
+/// so an earlier request made that attempt and has already backed off. If a retried request backed off again for each old attempt, it might
+/// never reach a new one.
 pub fn pause_after(attempt: TransactionId, begun: TransactionId, backoff: &mut Backoff) -> Duration {
     match attempt < begun {
         true => Duration::ZERO,

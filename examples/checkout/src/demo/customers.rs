@@ -36,7 +36,7 @@ pub enum Answer {
     Placed(String),
     /// The order was refused, for this reason. It has no effects.
     Refused(String),
-    /// There was no answer. This was the last error.
+    /// No answer arrived before the timeout. Holds the last error.
     Missing(String),
 }
 
@@ -53,7 +53,7 @@ impl fmt::Display for Answer {
     }
 }
 
-/// Clicks twice on the same order, each time at another process of the shop.
+/// Sends the same order twice concurrently, once to each process of the shop.
 pub(super) async fn click_twice(
     http: HttpClient,
     shops: [String; 2],
@@ -68,7 +68,8 @@ pub(super) async fn click_twice(
     (customer, [one, other])
 }
 
-/// Retries a request with its key until it is answered, as the page does. Each attempt goes to another process, as through a load balancer.
+/// Retries a request with its key until it is answered, as the page does. Attempts alternate between the processes, as behind a load
+/// balancer.
 async fn click(http: &HttpClient, shops: &[String; 2], first: usize, key: &str, order: &Value) -> Answer {
     let deadline = Instant::now() + TIMEOUT;
     let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);

@@ -19,8 +19,8 @@ use crate::demo::process::Process;
 use crate::http_client::HttpClient;
 use crate::payment_service::{DUE, RECEIVED};
 
-/// Timeout of the start, and of the last mails: a disk may stall, and a message that has failed five times is retried after half
-/// a minute.
+/// How long to wait for the processes to start, or for the last mails to be sent. It is long because a disk may stall, and a message that
+/// has failed five times is retried after half a minute.
 const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Server settings that suffice for three participants, the idempotency layer, and a connection for each message.
@@ -84,7 +84,7 @@ impl Deployment {
         Ok(())
     }
 
-    /// Creates the broker's streams, which is the task of its operator.
+    /// Creates the broker's streams, as its operator would in production.
     async fn create_streams(&self) -> Result<(), BoxError> {
         let jetstream = jetstream::new(async_nats::connect(self.nats.url()).await?);
         for topic in [DUE, RECEIVED] {
@@ -113,8 +113,8 @@ impl Deployment {
         self.mariadb.url("main")
     }
 
-    /// Kills a process with SIGKILL, and restarts it. Waits for all other processes first, because a service that starts while its
-    /// database is down exits.
+    /// Kills a process with SIGKILL, and restarts it. First waits until all other processes have started, because a service that starts
+    /// while its database is down exits.
     pub async fn restart(&mut self, process: Process) -> Result<(), BoxError> {
         let addresses: Vec<_> = Process::value_variants()
             .iter()
@@ -176,7 +176,7 @@ impl Deployment {
         self.wait_until(refused).await
     }
 
-    /// Polls until `poll` succeeds. Its error names what is missing. Fails if a process exits meanwhile.
+    /// Polls until `poll` succeeds. An error from `poll` describes what is still missing. Fails if a process exits meanwhile.
     pub async fn wait_until<T>(
         &mut self,
         poll: impl AsyncFnMut() -> Result<T, String>,
@@ -185,7 +185,7 @@ impl Deployment {
         waited.map_err(|error| format!("{error}\n{}", self.processes.log_tails()).into())
     }
 
-    /// The address for coordinators and participants.
+    /// The gRPC address of a coordinator or participant.
     fn address(&self, process: Process) -> String {
         self.ports.address(process as u16)
     }
@@ -196,8 +196,8 @@ impl Deployment {
         self.ports.address(others + process as u16)
     }
 
-    /// The last address on which a process listens during its start. None for a database server or the broker, whose start
-    /// returns when it is ready.
+    /// The address that a process binds last during startup, so a connection to it shows that the process has started. `None` for a
+    /// database server or the broker, because starting one blocks until it is ready.
     fn last_address(&self, process: Process) -> Option<String> {
         match process {
             Process::OrderService1

@@ -41,7 +41,7 @@ pub enum Process {
 }
 
 impl Process {
-    /// Three nodes tolerate the loss of one.
+    /// The coordinator nodes. A cluster of three tolerates the loss of one.
     pub const COORDINATORS: [Self; 3] = [Self::Coordinator1, Self::Coordinator2, Self::Coordinator3];
 
     /// The processes that serve the web shop.

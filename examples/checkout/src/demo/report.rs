@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::demo::audit::Findings;
 
-/// Maximum printed violations of the run with keys. The JSON has every violation of both runs.
+/// How many violations of the run with keys are printed at most. The JSON has every violation of both runs.
 const MAX_VIOLATIONS_SHOWN: usize = 5;
 
 /// The results of the same clicks and kills, with and without idempotency keys. Its JSON has the same fields.
@@ -36,15 +36,15 @@ pub struct RunResult {
 }
 
 impl Report {
-    /// Whether every effect happened once with the layer, and some effects twice without it. Otherwise the run would prove
-    /// nothing about the layer.
+    /// Whether every effect happened once with the layer, and some effects twice without it. The second condition shows that the run
+    /// produces duplicates for the layer to prevent.
     pub fn holds(&self) -> bool {
         let without = &self.without_keys.findings;
         self.with_keys.findings.violations.is_empty() && without.charged_twice > 0 && without.mailed_twice > 0
     }
 }
 
-/// Selects a number of a run.
+/// Reads one count from a run's result.
 type Count = fn(&RunResult) -> usize;
 
 impl fmt::Display for Report {

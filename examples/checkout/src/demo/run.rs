@@ -21,7 +21,7 @@ const CONCURRENCY: usize = 16;
 pub struct Plan {
     /// The number of customers.
     pub customers: usize,
-    /// The processes to kill, spread evenly over the customers.
+    /// The processes to kill, at even intervals during the run.
     pub kill: Vec<Process>,
 }
 

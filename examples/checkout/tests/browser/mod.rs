@@ -22,9 +22,9 @@ const HAS_FORM: &str = "document.readyState === 'complete' && document.querySele
 /// A shop that records what the page sends.
 #[derive(Default)]
 struct Shop {
-    /// Whether its prices have changed since earlier requests. Otherwise it places each order.
+    /// If true, the shop answers 422, as if its prices had changed since an earlier request. If false, it places each order.
     has_new_prices: bool,
-    /// The statuses with which a proxy answers the next requests, the last one first.
+    /// The statuses with which a simulated proxy refuses the next requests, popped from the end.
     refusals: Mutex<Vec<StatusCode>>,
     /// The number of items, by the key of the order.
     orders: Mutex<BTreeMap<String, Value>>,
@@ -71,7 +71,7 @@ async fn order(State(shop): State<Arc<Shop>>, headers: HeaderMap, Json(basket): 
     }
 }
 
-/// The browser shows the form until it has the next page.
+/// After the answer the form stays usable until the browser has loaded the next page.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_click_or_reload_after_the_answer_places_no_second_order() {
     for action in [CLICK, "location.reload()"] {
