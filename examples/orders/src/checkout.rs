@@ -25,14 +25,15 @@ pub struct CustomerOrder {
     pub quantity: u32,
 }
 
-/// Places an order. `Commit` means that it is recorded and its stock is taken. `Abort` means that it has no effect, and has the reason.
+/// Places an order. `Commit` means that it is recorded and its stock is taken. `Abort` carries the reason, and means that the order has no
+/// effect.
 ///
-/// After an error the order may have been placed. Retry the call to find out, in any process: it never places the order twice.
+/// After an error the order may have been placed. To find out, retry the call from any process; a retry never places the order twice.
 pub async fn place(client: &Client, order: &CustomerOrder) -> Result<Decision, Box<dyn Error + Send + Sync>> {
     place_until(client, order, Instant::now() + TIMEOUT).await
 }
 
-/// Like [`place`], with the time after which it starts no further attempt.
+/// Like [`place`], but starts no further attempt after `deadline`.
 pub async fn place_until(
     client: &Client,
     order: &CustomerOrder,
@@ -56,18 +57,19 @@ pub async fn place_until(
     let begun = client.new_transaction();
     let (mut attempt, mut pause) = (1, Duration::from_millis(10));
     loop {
-        // The outcome of a key is final, so each attempt has its own key.
+        // An idempotency key always returns its first outcome, so each attempt needs its own key.
         let key = IdempotencyKey::new(&format!("order {}, attempt {attempt}", order.number))?;
         let (id, decision) = client.submit_with_key(&key, branches.clone(), TIMEOUT).await?;
         match decision {
             Decision::Abort(reason) if reason.may_succeed_later() => {
-                // This abort is not the outcome of the order, because an earlier call may have committed a later attempt.
+                // This abort is not the outcome of the order, because an earlier call of this function may have gone on to a further
+                // attempt, which committed.
                 if Instant::now() >= deadline {
                     return Err(
                         format!("order {} timed out, outcome unknown: {reason}", order.number).into(),
                     );
                 }
-                // Transaction ids rise with time, so a higher id belongs to this call. Attempts of an earlier call have backed off
+                // Transaction ids rise with time, so an id above `begun` belongs to this call. Attempts of an earlier call have backed off
                 // already; if this call backed off for each of them again, it might never reach a new attempt.
                 if id > begun {
                     tokio::time::sleep(pause).await;

@@ -56,7 +56,8 @@ pub async fn run(database: &str, address: &str, coordinators: Vec<String>) -> Re
     let orders = Postgres::connect(database, &options).await?.operation(record);
     let listener = TcpListener::bind(address).await?;
     let participant = Participant::start(options, orders).await?;
-    // Serves during the migrations: DDL waits for the prepared transactions of the previous process, which only a participant can end.
+    // The participant serves while the migrations run, because DDL waits for the transactions that the previous process left prepared, and
+    // only a running participant can end them.
     let serving = async {
         participant
             .serve(listener, pending())

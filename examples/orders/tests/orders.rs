@@ -56,7 +56,7 @@ fn orders_and_stock_agree_despite_kills() {
     ] {
         assert_eq!(report[field], expected, "{field}: {report}{errors}");
     }
-    // Orders are refused only if the stock is too small, so less than the largest order is left.
+    // Orders are refused only if the stock is too small, so the remaining stock is below the largest order's quantity.
     let left = |item: &str| report["left"][item].as_i64().unwrap();
     assert!(left("lamp") < 3 && left("chair") < 3, "{report}");
     let refused = report["refused"].as_object().unwrap();

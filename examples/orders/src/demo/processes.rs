@@ -11,7 +11,7 @@ use crate::demo::books::Books;
 
 /// Coordinator nodes. Three of them tolerate the loss of one.
 const NODES: u16 = 3;
-/// Timeout of the start, and of the last transactions: a disk may stall.
+/// How long to wait for the processes to start, or for the last transactions to end. It is long because a disk may stall.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A process of the shop, which can be killed.
@@ -93,7 +93,8 @@ impl Shop {
         self.processes.start(process)
     }
 
-    /// Reads both databases once no transaction is prepared: customers may receive their answers before the services commit.
+    /// Waits until no transaction is prepared, and then reads both databases. The wait is needed because customers may receive their
+    /// answers before the services commit.
     pub async fn books(&mut self) -> Result<Books, BoxError> {
         let (postgres, mariadb) = (self.orders.url("postgres"), self.stock.url("main"));
         let read = async || {
@@ -107,7 +108,7 @@ impl Shop {
         self.wait_until(read).await
     }
 
-    /// Polls until `poll` succeeds. Its error names what is missing. Fails if a process exits meanwhile.
+    /// Polls until `poll` succeeds. An error from `poll` describes what is still missing. Fails if a process exits meanwhile.
     pub async fn wait_until<T>(
         &mut self,
         poll: impl AsyncFnMut() -> Result<T, String>,
