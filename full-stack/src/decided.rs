@@ -42,7 +42,7 @@ impl DecisionObserver {
         }
     }
 
-    /// Registers a request with the participants that it changes.
+    /// Records which participants a transaction writes to, and which therefore have to prepare.
     pub(crate) fn expect(&self, transaction: TransactionId, writers: Vec<String>) {
         lock(&self.writers).entry(transaction).or_insert(writers);
     }
@@ -55,7 +55,8 @@ impl DecisionObserver {
         self.lock().get(&transaction).cloned()
     }
 
-    /// Checks an outcome that a process receives or acts on against the decision (R2).
+    /// Called when a process receives or acts on an outcome. Checks that the outcome matches the decision, and is on the disks of a quorum
+    /// (R2).
     pub(crate) fn check_received(&self, who: &str, transaction: TransactionId, commit: bool) {
         let decision = self.get(transaction);
         if decision.as_ref().map(Decision::is_commit) != Some(commit) {
@@ -131,7 +132,7 @@ pub(crate) fn transaction_of(key: &[u8]) -> Result<TransactionId, Box<dyn std::e
     Ok(TransactionId::from_u128(u128::from_be_bytes(bits))?)
 }
 
-/// The decision table of one node, which reports applied decisions.
+/// A wrapper around one node's decision table that reports each applied decision to the observer.
 pub(crate) struct WatchedTable {
     pub(crate) node: Arc<str>,
     pub(crate) table: FailingTable,

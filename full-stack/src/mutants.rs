@@ -9,7 +9,7 @@ use unanimo_core::mutants::Mutant;
 
 use crate::batch::{SeedResult, run_seed};
 
-/// The mutants without `--only`.
+/// The mutants that are tested unless `--only` is given.
 const DEFAULT_MUTANTS: [Mutant; 8] = [
     Mutant::F1,
     Mutant::F2,
@@ -45,7 +45,7 @@ struct Table {
 struct Row {
     mutant: String,
     breaks: &'static str,
-    /// Number of seeds until the first violation, or of all seeds without one.
+    /// Number of seeds run: up to the first violation, or all of them if there was none.
     seeds: u64,
     /// The first violation.
     killed_by: Option<String>,

@@ -32,7 +32,7 @@ struct NotesState {
     lines: u64,
     counters: BTreeMap<&'static str, u64>,
     violations: Vec<Violation>,
-    /// The current time, for events outside of the simulated network.
+    /// The current simulated time, for events that occur outside a simulated host.
     now: Duration,
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::draw::SeededRng;
 use crate::environment::failure::Part;
 
-/// Short enough for most transactions to expire during a run.
+/// A retention window short enough for most transactions to expire during a run.
 pub(crate) const SHORT_WINDOW_SECONDS: u64 = 8;
 
 /// The parameters of a run, all drawn from its seed.
@@ -60,7 +60,7 @@ pub(crate) enum Fault {
     PowerLossEverywhere,
     /// Cuts the machine's power after this many operations of its disk.
     PowerCut { host: String, operations: u64 },
-    /// Fails a part of the storage at its n-th sync from the injection, counted from 1.
+    /// Fails sync number `syncs` of a part of the storage; the first sync after the injection is number 1.
     FailedSync {
         host: String,
         part: Part,
@@ -146,7 +146,7 @@ impl Plan {
         let mut draw = SeededRng::new(seed, "plan");
         let milliseconds = Duration::from_millis;
         let heartbeat_ms = *draw.pick(&[60, 100, 100]);
-        // The reply to a heartbeat, including a sync, has to arrive within three quarters of its interval.
+        // Bounds the latency, because a heartbeat's round trip, including a sync, has to fit into three quarters of the heartbeat interval.
         let slowest = draw.between(2, heartbeat_ms / 5);
         let mut plan = Self {
             seed,
@@ -200,8 +200,8 @@ impl Plan {
         (1..=self.initiators).map(|number| format!("i{number}")).collect()
     }
 
-    /// Minimum retention at the nodes. Cluster time is never ahead of a majority's clocks, so its error is at most the sum of
-    /// all forward jumps.
+    /// The shortest time for which the nodes retain a transaction: the window minus the sum of all forward clock jumps. That sum bounds the
+    /// error of cluster time, which is never ahead of a majority's clocks.
     pub(crate) fn min_retention(&self) -> Duration {
         let ahead = |planned: &ScheduledFault| match planned.fault {
             Fault::ClockJump { by_ms, .. } => u64::try_from(by_ms).unwrap_or_default(),
@@ -249,7 +249,7 @@ impl Plan {
         } else {
             draw.pick(&machines).clone()
         };
-        // Links between coordinators, and from coordinators to all other hosts.
+        // A faulty link has a coordinator at one end, and any other host at the other end.
         let mut others = [machines.as_slice(), self.initiator_hosts().as_slice()].concat();
         let one = draw.pick(&coordinators).clone();
         others.retain(|other| *other != one);
@@ -291,7 +291,7 @@ impl Plan {
                 most_ms: draw.between(50, 400),
             },
             "clock_jump" => {
-                // A clock that is ahead by more than the window would close all new ids.
+                // A clock that is ahead by more than the retention window would move the watermark past all new ids.
                 let short = self.window.as_secs() == SHORT_WINDOW_SECONDS;
                 let farthest = if short { 2_000 } else { 300_000 };
                 let far = draw.between(100, farthest) as i64;

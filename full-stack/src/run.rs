@@ -34,7 +34,7 @@ const RESTART_AFTER: Duration = Duration::from_millis(300);
 /// Time limit for a process to exit after a storage failure (R10), far more than a failed node's grace periods: 250 ms for its
 /// transactions and 250 ms for its connections.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(11);
-/// The simulator fails a run after twice this simulated time.
+/// The simulator fails a run whose simulated time exceeds twice this duration.
 const MAX_DURATION: Duration = Duration::from_secs(300);
 /// Real-time limit of one simulated millisecond, which detects a busy loop.
 const STUCK_AFTER: Duration = Duration::from_secs(40);
@@ -65,12 +65,12 @@ pub(crate) fn run(
     if let Some(folder) = folder {
         run.checker().write_evidence(folder)?;
     }
-    // The cleanup is irrelevant to the result, and may panic again after a panic.
+    // Skips the destructors: they do not affect the result, and may panic if the run has panicked.
     std::mem::forget(run);
     Ok(outcome)
 }
 
-/// Watchdog: ends the process if simulated time stops, because a task never yields.
+/// Watchdog: ends the process if simulated time stops advancing, which happens when a task never yields.
 fn watch_progress(steps: Arc<AtomicU64>) {
     std::thread::spawn(move || {
         let mut before = steps.load(Ordering::Relaxed);
@@ -439,7 +439,7 @@ impl Run {
 
     fn lose_power(&mut self, name: &str, lasting: Duration) {
         self.note_statistics(name);
-        // A machine without power closes no connections.
+        // Isolates the machine first, because its peers must not see its connections close: a machine without power sends nothing.
         let number = self.next_number;
         self.next_number += 1;
         self.isolate(number, name);

@@ -48,7 +48,7 @@ impl fmt::Display for OpenItems {
     }
 }
 
-/// The key of the horizon in a node's table; defined by the coordinator.
+/// The key of the horizon (cluster time and watermark) in a node's table; defined by the coordinator.
 const HORIZON: &[u8] = b"h";
 
 /// The participants that have applied each transaction.
@@ -250,7 +250,7 @@ impl RunChecker<'_> {
         Ok(())
     }
 
-    /// The answers of a node with this table about each transaction of the run.
+    /// The outcome that a node with this table would report for each transaction of the run.
     fn outcomes(
         &self,
         table: &[Entry],
@@ -276,7 +276,7 @@ impl RunChecker<'_> {
         Ok(known)
     }
 
-    /// Adds the participant's counters since its start.
+    /// Adds what the participant has counted since its last start to the run's counters.
     pub(crate) fn note_statistics(&self, machine: &Machine) {
         let Some((participant, _)) = machine.participant() else {
             return;

@@ -1,6 +1,6 @@
 //! The service of each participant: accounts in a table that loses unsynced changes in a crash. Unlike the reference bank
-//! (`bank-transfer`), it draws its pauses and its group commit from the seed, and records each application of a change, so that the run
-//! detects duplicates.
+//! (`bank-transfer`), it lets the seed choose its pauses and whether it uses group commit. It also records each time it applies a change,
+//! so that the run detects duplicates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -118,7 +118,7 @@ impl Vault {
         Ok(balances)
     }
 
-    /// Every applied transaction, with the changes of each of its applications. Includes the opening.
+    /// Every applied transaction, with one entry for each time it was applied. Includes the record of the opening balances.
     pub(crate) fn applied(&self) -> Result<BTreeMap<TransactionId, Vec<Changes>>, TableError> {
         let marks = self
             .table
@@ -150,7 +150,7 @@ struct BankState {
     holds: BTreeMap<TransactionId, Changes>,
     /// Branches restored at the start, whose Prepared record is therefore durable.
     promised: BTreeSet<TransactionId>,
-    /// Applied changes without a checkpoint. A crash may lose them, so their credits are not available.
+    /// Applied changes without a checkpoint. A crash may lose them, so the amounts that they credit cannot be spent yet.
     unsynced: BTreeMap<TransactionId, Changes>,
     draw: SeededRng,
 }
@@ -302,8 +302,8 @@ impl ResourceManager for Bank {
     async fn abort(&self, transaction: TransactionId, _: Option<Bytes>) -> Result<(), ResourceError> {
         let promised = self.lock().promised.contains(&transaction);
         if promised {
-            // Only a decision may release a branch with a durable Prepared record (R3). Only restored branches are known to have that
-            // record: a new branch may also be released because its deadline has passed.
+            // Only a decision may release a branch with a durable Prepared record (R3). The bank knows of that record only for restored
+            // branches, so it checks only those: a new branch may also be released because its deadline has passed.
             self.decided.check_received(&self.name, transaction, false);
         }
         self.work().await;

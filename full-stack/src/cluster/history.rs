@@ -1,6 +1,6 @@
-//! Writes a run in the format of the fault tests' checkers: the history of requests, and the evidence at the end. The format is
-//! that of `history` and `evidence` in `jepsen-style-tests`, on which this crate cannot depend: it is built with another
-//! configuration of tokio.
+//! Writes a run in the format of the fault tests' checkers: the history of requests, and the evidence at the end. The format is that of
+//! `history` and `evidence` in `jepsen-style-tests`, on which this crate cannot depend, because the two are built with different
+//! configurations of tokio.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -27,7 +27,7 @@ pub(crate) enum Answer {
 }
 
 impl Answer {
-    /// Whether the answer has the transaction's outcome.
+    /// Whether the answer reports a decision: committed or aborted.
     pub(crate) fn is_outcome(&self) -> bool {
         matches!(self, Self::Committed | Self::Aborted(_))
     }
@@ -40,7 +40,7 @@ pub(crate) struct History {
 }
 
 impl History {
-    /// Records a request as a new process of the history.
+    /// Records the invocation of a request. Each request gets its own logical `process` number in the history.
     pub(crate) fn invoke(
         &self,
         at: Duration,
@@ -75,7 +75,8 @@ impl History {
         lines.push(line);
     }
 
-    /// Writes the events, one per line. The file appears whole, because its absence marks a seed that has crashed.
+    /// Writes the events, one per line. The file is renamed into place, so that a seed that crashes leaves none: readers take a missing
+    /// file as the sign of a crash.
     pub(crate) fn write(&self, file: &Path) -> io::Result<()> {
         let lines = self.lock();
         let text: Vec<String> = lines.iter().map(|line| format!("{line}\n")).collect();
@@ -147,10 +148,10 @@ pub(crate) struct Evidence {
 /// The evidence of one participant.
 pub(crate) struct ParticipantState {
     pub(crate) balances: BTreeMap<u64, i64>,
-    /// The changes of each application of each transaction.
+    /// The changes of each transaction, with one entry for each time it was applied.
     pub(crate) applied: BTreeMap<TransactionId, Vec<Changes>>,
     pub(crate) promises: Promises,
-    /// Protocol violations that it has refused, over all restarts.
+    /// Number of messages that the participant has refused as protocol violations, over all restarts.
     pub(crate) refused_messages: u64,
     pub(crate) in_doubt: u64,
     /// Transactions with holds.
@@ -220,11 +221,11 @@ impl ParticipantState {
         evidence
     }
 
-    /// Applied transactions with their numbers of applications.
+    /// The applied transactions, each with the number of times it was applied.
     fn effects(&self) -> Vec<Value> {
         let mut effects = Vec::new();
         for (transaction, applications) in &self.applied {
-            // Merges equal applications into one effect with a count.
+            // Merges consecutive equal changes into one effect with a count.
             for same in applications.chunk_by(|one, next| one == next) {
                 effects.push(json!({
                     "transaction": transaction.to_string(),

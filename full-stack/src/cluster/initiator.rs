@@ -71,8 +71,8 @@ impl Initiator {
         Ok(())
     }
 
-    /// Submits new transactions until one commits: a cluster that finishes all earlier ones may still be unable to commit. Some
-    /// may abort, because an account may lack funds and the voting timeout may be short, but each needs an outcome.
+    /// Submits new transactions until one commits, because a cluster that finishes all earlier transactions may still be unable to commit a
+    /// new one. Some of them may abort, because an account may lack funds and the voting timeout may be short, but each needs an outcome.
     async fn commit_new_transaction(&self, client: &Client, draw: &mut SeededRng) {
         let until = self.notes.now() + TIMEOUT_AFTER_HEALING;
         loop {
@@ -127,7 +127,7 @@ impl Initiator {
         }
     }
 
-    /// Changes of two or three accounts at different participants, sometimes with a read-only branch.
+    /// Generates a transfer between two or three accounts at different participants, sometimes with an additional read-only branch.
     fn generate_transaction(&self, draw: &mut SeededRng) -> (TransactionId, Branches) {
         let random = u128::from(draw.number()) << 64 | u128::from(draw.number());
         let transaction = TransactionId::new(HostClock::default().now(), random);
@@ -184,7 +184,7 @@ impl Initiator {
         if one.is_outcome() { one } else { other }
     }
 
-    /// Submits another request under a committed id, which must have no effect (R12).
+    /// Submits a different request under the id of a committed transaction. The request must have no effect (R12).
     async fn submit_conflicting(&self, client: &Client, transaction: TransactionId, draw: &mut SeededRng) {
         let (_, other) = self.generate_transaction(draw);
         let answer = call(client, transaction, &other, Duration::from_secs(3)).await;

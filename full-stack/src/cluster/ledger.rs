@@ -82,7 +82,7 @@ impl Ledger {
         &self.history
     }
 
-    /// Records the answer of a transaction.
+    /// Records an answer that an initiator received about a transaction.
     pub(crate) fn answer(&self, who: &str, transaction: TransactionId, answer: Answer) {
         self.notes
             .trace(who, format!("{transaction} is answered: {answer:?}"));
@@ -101,7 +101,7 @@ impl Ledger {
         }
     }
 
-    /// Whether an initiator has received its outcome.
+    /// Whether an initiator has received this transaction's outcome.
     pub(crate) fn has_outcome(&self, transaction: TransactionId) -> bool {
         let asked = self.lock();
         let answers = asked.get(&transaction).map(|asked| asked.answers.as_slice());

@@ -43,7 +43,7 @@ struct MachineRun {
     /// Why the process has stopped, if it has.
     ended: Option<String>,
     participant: Option<(Participant, Bank)>,
-    /// The operation of the journal's disk at which the power fails.
+    /// The power fails when the operation count of the journal's disk reaches this number.
     power_off_at: Option<u64>,
 }
 
@@ -90,7 +90,7 @@ impl Machine {
         self.lock().participant.clone()
     }
 
-    /// Adds the violations that a participant has counted since its start.
+    /// Adds the messages that the participant has refused since its last start to the machine's total.
     pub(crate) fn add_refused(&self, messages: u64) {
         self.refused.fetch_add(messages, Ordering::Relaxed);
     }
@@ -143,8 +143,8 @@ impl Machine {
         }
     }
 
-    /// Stops all writes to the disks. Called before the process is dropped, because its destructors would write, which a
-    /// killed process cannot.
+    /// Stops all writes to the disks. Called before the simulated process is dropped; otherwise its destructors would write, which a killed
+    /// process cannot do.
     pub(crate) fn stop_disks(&self) {
         for disk in self.disks() {
             disk.power_off_at_operation(0);

@@ -14,7 +14,7 @@ pub(crate) const EPOCH: Duration = Duration::from_secs(1_767_225_600);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HostClock {
     ahead_ms: Arc<AtomicI64>,
-    /// Its last reading, for code outside of the simulated network.
+    /// The clock's last reading, returned to code that runs outside a simulated host.
     last_ms: Arc<AtomicU64>,
 }
 

@@ -26,7 +26,7 @@ struct Observations {
     files: u64,
     /// Transactions with unsynced data, by file.
     unsynced: BTreeMap<u64, BTreeSet<TransactionId>>,
-    /// Transactions with data that has been durable.
+    /// Transactions of which some data has become durable, even if its file was deleted later.
     durable: BTreeSet<TransactionId>,
     /// Deleted files with their content.
     removed: BTreeMap<String, Vec<u8>>,
@@ -57,7 +57,7 @@ impl WatchedDisk {
         }
     }
 
-    /// A disk with the current files and the deleted ones that precede them.
+    /// A copy of this disk that also has the deleted files whose names sort before those of all current files.
     pub(crate) fn with_deleted_files(&self) -> SimulatedDisk {
         let whole = SimulatedDisk::new();
         let present = self.disk.list().unwrap_or_default();
@@ -189,13 +189,13 @@ impl DiskFile for WatchedFile {
     }
 }
 
-/// Length of an id. It starts with its time, big-endian, in six bytes.
+/// Length of a transaction id, whose first six bytes are its timestamp, big-endian.
 const ID_BYTES: usize = 16;
 const BLOCK_BYTES: usize = 4096;
 
 /// All transactions of this run whose ids occur in these bytes.
 fn transactions_in(bytes: &[u8]) -> impl Iterator<Item = TransactionId> {
-    // All ids of a run have the same first bytes, which change every few hours.
+    // The first three bytes of a timestamp change only every few hours, so all ids of a run share them.
     let milliseconds = (EPOCH.as_millis() as u64).to_be_bytes();
     let common = [milliseconds[2], milliseconds[3], milliseconds[4]];
     // Fast path: most of a preallocated file is zeros.

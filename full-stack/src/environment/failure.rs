@@ -87,7 +87,7 @@ impl Failure {
     }
 }
 
-/// A table that records its failure. Afterwards it refuses all calls.
+/// A table that reports its injected failure to `failure`. After failing it refuses all calls.
 #[derive(Clone)]
 pub(crate) struct FailingTable {
     pub(crate) table: MemoryTable,

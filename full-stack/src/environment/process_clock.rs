@@ -2,23 +2,23 @@
 //!
 //! Unanimo's code receives its clocks as parameters, but some libraries read the time themselves: h2 forgets reset streams after a second,
 //! and answers late frames differently afterwards; hyper writes the time into the `date` header. With real time, their behaviour would
-//! depend on the speed of the machine. Both libraries read the C library's clock through the standard library, so this module replaces that
-//! function. All other code in the process uses it, too, as it should: no part of a run may depend on real time.
+//! depend on the speed of the machine. Both libraries read the C library's clock through the standard library, so this module replaces
+//! `clock_gettime`. All other code in the process gets simulated time too, which is intended: no part of a run may depend on real time.
 //!
 //! Timeouts of system calls are unaffected: the kernel uses its own clock.
-#![allow(unsafe_code)] // One function of C, which cannot be replaced or called otherwise.
+#![allow(unsafe_code)] // Replacing `clock_gettime`, and making its system call, both need unsafe code.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::clock::EPOCH;
 
-/// No simulation runs: clocks show real time.
+/// The value of `ELAPSED` while no simulation runs and the clocks show real time.
 const REAL: u64 = u64::MAX;
 
 /// Simulated nanoseconds since the start of the run.
 static ELAPSED: AtomicU64 = AtomicU64::new(REAL);
-/// The monotonic clock at the start of the run, so that it never goes back.
+/// The real monotonic time at the start of the run. Simulated time is added to it, so that the monotonic clock never goes back.
 static BEGAN: AtomicU64 = AtomicU64::new(0);
 
 /// Switches the clocks to simulated time.
