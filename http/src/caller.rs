@@ -37,7 +37,7 @@ impl Caller {
         Self(Kind::Anonymous)
     }
 
-    /// The name, empty for anonymous callers. None if it is missing.
+    /// The caller's name: empty if callers are anonymous, and `None` if a name is required but the request has none.
     pub(crate) fn name(&self, request: &Parts) -> Option<String> {
         match &self.0 {
             Kind::Anonymous => Some(String::new()),

@@ -1,4 +1,4 @@
-//! Handles a request: claims its key, calls the handler, and commits both results.
+//! Handles a request: claims its key, calls the handler, and commits the handler's changes together with its response.
 
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
@@ -78,9 +78,9 @@ enum End {
 }
 
 impl End {
-    /// As in well-known APIs, a 4xx response is stored if the handler has used the transaction, unless the response has a `Retry-After`
-    /// header or one of the statuses below. Otherwise, for example after a refusal of malformed content, the client can correct the request
-    /// under the same key.
+    /// Chooses the end from the response. As in well-known APIs, a 4xx response is stored if the handler has used the transaction, unless
+    /// the response has a `Retry-After` header or one of the statuses below. If it is not stored, for example when malformed content is
+    /// refused before any SQL runs, the client can correct the request under the same key.
     fn of(response: &response::Parts, has_used_transaction: bool) -> Self {
         let is_final = has_used_transaction && !response.headers.contains_key(RETRY_AFTER);
         match response.status {
@@ -247,7 +247,8 @@ impl<D: Database> RequestHandler<D> {
         }
     }
 
-    /// Commits a response. Returns the stored response if the key already has one.
+    /// Stores a response and commits. Returns `None` on success. If the commit fails and the key turns out to have a stored response,
+    /// returns that response.
     async fn commit(
         &self,
         lease: Lease<D::Connection>,
@@ -268,7 +269,8 @@ impl<D: Database> RequestHandler<D> {
         }
     }
 
-    /// Claims the key again after a rollback, or after a failed commit, whose transaction may still hold it.
+    /// Claims the key again after a rollback or a failed commit. This may wait, because the transaction of a failed commit may still hold
+    /// the key.
     async fn claim_again(&self, identity: &Identity) -> Result<Claim<D::Connection>, Refusal> {
         self.claim(identity, self.deadline()).await
     }

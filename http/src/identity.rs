@@ -39,8 +39,8 @@ pub(crate) struct Identity {
     pub(crate) cipher: Cipher,
     /// Hash of all parts that have to be equal in a retry.
     pub(crate) fingerprint: Hash,
-    /// The idempotency key for distributed transactions. It does not depend on the content, because the coordinator compares the
-    /// operations itself, even if no response was stored.
+    /// The idempotency key that the handler can pass to the coordinator. It does not depend on the request's content, so the coordinator
+    /// sees a reused key and compares the operations itself, even if the layer has stored no response.
     pub(crate) key: IdempotencyKey,
 }
 

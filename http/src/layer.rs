@@ -18,7 +18,8 @@ use crate::options::IdempotencyOptions;
 /// Runs each request once, and replays the stored response to its retries. GET, HEAD, OPTIONS and TRACE requests are forwarded
 /// unchanged.
 ///
-/// Clones share their connections. Routes that share a database may have separate layers, if these identify callers in the same way.
+/// Clones share their connections. Routes that share a database may have separate layers, provided that the layers identify callers in the
+/// same way.
 pub struct Idempotency<D: Database>(Arc<RequestHandler<D>>);
 
 /// The service that [`Idempotency`] wraps around another one.
@@ -43,7 +44,7 @@ impl<D: Database> Idempotency<D> {
     ///
     /// # Errors
     ///
-    /// The database failed. Some responses may be removed.
+    /// The database failed. Some responses may have been removed already.
     pub async fn clean_up(&self) -> Result<u64, BoxError> {
         self.0.store.clean_up().await
     }

@@ -7,12 +7,12 @@ use std::time::Duration;
 pub struct IdempotencyOptions {
     /// Whether POST and PATCH requests need a key. Default true. If false, the layer generates a key for each request without one.
     pub requires_key: bool,
-    /// Maximum requests in progress, including those that wait for a duplicate or for a database connection. The layer buffers the
-    /// content of each request in memory. The layer rejects further requests with 503. Default 1024.
+    /// Maximum requests in progress, including those that wait for a duplicate or for a database connection. The layer buffers the content
+    /// of each in memory, and rejects requests beyond this limit with 503. Default 1024.
     pub in_flight: usize,
-    /// How long a request waits for its duplicate in progress. After this timeout the layer replies with 409. Default 10 s; with zero it
-    /// replies immediately. The wait for a database connection has the same timeout, but at least a second and at most 30, after which the
-    /// layer replies with 503.
+    /// How long a request waits while another request with the same key is in progress. After this timeout the layer replies with 409.
+    /// Default 10 s; with zero it replies immediately. The same timeout, clamped to between 1 s and 30 s, limits the wait for a database
+    /// connection; when that wait times out, the layer replies with 503.
     pub wait: Duration,
     /// Timeout for receiving a request's content, and separately for running the handler and reading its response. After it the layer
     /// drops the request and rolls back. The database's statement and idle transaction timeouts are a second longer, so that a
@@ -26,7 +26,7 @@ pub struct IdempotencyOptions {
     pub retention: Duration,
     /// Maximum connections to the database. Default 32.
     pub connections: usize,
-    /// The page to which errors link. Default: the draft of the standard.
+    /// The URL to which error responses link. Default: the IETF draft on the `Idempotency-Key` header.
     pub documentation: String,
 }
 

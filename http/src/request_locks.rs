@@ -13,7 +13,7 @@ use crate::response::StoredResponse;
 #[derive(Default)]
 pub(crate) struct RequestLocks(Mutex<HashMap<KeyId, Key>>);
 
-/// The committed response of a key. Locked by the request that is being handled.
+/// The committed response of a key, once there is one. The request that is being handled holds the mutex.
 type Outcome = AsyncMutex<Option<Arc<StoredResponse>>>;
 
 #[derive(Default)]

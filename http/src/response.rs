@@ -116,7 +116,8 @@ mod tests {
     use crate::caller::Caller;
     use crate::identity::CallerKey;
 
-    /// A client may retry a request after an upgrade, so ids, keys and records never change.
+    /// A client may retry a request after an upgrade, so the derivation of ids and keys must never change, and old records must stay
+    /// readable.
     #[test]
     fn a_response_of_format_1_is_found_and_replayed() {
         const RECORD: &str = "01000102030405060708090a0b9b7a223d966173599dc0015b465dd031e89f459738fcc6d717850478f4ad6422aa\

@@ -83,10 +83,10 @@ enum Guarantee {
     },
     /// The throughput is near that of the same handler without keys.
     Rates {
-        /// Turns for each number of clients, alternately with and without keys.
+        /// Number of turns for each client count. Each turn measures once with keys and once without.
         #[arg(long, default_value_t = 15, value_parser = value_parser!(u16).range(1..))]
         turns: u16,
-        /// The length of a turn.
+        /// Duration of each measurement, in seconds.
         #[arg(long, default_value_t = 1, value_parser = value_parser!(u64).range(1..))]
         seconds: u64,
     },

@@ -1,11 +1,12 @@
-//! Keys and responses in MariaDB. An uncommitted row holds a key.
+//! Keys and responses in MariaDB. A request locks its key by inserting a row, which stays uncommitted while the handler runs.
 //!
 //! Keys are inserted in random order, so their rows are kept short. Responses are clustered by request time, so inserts append and the
 //! clean-up deletes from the other end. The request time comes from the service's clock: clock skew may delay the deletion of a response,
 //! but never hastens it.
 //!
-//! After a deadlock the server has rolled back the transaction with its key, but the handler may continue. A savepoint detects this,
-//! because it ends with its transaction. The statement that ends a transaction also sets the next savepoint, to save a round trip.
+//! After a deadlock the server has rolled back the transaction and released the key, but the handler may continue. The layer detects this
+//! with a savepoint, which vanishes when its transaction ends. The statement that ends a transaction also sets the next savepoint, to save
+//! a round trip.
 
 use std::time::{Duration, SystemTime};
 
@@ -22,7 +23,7 @@ pub(super) const SESSION: &str = "set autocommit = 0";
 const LIMITS: &str = "set idle_transaction_timeout = ?, \
      max_statement_time = if(@@max_statement_time = 0, ?, @@max_statement_time)";
 
-/// Also undoes a handler's change of `autocommit`.
+/// Rolls back, and turns `autocommit` off again in case a handler has turned it on.
 const ROLL_BACK: &str =
     "begin not atomic rollback; set autocommit = 0; savepoint unanimo_http_transaction_of_request; end";
 
@@ -41,9 +42,9 @@ const TRY_CLAIM: &str = "begin not atomic \
 const READ: &str = "select response, received from unanimo_http_keys \
      left join unanimo_http_responses using (received, id_high, id_low) where id_high = ? and id_low = ?";
 
-/// Ends the transaction of a duplicate request, and waits until the response that it has found is durable. It commits a write as a
-/// durability barrier: a commit returns only when all earlier commits are durable. It first rolls back to release its shared lock on the
-/// row. Otherwise concurrent retries would deadlock when they upgrade their locks.
+/// Ends the transaction of a duplicate request, and waits until the response that it has found is durable. The update and its commit are a
+/// durability barrier, because a commit returns only when all earlier commits are durable. The rollback before them releases the shared
+/// lock on the key's row; without it, concurrent retries would deadlock when they upgrade their locks.
 const CONFIRM: &str = "begin not atomic \
      rollback; \
      update unanimo_http_keys set repetitions = repetitions + 1 where id_high = ? and id_low = ?; \
@@ -73,8 +74,8 @@ const REMOVE_UNANSWERED: &str = "begin not atomic \
      commit; savepoint unanimo_http_transaction_of_request; \
      end";
 
-/// Deletes responses that are old by the clocks of both service and server, and their keys. MariaDB subtracts intervals from local time,
-/// which is wrong by an hour across a change to or from daylight saving time.
+/// Deletes responses that are old by the clocks of both service and server, and their keys. Runs in UTC, because MariaDB subtracts
+/// intervals in local time, which is wrong by an hour across a change to or from daylight saving time.
 const REMOVE: &str = "set statement time_zone = '+00:00', sql_safe_updates = 0 for \
      delete response, claim from (\
          select received, id_high, id_low from unanimo_http_responses \
@@ -117,7 +118,7 @@ pub(super) async fn take(
         match (row.bytes(0), row.integer(1)) {
             (Some(record), _) => return Ok(KeyState::Answered(record)),
             (None, received) if received > expired_until(expiry) => return Ok(KeyState::Unanswered),
-            // The clean-up finds keys only by their responses.
+            // Deletes the expired key here, because the clean-up finds only keys that have a response.
             (None, received) => {
                 let key = [high, low, Value::Integer(received)];
                 sql.execute(REMOVE_UNANSWERED, &[key, key].concat()).await?

@@ -43,8 +43,8 @@ pub(crate) struct Store<D: Database> {
 /// Why a key cannot be claimed although the database works.
 #[derive(Debug, Error)]
 pub(crate) enum ClaimError {
-    /// The handler has ended its transaction, which committed the claimed row on MariaDB, and has then failed. Some of the handler's
-    /// changes may be committed, too.
+    /// On MariaDB, a handler ended its transaction, which committed the key's row, and then failed. Some of the handler's changes may be
+    /// committed, too.
     #[error("a handler ended its own SQL transaction, which committed the key without a response")]
     EndedByHandler,
     #[error("the response with the id {id:032x} cannot be read")]
@@ -198,8 +198,8 @@ pub(crate) async fn roll_back<C: Connection>(mut lease: Lease<C>) {
     }
 }
 
-/// Like [`roll_back`], after a handler has failed. The cause may be a cached statement that a migration has outdated, which sqlx 0.8 never
-/// evicts.
+/// Like [`roll_back`], but first clears the connection's statement cache. The handler may have failed on a cached statement that a
+/// migration has invalidated, and sqlx 0.8 never evicts such a statement.
 pub(crate) async fn roll_back_failure<C: Connection>(mut lease: Lease<C>) {
     let forgotten = with_default_timeout(lease.connection.forget_statements()).await;
     if forgotten.is_ok() {

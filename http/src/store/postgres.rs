@@ -1,4 +1,5 @@
-//! Keys and responses in PostgreSQL. An advisory lock holds a key, and the primary key refuses a second response, even if a lock is lost.
+//! Keys and responses in PostgreSQL. A request claims its idempotency key with an advisory lock. Even if the lock is lost, the table's
+//! primary key refuses a second response.
 
 use std::time::Duration;
 
@@ -23,7 +24,8 @@ const LIMITED_LOCK: &str = "select \
          case current_setting('statement_timeout') when '0' then $2 else current_setting('statement_timeout') end, true) \
      where pg_try_advisory_xact_lock($1 # 'unanimo_http_responses'::regclass::oid::bigint)";
 
-/// A separate statement from the lock, because its snapshot has to include the commit of the lock's last owner.
+/// Checks whether the key has a response. This is a separate statement, run after taking the lock, so that its snapshot includes the commit
+/// of the lock's previous owner.
 const FIND: &str = "select from unanimo_http_responses where id_high = $1 and id_low = $2";
 
 const READ: &str = "select response from unanimo_http_responses where id_high = $1 and id_low = $2";
@@ -58,7 +60,8 @@ pub(super) async fn take(
         None => (LOCK, &[lock][..]),
         Some(limit) => (LIMITED_LOCK, &[lock, Value::Text(limit)][..]),
     };
-    // An earlier handler's failed `begin` may have undone the nesting.
+    // Makes a handler's `begin` open a savepoint. Repeated for each request, because a failed `begin` in an earlier handler may have undone
+    // this.
     sql.nest_transactions().await?;
     let [locked, found] = sql.begin_with(&[lock, (FIND, &key[..])]).await?[..] else {
         return Err("`begin_with` did not return one row count per statement".into());

@@ -67,7 +67,7 @@ async fn a_refusal_after_using_the_transaction_is_final() {
     }
 }
 
-/// The response is stored, and then the commit in the same message fails.
+/// The insert of the response succeeds, but the commit, which is sent in the same message, fails on a deferred constraint.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_commit_is_not_reported_as_a_success() {
     let shop = Shop::new(World::new(Dialect::Postgres, "deferred").await).await;
@@ -113,7 +113,7 @@ async fn a_key_committed_by_its_handler_reports_a_lost_response() {
         retention: Duration::ZERO,
         ..long_timeouts()
     });
-    // The first handler might still run.
+    // Even without retention the key is not freed before the time limit, because the first handler might still be running.
     assert_eq!(send(&without_retention, order(1, "begin")).await.status, 500);
     let an_hour_ago = "update unanimo_http_keys set received = received - 3600000000";
     shop.world.run(an_hour_ago).await;

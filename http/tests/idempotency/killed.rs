@@ -19,10 +19,10 @@ use crate::world::World;
 /// Environment variable with the address and the database of a serving child process.
 const SHOP_VARIABLE: &str = "UNANIMO_SHOP";
 
-/// The delay between a request and the kill grows by this time with each process.
+/// The delay between a request and the kill grows by this step with each kill.
 const STEP: Duration = Duration::from_millis(1);
 
-/// Serves the shop until the parent ends, if this process was started for that.
+/// Serves the shop until the parent ends, if this process was started as a serving child. Otherwise returns immediately.
 pub(crate) async fn serve_as_child() {
     let Ok(value) = env::var(SHOP_VARIABLE) else {
         return;

@@ -51,7 +51,7 @@ impl Connection for OwnConnection {
     }
 }
 
-/// Waits, and returns the seconds after which the server would end its transaction.
+/// A handler that waits until the test resumes it, and returns the server's idle transaction timeout in seconds.
 async fn wait(State(shop): State<Arc<Shop>>, mut sql: Transaction<OwnConnection>) -> String {
     let limit = match shop.world.dialect {
         Dialect::Postgres => {

@@ -41,7 +41,8 @@ async fn the_layer_runs_on_an_sqlx_pool() {
     sqlx::query("select 1").execute(&pool).await.unwrap();
 }
 
-/// Runs two cached statements, because sqlx 0.9, unlike 0.8, evicts the one that has failed.
+/// Runs two cached statements. Unlike 0.8, sqlx 0.9 itself evicts a statement that has failed, so only the second statement shows whether
+/// the layer clears the cache.
 async fn read(mut sql: Transaction<PgConnection>) -> StatusCode {
     for query in ["select * from orders", "select * from orders limit 1"] {
         if sqlx::query(query).execute(&mut *sql).await.is_err() {

@@ -31,8 +31,8 @@ async fn concurrent_duplicates_have_one_effect_and_equal_responses() {
     }
 }
 
-/// Between its rollback and the storage of its response, a refused request does not hold its key. The handler refuses an order only once,
-/// so a second call would accept it.
+/// A refused request does not hold its key between rolling back and storing its response. The handler refuses an order only once, so a
+/// second call would accept it.
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_duplicates_are_all_refused_or_none() {
     for shop in Shop::both("refused_at_once").await {
@@ -49,7 +49,7 @@ async fn a_response_is_not_in_the_text_of_a_statement() {
     let shop = Shop::new(World::new(Dialect::Postgres, "watched").await).await;
     let process = shop.start(long_timeouts());
     assert_eq!(send(&process, order(1, "succeed")).await.status, 201);
-    // "location", the name of a header.
+    // The pattern is the hex encoding of "location", a header of the response.
     let shown = "select count(*) from pg_stat_activity \
          where datname = 'watched' and pid <> pg_backend_pid() and query like '%6c6f636174696f6e%'";
     assert_eq!(shop.world.integers(shown).await, [0]);

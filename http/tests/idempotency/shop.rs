@@ -107,7 +107,7 @@ async fn count(State(shop): State<Arc<Shop>>) -> String {
     format!("{:?}", shop.orders().await)
 }
 
-/// The first attempt at an order follows `plan`. Later ones succeed, except with the plan `once`.
+/// Places an order. `plan` selects how the first attempt behaves or fails. Later attempts succeed, except with the plan `once`.
 async fn place(
     State(shop): State<Arc<Shop>>,
     mut sql: Transaction<Session>,
