@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-/// A release build and run of a program. Arguments after `--` go to the program.
+/// The command that builds a program in release mode and runs it. Arguments after `--` go to the program.
 pub(crate) fn run(package: &str) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command
