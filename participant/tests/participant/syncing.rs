@@ -32,7 +32,7 @@ async fn commits_are_acknowledged_after_one_shared_sync() {
     eventually("syncing", || recorder.syncs() == 1).await;
     assert!(transactions.iter().all(|tx| recorder.applied(*tx) == 1));
     assert!(commits.iter().all(|commit| !commit.is_finished()));
-    // This call fails, and the next one succeeds.
+    // The blocked sync fails, and its retry succeeds.
     recorder.release(Call::Sync);
     for commit in commits {
         commit.await.unwrap().unwrap();

@@ -73,7 +73,7 @@ async fn messages_are_accepted_from_nodes_only() {
     let plain = address.clone();
     let idle = tokio::task::spawn_blocking(move || is_closed_within(Duration::from_secs(60), &plain));
 
-    // Another process of the same participant forwards the message of a node.
+    // The participant's own role is accepted too, because its processes forward a node's messages to each other.
     for (place, role) in ["node/2", "participant/stock"].into_iter().enumerate() {
         let sent = prepare(
             &authority.connector(role),
@@ -148,7 +148,7 @@ async fn unauthorized_calls_are_refused_before_decoding() {
     for connector in [&plain as &dyn Connector, &client] {
         let name: ParticipantId = "stock".parse().unwrap();
         let channel = connector.participant_channel(&name, &address).unwrap();
-        // Turns a stream without messages into a Prepare.
+        // Redirects a stream that never sends a message to the Prepare method, so the server has nothing to decode.
         let prepare = tower::service_fn(move |mut request: http::Request<Body>| {
             *request.uri_mut() = http::Uri::from_static("/unanimo.v1.Participant/Prepare");
             channel.clone().oneshot(request)
@@ -268,7 +268,7 @@ async fn plaintext_to_a_remote_address_logs_a_warning() {
     let (near, far) = (World::new(), World::new());
     let _near = near.try_start(near.options()).await.unwrap();
     assert_eq!(log.count(WARNING), 0);
-    // Also a loopback address, but not recognisable by its text.
+    // `127.1` resolves to loopback, but the check reads only the text and treats it as remote.
     let mut options = far.options();
     options.address = "127.1:9".to_owned();
     let _far = far.try_start(options).await.unwrap();

@@ -105,7 +105,7 @@ async fn the_redo_of_the_vote_replaces_the_earlier_one() {
             assert_eq!(service.world.recorder.redo(tx).unwrap(), GROWN);
         }
         service.peer.abort(aborted).await.unwrap();
-        // The forced write of this commit covers the record of the abort.
+        // The forced write of this commit also makes the earlier abort record durable.
         service.commit(committed).await.unwrap();
 
         let service = service.restart().await;
@@ -181,7 +181,7 @@ async fn an_abort_waits_for_a_running_vote() {
             };
             let voting = async {
                 let vote = service.vote(tx, operation).await;
-                // The No does not wait for the resource manager, which may still take holds.
+                // The participant votes No without waiting for the resource manager, whose running call may still acquire holds.
                 assert!(matches!(vote, Vote::No { .. }), "{vote}");
                 assert!(recorder.is_running(tx));
                 assert_eq!(recorder.count(Call::Abort, tx), 0);

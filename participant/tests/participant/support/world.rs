@@ -64,7 +64,7 @@ pub(crate) async fn eventually(what: &str, holds: impl Fn() -> bool) {
 #[derive(Clone)]
 pub(crate) struct ManualClock {
     unix_ms: Arc<AtomicU64>,
-    /// The next reader panics.
+    /// If set, the next read of the clock panics.
     panics: Arc<AtomicBool>,
 }
 
@@ -249,7 +249,7 @@ impl Peer {
         }
     }
 
-    /// The refusal of this Prepare.
+    /// Sends a Prepare, expects a refusal, and returns it.
     pub(crate) async fn refused_prepare(&self, wire: v1::PrepareRequest) -> Status {
         self.client.clone().prepare(wire).await.unwrap_err()
     }
@@ -284,7 +284,7 @@ impl Peer {
         }
     }
 
-    /// Delivers the decision Commit that an operator has applied.
+    /// Delivers a Commit that is marked as already applied by hand by an operator.
     pub(crate) async fn commit_settled(&self, transaction: TransactionId) -> Result<(), Status> {
         let message = Self::commit_request(transaction);
         let request = Request::from_parts(settled_by_operator(), Extensions::default(), message);
@@ -309,7 +309,7 @@ impl Peer {
         Ok(())
     }
 
-    /// Commits, and returns how far the journal reached.
+    /// Commits, and returns the witness: the generation and journal position.
     pub(crate) async fn commit_reached(&self, wire: v1::CommitRequest) -> Result<Witness, Status> {
         let transaction = wire.transaction.clone();
         let reply = self.client.clone().commit(wire).await?.into_inner();
