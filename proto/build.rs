@@ -6,7 +6,7 @@ use prost::Message as _;
 use prost_types::field_descriptor_proto::Type;
 use prost_types::{DescriptorProto, FileDescriptorSet};
 
-/// Fields of this type stay encoded, and are decoded on demand.
+/// The protobuf type whose fields stay encoded in the generated structs, and are decoded on demand.
 const LIST: &str = ".unanimo.v1.MemberList";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -125,12 +125,12 @@ pub enum BadContext {
         /// The id in the rejected context.
         transaction: TransactionId,
     },
-    /// The transaction's id lies so far ahead that its records could not be forgotten for a long time (R7).
+    /// The timestamp in the transaction's id is so far in the future that its records would be retained for too long (R7).
     #[error("transaction {transaction} is at least {ahead:?} ahead of the local clock")]
     Ahead {
         /// The id in the rejected context.
         transaction: TransactionId,
-        /// How far ahead an id must lie to be rejected.
+        /// How far in the future an id's timestamp must be for the id to be rejected.
         ahead: Duration,
     },
 }

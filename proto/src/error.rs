@@ -36,7 +36,7 @@ pub enum ErrorReason {
     OutcomeUnknown,
     /// The decision contradicts a final one.
     Violation,
-    /// The participant or node runs on a copy of its data, which lacks records or belongs to another running process.
+    /// The participant or node runs from a copy of its data that is stale, or that duplicates the data of another running process.
     Outdated,
     /// The process is stopping.
     ShuttingDown,
@@ -51,7 +51,7 @@ pub enum ErrorReason {
     Expired,
     /// The timestamp of the transaction's id lies too far ahead of the cluster's clocks.
     Premature,
-    /// The context of an interactive transaction is corrupt, expired, or of another cluster.
+    /// The context of an interactive transaction is missing, corrupt or expired.
     BadContext,
 }
 
@@ -164,7 +164,7 @@ pub fn forbidden(message: impl Into<String>) -> Status {
     refuse_caller(Code::PermissionDenied, message)
 }
 
-/// As [`forbidden`], for a call without TLS. Another node may accept it while a cluster changes to TLS.
+/// As [`forbidden`], for a call without TLS. While a cluster migrates to TLS, another node may still accept the call.
 pub fn tls_required(message: impl Into<String>) -> Status {
     refuse_caller(Code::Unauthenticated, message)
 }
@@ -218,7 +218,8 @@ pub fn definite(status: &Status) -> bool {
     reason_of(status).is_some_and(ErrorReason::is_final)
 }
 
-/// Whether the call was refused for its content: it started nothing, and a retry can succeed only if its id was premature.
+/// Whether the call was refused for its content, and so started nothing. A retry can succeed only after `PREMATURE`: the timestamp in the
+/// transaction's id was too far in the future.
 pub fn refused(status: &Status) -> bool {
     definite(status) || reason_of(status) == Some(ErrorReason::Premature)
 }

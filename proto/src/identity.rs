@@ -13,10 +13,10 @@ use unanimo_core::{ClusterId, ParticipantId};
 
 use crate::{ErrorReason, refusal};
 
-/// In a coordinator's call to a participant or another node: the identity of its cluster. In an initiator's call: the identity that
-/// it expects.
+/// Header in which a coordinator sends its cluster's identity to a participant or another node, and an initiator sends the identity that it
+/// expects.
 const CLUSTER: &str = "unanimo-cluster-identity";
-/// In a participant's call to its cluster: the identity of the cluster in which it prepared its branches.
+/// Header in which a participant sends the identity of the cluster in which it prepared its branches.
 const MEMBER_OF: &str = "unanimo-member-of";
 
 /// The role of the caller, which selects the header.
@@ -155,7 +155,7 @@ pub fn check_identity(settings: Option<Settings>, metadata: &MetadataMap) -> Res
 ///
 /// # Errors
 ///
-/// `WRONG_CLUSTER`. It names the participant and its cluster, because the call may be meant for another service.
+/// `WRONG_CLUSTER`. The message names the participant and its cluster, because the call may be meant for another service.
 pub fn check_coordinator(
     participant: &ParticipantId,
     cluster: &ClusterId,

@@ -6,8 +6,8 @@ use tonic::service::Routes;
 use tonic_reflection::server::Builder;
 use tower::Service;
 
-/// Built at the first request, because parsing the descriptors takes longer than the rest of a start, and few servers get a
-/// reflection request.
+/// The reflection routes, built at the first request, because parsing the descriptors takes longer than the rest of startup, and few
+/// servers get a reflection request.
 static REFLECTION: LazyLock<Routes> = LazyLock::new(|| {
     let descriptors = || {
         Builder::configure()
@@ -23,7 +23,7 @@ static REFLECTION: LazyLock<Routes> = LazyLock::new(|| {
     }
 });
 
-/// Adds reflection for the services of a coordinator or a participant, and gRPC health.
+/// Adds gRPC reflection, which describes the coordinator, participant and gRPC health services.
 pub fn with_reflection(routes: Routes) -> Routes {
     let router = routes.into_axum_router();
     router.fallback_service(tower::service_fn(reflect)).into()

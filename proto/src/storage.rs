@@ -438,7 +438,7 @@ pub fn encode_participant_record(participant: &ParticipantId, record: &Record) -
             participant: participant.as_str().into(),
             below: transaction_to_disk(*below),
         }),
-        // Hot path, two records for each branch: encoded without copies of their fields.
+        // Prepared and Committed records are on the hot path, so they are encoded by hand, without copying their fields.
         Record::Prepared(transaction, prepared) => {
             let fields = [
                 Field::Bytes(&transaction.as_u128().to_be_bytes()),
@@ -475,7 +475,7 @@ enum Field<'a> {
     Number(u64),
 }
 
-/// Encodes a record whose kind has this field number, and whose fields are numbered from 1.
+/// Encodes a `ParticipantRecord` by hand. `kind` is the field number of its `oneof` variant, and `fields` are numbered from 1.
 fn encode_fields(kind: u32, fields: &[Field<'_>]) -> Bytes {
     let numbered = || (1..).zip(fields);
     let length = |(number, field): (u32, &Field<'_>)| {
@@ -505,7 +505,7 @@ fn encode_fields(kind: u32, fields: &[Field<'_>]) -> Bytes {
     record.into()
 }
 
-/// Decodes a record of a participant's journal, and its owner if it is a Started or Closed record.
+/// Decodes a record of a participant's journal. For a Started or Closed record, also returns the journal's owner.
 pub fn decode_participant_record(bytes: &[u8]) -> Result<(Option<ParticipantId>, Record), UnreadableRecord> {
     use disk::participant_record as on_disk;
     let record = disk::ParticipantRecord::decode(bytes)?;

@@ -163,7 +163,7 @@ mod tests {
 
     use super::*;
 
-    /// Self-signed: nothing here checks signatures.
+    /// A self-signed certificate, which suffices because the role table checks no signatures.
     fn certificate(subject: &[(DnType, &str)], uris: &[&str]) -> Certificate {
         let mut params = CertificateParams::new(["node.demo.unanimo".to_owned()]).unwrap();
         params.distinguished_name = DistinguishedName::new();

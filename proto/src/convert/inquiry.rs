@@ -64,7 +64,7 @@ pub enum InquiryAnswer {
 }
 
 impl InquiryAnswer {
-    /// Converts the refusal of a whole call.
+    /// Converts an error status into the `Refused` answer to one inquiry.
     pub fn refused(status: &Status) -> Self {
         Self::Refused {
             reason: reason_of(status),

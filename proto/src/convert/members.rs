@@ -16,8 +16,8 @@ const CACHED_LISTS: usize = 8;
 const CACHED_BYTES: usize = 64 * (64 + 2);
 
 thread_local! {
-    /// Most transactions share their member lists, which every message and record repeats, so each list is encoded and decoded
-    /// once.
+    /// Recently used member lists. Every message and record contains a list, and most transactions use the same few, so the cache saves
+    /// encoding and decoding them again.
     static RECENT: RefCell<ListCache> = const { RefCell::new(ListCache(VecDeque::new())) };
 }
 
@@ -105,8 +105,8 @@ pub(crate) fn decode_names(
         let list = MemberList::decode(encoded.clone());
         let list = list.map_err(|source| MalformedMessage::BadMemberList { field, source })?;
         let members = names_from_wire(field, &list.names)?;
-        // Other implementations may send any order; caching only our own encoding keeps records of equal lists identical. The
-        // received bytes are not cached, because they are a slice that would keep the whole message in memory.
+        // Other implementations may send the names in any order. Only our sorted encoding is cached, so that equal lists are always written
+        // as the same bytes. The received bytes are not cached, because they are a slice that would keep the whole message in memory.
         if encoded.len() <= CACHED_BYTES {
             let ours = encode_names(members.iter().map(ParticipantId::as_str));
             if ours == encoded {

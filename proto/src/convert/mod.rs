@@ -111,7 +111,7 @@ pub enum MalformedMessage {
         /// The maximum number of entries.
         limit: usize,
     },
-    /// One of several processes registers an address that is only valid on its own host.
+    /// A participant with several processes registers an address with an unspecified host, such as `0.0.0.0`.
     #[error(
         "{address} is only valid on its own host: start each process with an address that coordinators can reach"
     )]

@@ -101,7 +101,7 @@ fn write(last: &mut Option<Sender>, answer: ParticipantAnswer) -> (Option<wire::
         }
         ParticipantReply::Aborted => (None, Answer::Aborted(wire::Aborted {})),
     };
-    // Without a position the generation does not matter, so the previous sender's generation is reused.
+    // An answer without a journal position needs no generation. It reuses the previous one, so that an unchanged sender is omitted.
     let generation = witness.map(|witness| witness.generation);
     let known = last.as_ref().map(|last| last.generation);
     let sender = Sender {

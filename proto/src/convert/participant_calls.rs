@@ -36,7 +36,7 @@ pub enum ParticipantMessage {
 }
 
 impl ParticipantMessage {
-    /// Hash of the request; none for an Abort, which is the outcome of every request under its id.
+    /// Hash of the request; `NONE` for an Abort, which applies to every request with that transaction id.
     fn request_hash(&self) -> RequestHash {
         match self {
             Self::Prepare(of) => of.request_hash,
@@ -62,7 +62,7 @@ impl ParticipantMessage {
     }
 }
 
-/// Delta encoding: fields of the last call in a message, which the next call omits if they are equal.
+/// State of the delta encoding: the fields of the previous call in a message. The next call omits those that are unchanged.
 #[derive(Default)]
 struct LastCall {
     envelope: Option<Envelope>,
@@ -86,7 +86,7 @@ pub(crate) fn calls_to_wire(calls: Vec<NumberedMessage<ParticipantCall>>) -> v1:
     }
 }
 
-/// Reads the calls of a message. A malformed call fails alone, unless later calls inherit fields from it and so may fail, too.
+/// Reads the calls of a message. A malformed call does not affect the others, except later calls that inherit fields from it.
 pub(crate) fn calls_from_wire(
     calls: v1::ParticipantCalls,
 ) -> Vec<NumberedMessage<Result<ParticipantCall, MalformedMessage>>> {
@@ -226,7 +226,7 @@ impl LastCall {
     }
 }
 
-/// Fixed-size numbers, because protobuf allocates a `bytes` field separately, and every call has a hash.
+/// Splits a hash into fixed-size numbers, because a `bytes` field would cost an allocation for every call.
 fn hash_to_numbers(hash: RequestHash) -> [u64; 4] {
     let (numbers, _) = hash.as_bytes().as_chunks();
     std::array::from_fn(|place| u64::from_be_bytes(numbers[place]))

@@ -14,7 +14,7 @@ const ADDRESS_BYTES: usize = 256;
 pub struct RegisterMessage {
     /// The name to register under.
     pub participant: ParticipantId,
-    /// Its addresses, and how far its journal reaches.
+    /// The participant's addresses and its witness (generation and journal position).
     pub registration: Registration,
 }
 
@@ -53,8 +53,8 @@ impl TryFrom<v1::RegisterRequest> for RegisterMessage {
     }
 }
 
-/// The fields `address` and `shared_addresses`. Coordinators of earlier versions do not know `shared_addresses`. They refuse a
-/// message without `address`, instead of registering one of several processes.
+/// The fields `address` and `shared_addresses`. Coordinators of earlier versions do not know `shared_addresses`. Shared addresses leave
+/// `address` empty, so that those coordinators refuse the message instead of registering only one of the processes.
 pub(crate) fn addresses_to_wire(addresses: &Addresses) -> (String, Vec<String>) {
     match addresses {
         Addresses::None => (String::new(), Vec::new()),

@@ -5,8 +5,8 @@ use std::task::{Context, Poll};
 
 use tokio::task::yield_now;
 
-/// One yield is too few: ready tasks wake others, and tokio ends a yield early when it polls its IO driver, after some dozens of
-/// tasks. More than three yields add nothing to a batch.
+/// Number of yields before a batch is sent. One is too few: ready tasks wake others, and tokio ends a yield early when it polls its IO
+/// driver, after some dozens of tasks. More than three yields add nothing to a batch.
 const YIELDS: u8 = 3;
 
 /// Yields to the ready tasks of this worker three times. Called before messages are sent or Raft entries are proposed. Without the yields,
@@ -40,7 +40,7 @@ impl BatchYield {
         Self { yields, left: yields }
     }
 
-    /// Ready after the last yield; the next call starts again.
+    /// Ready after the last yield; the next poll starts a new series of yields.
     pub(super) fn poll_done(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if self.left == 0 {
             self.left = self.yields;

@@ -16,11 +16,11 @@ use super::pending::{Listener, PendingCall, PendingCalls, ReplyTo, SendTiming, t
 use super::{Exchange, MESSAGE_BYTES};
 use crate::not_sent;
 
-/// How long a server without streams gets unary calls before the client tries a stream again: it may have been upgraded.
+/// How long the client uses unary calls with a server that has no streams. It then tries a stream again, in case the server was upgraded.
 const UNARY_PERIOD: Duration = Duration::from_secs(60);
 
-/// Linger: how long a low-priority call waits to be batched, because a message costs the receiver more than the calls in it. Members hold
-/// their locks while a call lingers. tokio's timers count whole milliseconds, so it lingers for up to two.
+/// Linger: how long a low-priority call waits to be batched, because the receiver's overhead per message exceeds the cost of the calls in
+/// it. Members hold their locks while a call lingers. tokio's timers count whole milliseconds, so a call lingers for up to 2 ms.
 const LINGER: Duration = Duration::from_millis(1);
 
 type OpenResult<E> = Result<BoxStream<'static, Result<<E as Exchange>::Answers, Status>>, Status>;
@@ -61,7 +61,7 @@ impl<E: Exchange> Drop for ForgetOnDrop<E> {
     }
 }
 
-/// How a call was started. Kept small, because there are many.
+/// How a call was started. Kept small, because many calls are pending at a time.
 enum StartedCall<E: Exchange> {
     /// Queued on the stream.
     Streamed {
@@ -295,7 +295,7 @@ pub struct CallStream<E: Exchange> {
 impl<E: Exchange> Unpin for CallStream<E> {}
 
 impl<E: Exchange> CallStream<E> {
-    /// Ready when a call should be sent soon, or when the linger time is over.
+    /// Ready when a queued call must not linger, or when the linger time is over.
     fn poll_linger(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if self.calls.poll_due(context).is_pending() {
             let linger = self.linger.get_or_insert_with(|| Box::pin(sleep(LINGER)));

@@ -20,7 +20,8 @@ use crate::{MalformedMessage, v1};
 #[derive(Debug)]
 pub enum Initiators {}
 
-/// A call with its deadline. The wire carries the remaining time, so time in the send queue counts.
+/// A call with its deadline. The remaining time is computed when the call is sent, so time spent in the send queue counts against the
+/// deadline.
 #[derive(Clone, Debug, PartialEq)]
 pub struct InitiatorCall {
     /// What the initiator asks the coordinator to do.

@@ -1,9 +1,9 @@
 //! Multiplexes many calls over one gRPC stream.
 //!
-//! A unary gRPC call costs more than everything that a coordinator and a participant do for a transaction. So concurrent calls are
-//! batched: [`StreamClient`] puts the waiting calls into one message, and [`answer`] carries out each call individually and puts
-//! the ready answers into one message. Before a message is sent, ready tasks run, because transactions advance in step and their
-//! next calls can join the batch. A low-priority call may also linger: see [`SendTiming`].
+//! A unary gRPC call costs more than everything that a coordinator and a participant do for a transaction. So concurrent calls are batched:
+//! [`StreamClient`] puts the waiting calls into one message, and [`answer`] carries out each call individually and puts the ready answers
+//! into one message. Before it sends a message, the sender yields to ready tasks: transactions advance in lockstep, so their next calls can
+//! join the batch. A low-priority call may also linger: see [`SendTiming`].
 //!
 //! The semantics are those of unary calls: the messages carry the same fields, a call fails with the same errors, and a broken
 //! stream leaves the outcome of each pending call unknown.
@@ -52,7 +52,7 @@ pub trait Exchange: 'static {
     }
     /// Puts calls into one message.
     fn pack_calls(calls: Vec<NumberedMessage<Self::Call>>) -> Self::Calls;
-    /// The calls of a message. A malformed call fails alone, unless later calls inherit fields from it.
+    /// The calls of a message. A malformed call does not affect the others, except later calls that inherit fields from it.
     fn unpack_calls(calls: Self::Calls) -> Vec<NumberedMessage<Result<Self::Call, MalformedMessage>>>;
     /// Puts answers into one message.
     fn pack_answers(answers: Vec<NumberedMessage<Result<Self::Answer, Status>>>) -> Self::Answers;

@@ -16,7 +16,7 @@ const CHECKS_PER_TIMEOUT: u32 = 10;
 
 /// Receives the answers of many calls, from any task.
 pub trait Listener<A>: Send + Sync {
-    /// The answer to the call that was made with this number. Called without any lock of the stream.
+    /// The answer to the call that was made with this number. The stream holds none of its locks during this callback.
     fn on_answer(&self, number: usize, answer: Result<A, Status>);
 }
 
@@ -56,7 +56,8 @@ pub(super) struct PendingCalls<E: Exchange> {
 }
 
 struct PendingState<E: Exchange> {
-    /// Calls without an answer, sent or not, by number. Answers arrive roughly in the order of their calls, so most are found near an end.
+    /// Calls without an answer, sent or not, by number. Answers arrive roughly in the order of their calls, so most removals are near an
+    /// end of the deque, where they are cheap.
     unanswered: VecDeque<NumberedMessage<UnansweredCall<E>>>,
     /// The subset that has not been sent, in order.
     unsent: VecDeque<NumberedMessage<E::Call>>,
@@ -76,7 +77,8 @@ struct PendingState<E: Exchange> {
 }
 
 struct UnansweredCall<E: Exchange> {
-    /// The count of timeout checks when the call was queued. It replaces a timer, which would cost as much as sending the call.
+    /// The number of timeout checks that had run when the call was queued. It gives the call's age without a timer per call, which would
+    /// cost as much as sending the call.
     checks: u64,
     may_block: bool,
     reply_to: ReplyTo<E::Answer>,
@@ -256,7 +258,7 @@ impl<E: Exchange> PendingCalls<E> {
         }
     }
 
-    /// Fails the calls that are older than the timeout, which is counted in checks. False if no call is left.
+    /// Fails the calls that are older than the timeout, measuring their age in timeout checks. Returns false if no call is left.
     fn fail_overdue(&self, timeout: Duration) -> bool {
         let mut state = self.lock();
         state.checks += 1;

@@ -57,9 +57,9 @@ where
     serve::<E, S>(calls, stopping, MAX_PENDING, begin)
 }
 
-/// As [`answer`], without a future for each call: `begin` gets a [`Responder`], which any task may use at any time. It also gets
-/// malformed calls. `max_pending` bounds the unanswered calls. If a call may block until another one of the stream arrives, the
-/// bound must leave room for both.
+/// As [`answer`], without a future for each call: `begin` gets a [`Responder`], which any task may use at any time. `begin` also gets
+/// malformed calls. `max_pending` bounds the unanswered calls. If a call may block until a later call on the same stream arrives, the bound
+/// must leave room for both.
 pub fn answer_later<E: Exchange, S>(
     calls: S,
     stopping: impl Future<Output = ()> + Send + 'static,
@@ -149,7 +149,7 @@ impl<E: Exchange> Responder<E> {
 
 impl<E: Exchange> Drop for Responder<E> {
     fn drop(&mut self) {
-        // Checked here, because building a status for each answered call would cost as much as its answer.
+        // `enqueue` checks this too, but building an unused status for each answered call would cost as much as answering it.
         if self.queue.is_some() {
             self.enqueue(Err(Status::unavailable(
                 "request dropped before completion; outcome unknown, retry",
@@ -213,7 +213,7 @@ where
         let mut begun = 0;
         while self.queue.lock().pending() < self.max_pending {
             if begun >= PER_MESSAGE {
-                // Starting a call takes some microseconds, so this task yields to the other tasks of its worker thread.
+                // Yields after a full batch, because each call takes microseconds to start and other tasks share this worker thread.
                 context.waker().wake_by_ref();
                 return Ok(());
             }

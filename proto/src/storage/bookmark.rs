@@ -21,7 +21,7 @@ pub struct Bookmark {
     pub participant: ParticipantId,
     /// Position of the last record that the branch table covers.
     pub position: Position,
-    /// The transaction whose branch ended with that record. It identifies the journal.
+    /// The transaction whose branch ended with that record. Recovery uses it to check that the bookmark belongs to this journal.
     pub transaction: TransactionId,
     /// The participant's generation at that record.
     pub generation: Generation,
@@ -35,7 +35,7 @@ pub struct Bookmark {
     pub read_from: Position,
     /// Positions of the earlier Prepared records whose branches have not ended, oldest first. Replay reads them, too.
     pub promises: Vec<Position>,
-    /// Extents of ended branches above the watermark, oldest first.
+    /// Journal ranges with Committed or Aborted records of transactions above the watermark, oldest first.
     pub ends: Vec<Extent>,
     /// Records before this position may have been deleted.
     pub released: Position,

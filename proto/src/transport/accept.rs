@@ -19,8 +19,8 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Accepts the connections of one server.
 ///
-/// Beyond the limit the server closes new connections; clients see "unavailable" and retry at another node. Open connections are
-/// not affected. One address may hold only a part of the connections, and with certificates some are reserved for nodes.
+/// Beyond the limit the server closes new connections; clients see "unavailable" and retry at another node. Open connections are not
+/// affected. Each remote address has a quota, and a server with certificates reserves some connections for nodes.
 #[derive(Debug)]
 pub struct Acceptor {
     listener: TcpListener,
@@ -48,14 +48,14 @@ impl Acceptor {
         }
     }
 
-    /// Sets whether the server accepts calls in plain text. If not, it closes connections without TLS after some seconds: long enough
-    /// to return the reason, and too short to use up the connection limit.
+    /// Sets whether the server accepts calls in plain text. If not, it closes plain-text connections after a few seconds: long enough to
+    /// tell the client why it is refused, but too short for such connections to exhaust the limit.
     #[must_use]
     pub fn with_plain_text(self, plain_text: PlainText) -> Self {
         Self { plain_text, ..self }
     }
 
-    /// For a server whose peers can prove that they are nodes.
+    /// Reserves connection slots for nodes. Requires certificates, by which peers prove that they are nodes.
     pub(super) fn with_slots_for_nodes(self) -> Self {
         let slots = ConnectionSlots::with_reserved_slots(self.slots.limit());
         Self { slots, ..self }

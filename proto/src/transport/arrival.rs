@@ -1,7 +1,7 @@
 //! Limits for requests that arrive slowly or never complete.
 //!
-//! A call starts once its message is complete. Until then nothing else limits it: a client may leave half a message on each of
-//! thousands of streams while it answers pings. Messages between nodes have no such limit.
+//! A call starts once its message is complete. Until then only this module limits it. Without these limits, a client that keeps answering
+//! pings could leave half a message on each of thousands of streams. Messages between nodes are exempt.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -22,18 +22,19 @@ use super::Peer;
 use super::unfinished_message::UnfinishedMessage;
 use crate::{ErrorReason, with_retry_after};
 
-/// Deadline for the request of a unary call, and for each message of a stream from its beginning.
+/// Time within which a unary request must arrive. On a stream it applies to each message, from the message's first byte.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Limit of the bytes in all unfinished messages of a server.
 const MAX_UNFINISHED_BYTES: usize = 256 * 1024 * 1024;
 /// Separate limit for services that need no permission, so that their callers cannot exhaust the main limit. Their messages are
 /// small.
 const MAX_UNFINISHED_PUBLIC_BYTES: usize = 1024 * 1024;
-/// Quota for each caller other than a node: a quarter of the limit over all its connections, so that it cannot starve other callers.
+/// Divisor for the quota of each caller other than a node. All its connections together may use a quarter of the limit, so that it cannot
+/// starve other callers.
 const CALLERS_PER_LIMIT: usize = 4;
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// The services whose requests are limited. Other paths may belong to the service that embeds a participant.
+/// Path prefixes of the services whose requests are limited. Other paths may belong to the application that embeds a participant.
 const OWN: &str = "/unanimo.v1.";
 const PUBLIC: [&str; 2] = ["/grpc.health.v1.", "/grpc.reflection."];
 /// Path suffixes of the methods with a stream of requests.
@@ -124,7 +125,8 @@ impl Budget {
         Arc::new(Self { limit, used })
     }
 
-    /// Replaces the counted bytes of a message. Returns whether the total is within the limit, and the caller within its quota.
+    /// Changes the bytes charged for a message from `before` to `after`. Returns whether the total is within the limit, and the caller
+    /// within its quota.
     fn replace(&self, caller: Option<&str>, before: usize, after: usize) -> bool {
         let mut used = self.used();
         used.all = used.all + after - before;
@@ -281,7 +283,7 @@ mod tests {
 
     use super::*;
 
-    /// Two messages of three bytes and one.
+    /// Two gRPC messages, with payloads of three bytes and one byte.
     const MESSAGES: &[u8] = b"\0\0\0\0\x03abc\0\0\0\0\x01d";
     const FIRST: usize = 8;
 

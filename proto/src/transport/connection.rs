@@ -58,7 +58,7 @@ impl<IO> Connection<IO> {
         Self { end, ..self }
     }
 
-    /// The connection of a peer whose certificate names this role. Fails if the connection limit is reached, before the peer can
+    /// Counts the connection against the limit for the role in the peer's certificate. If that limit is reached, fails before the peer can
     /// send a call.
     pub(super) fn of_role(mut self, role: RoleKind) -> io::Result<Self> {
         match role {
@@ -68,8 +68,8 @@ impl<IO> Connection<IO> {
         Ok(self)
     }
 
-    /// Fails after the deadline of a short-lived connection. Writes check it, too: if the peer reads nothing, the HTTP/2 library blocks on
-    /// a write and does not read.
+    /// Fails after the deadline of a short-lived connection. Writes check the deadline too, because the HTTP/2 library blocks on a write
+    /// and stops reading if the peer reads nothing.
     fn check_end(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         if let Some(end) = &mut self.end
             && end.as_mut().poll(context).is_ready()

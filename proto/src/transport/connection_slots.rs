@@ -42,7 +42,7 @@ struct SlotUsage {
     refused: LogLimiter,
 }
 
-/// The slots of one address, without those of nodes.
+/// The slots that one address holds, not counting those of nodes.
 #[derive(Debug, Default)]
 struct Share {
     unfinished: usize,
@@ -65,12 +65,12 @@ enum SlotHolder {
 }
 
 impl ConnectionSlots {
-    /// For a server whose peers have no certificates.
+    /// Slots for a server without certificates: none are reserved for nodes.
     pub(super) fn new(limit: usize) -> Arc<Self> {
         Self::with(limit, 0)
     }
 
-    /// For a server with certificates: keeps an eighth of the slots for nodes.
+    /// Slots for a server with certificates: an eighth are reserved for nodes.
     pub(super) fn with_reserved_slots(limit: usize) -> Arc<Self> {
         Self::with(limit, limit / 8)
     }
@@ -190,7 +190,7 @@ impl SlotUsage {
     }
 }
 
-/// The part of an address that a host cannot choose: with IPv6 it may use every address of a /64 network.
+/// The key of a host's quota: its IPv4 address, or its IPv6 /64 prefix, because a host can use any address in that network.
 fn host(peer: SocketAddr) -> IpAddr {
     match peer.ip().to_canonical() {
         IpAddr::V4(address) => IpAddr::V4(address),

@@ -9,8 +9,8 @@ use super::{BadAddress, Keepalive};
 
 /// Creates channels to addresses. Injected, so that the same code runs on real sockets and in a simulated network.
 pub trait Connector: Send + Sync + 'static {
-    /// A channel that connects at its first use and reconnects when the connection is lost. Must be called in a tokio runtime,
-    /// which the channel depends on.
+    /// A channel that connects at its first use and reconnects when the connection is lost. Must be called in a tokio runtime; the channel
+    /// works only while that runtime lives.
     fn channel(&self, address: &str) -> Result<Channel, BadAddress>;
 
     /// A channel to a participant, without HTTP/2 pings: a participant may be any gRPC server, and some close connections that
@@ -25,8 +25,8 @@ pub trait Connector: Send + Sync + 'static {
         self.channel(address)
     }
 
-    /// A counter that rises when certificates may have been renewed. A caller that keeps a channel then creates another one for
-    /// further calls and drops the old one, whose connection closes after its last call.
+    /// A counter that rises when certificates may have been renewed. When it rises, a caller should replace its channel with a new one. The
+    /// old channel's connection closes after its last call.
     fn renewals(&self) -> u64 {
         0
     }

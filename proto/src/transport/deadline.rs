@@ -86,7 +86,7 @@ where
     }
 }
 
-/// A malformed timeout is ignored, as in tonic.
+/// Parses the `grpc-timeout` header. A malformed timeout is ignored, as in tonic.
 fn timeout_of(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(HEADER)?.to_str().ok()?;
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;

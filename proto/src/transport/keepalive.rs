@@ -9,7 +9,7 @@ use unanimo_core::mutants::{self, Mutant};
 
 use super::{ArrivalLayer, BadAddress, DeadlineLayer, PeerLayer};
 
-/// Maximum number of concurrent calls on one connection; further calls wait in the client. The default is unlimited.
+/// Maximum number of concurrent calls on one connection; further calls wait in the client. tonic's default is unlimited.
 const MAX_STREAMS_PER_CONNECTION: u32 = 4096;
 /// Maximum number of streams reset for protocol errors before the connection is closed (RUSTSEC-2024-0003). This is hyper's
 /// default; tonic removes the limit unless it is set.
@@ -56,8 +56,8 @@ impl Keepalive {
             .keep_alive_while_idle(true))
     }
 
-    /// The endpoint of a participant, which may be any gRPC server. By default other implementations allow one HTTP/2 ping in five
-    /// idle minutes and close the connection after the third early one, so keep-alive uses TCP probes.
+    /// The endpoint of a participant, which may be any gRPC server. Keep-alive uses TCP probes, because by default other gRPC
+    /// implementations allow only one HTTP/2 ping per five idle minutes, and close the connection after the third violation.
     pub fn participant_endpoint(&self, address: &str) -> Result<Endpoint, BadAddress> {
         let endpoint = self.endpoint_without_keepalive(address)?;
         if mutants::is_on(Mutant::F2) {
@@ -71,7 +71,7 @@ impl Keepalive {
 
     fn endpoint_without_keepalive(&self, address: &str) -> Result<Endpoint, BadAddress> {
         let known = address.parse::<Address>().or_else(|error| {
-            // Registrations may have an address without a port, which means port 80. Configuration refuses it.
+            // A registered address may lack a port, which means port 80. Configured addresses must have a port.
             format!("{address}:80")
                 .parse()
                 .map_err(|_| BadAddress::new(error))

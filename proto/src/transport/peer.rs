@@ -50,23 +50,23 @@ impl Peer {
         Self { principal, ..self }
     }
 
-    /// The remote address, which tonic's `Request::remote_addr` does not return in a service's own server.
+    /// The remote address, also in an application that runs its own server, where tonic's `Request::remote_addr` returns `None`.
     pub fn remote_addr(&self) -> Option<SocketAddr> {
         self.tcp.remote_addr()
     }
 
-    /// The cluster and the role in its certificate. None in plain text, which proves nothing about the peer.
+    /// The cluster and the role in the peer's certificate. None in plain text, which proves nothing about the peer.
     pub fn principal(&self) -> Option<&Principal> {
         self.principal.as_deref()
     }
 
-    /// The serial number of the certificate that the connection was made with, as by `openssl x509 -serial`.
+    /// The serial number of the certificate that the connection was made with, as `openssl x509 -serial` prints it.
     pub fn serial(&self) -> Option<&str> {
         self.serial.as_deref()
     }
 }
 
-/// Adds tonic's own description of the connection to each request, which `Request::remote_addr` reads.
+/// Adds tonic's `TcpConnectInfo` to each request, so that `Request::remote_addr` works.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PeerLayer;
 

@@ -55,7 +55,7 @@ impl UnfinishedMessage {
 mod tests {
     use super::*;
 
-    /// Two messages of three bytes and one.
+    /// Two gRPC messages, with payloads of three bytes and one byte.
     const MESSAGES: &[u8] = b"\0\0\0\0\x03abc\0\0\0\0\x01d";
     const FIRST: usize = 8;
 

@@ -25,7 +25,7 @@ pub(crate) enum Validity {
     Always,
     InThePast,
     InTheFuture,
-    /// Once this time has passed.
+    /// Starting this long after issuance.
     After(Duration),
     /// For this long after issuance.
     For(Duration),

@@ -466,7 +466,7 @@ async fn a_stopping_server_sends_its_pending_answers_and_ends_the_stream() {
     server.stopping.send_replace(true);
     server.may_answer.add_permits(2);
     assert_eq!(pending_call.await.unwrap().unwrap(), 1);
-    // The next call fails with the ended stream, or opens another.
+    // The next call either fails on the ended stream or opens a new one.
     server.stopping.send_replace(false);
     while ask(Arc::clone(&client), 2).await.is_err() {}
     assert_eq!(server.streams.load(Ordering::SeqCst), 2);
@@ -482,7 +482,7 @@ async fn a_message_that_cannot_be_read_ends_the_stream_also_while_calls_are_pend
     let mut answers = answer::<Participants, _, _>(calls, pending(), carry_out);
     let ended = tokio::time::timeout(TIMEOUT, answers.next()).await.unwrap();
     let error = ended.unwrap().unwrap_err();
-    // The first call has started, so the error must not say that it has not.
+    // The first call has started, so the error must leave its outcome unknown.
     assert_eq!((error.code(), reason_of(&error)), (Code::Unavailable, None));
     assert!(error.message().contains("not complete"), "{error}");
 }

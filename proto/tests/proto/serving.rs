@@ -147,7 +147,7 @@ async fn one_host_cannot_take_all_slots() {
     let mut silent = Vec::new();
     for number in 0..32 {
         silent.push(silent_from(HOST, address).await);
-        // One host may hold many connections while others are free, as a proxy does for its clients.
+        // While enough slots are free, one host may hold many unfinished connections, as a proxy does for its clients.
         if number == 12 {
             assert!(is_served(&mut connect(address).await).await);
         }
@@ -194,7 +194,7 @@ impl tower::Service<http::Request<tonic::body::Body>> for SilentService {
 #[tokio::test]
 async fn a_call_whose_deadline_passes_ends_with_deadline_exceeded() {
     let stream = TcpStream::connect(serve(10).await).await.unwrap();
-    // tonic's own client would enforce the deadline itself.
+    // Uses a raw HTTP/2 client, because tonic's client would enforce the deadline itself.
     let (mut client, connection) = h2::client::handshake(stream).await.unwrap();
     tokio::spawn(connection);
     // Many calls, because a race between the timers of tonic and `DeadlineLayer` would change the status code of only a few calls.
@@ -244,7 +244,7 @@ impl tower::Service<http::Request<tonic::body::Body>> for Reader {
     }
 }
 
-/// A connection to a [`Reader`], in memory: a paused clock advances without waiting for sockets.
+/// A connection to a [`Reader`]. It is in memory, because tokio's paused clock would advance without waiting for a socket.
 async fn connect_in_memory() -> h2::client::SendRequest<bytes::Bytes> {
     let (client, server) = tokio::io::duplex(1 << 16);
     let incoming = futures::stream::iter([Ok::<_, Infallible>(server)]);

@@ -12,7 +12,7 @@ use rustls::pki_types::CertificateDer;
 use super::config::TlsConfig;
 use super::verifier::Side;
 
-/// A peer that was admitted, for as long as its connection is open.
+/// The record that a peer's certificate was accepted. It lives as long as the connection, and withdrawing it closes the connection.
 #[derive(Debug)]
 pub(super) struct Admission {
     side: Side,
@@ -78,7 +78,7 @@ impl Admissions {
             let Some(admission) = admission.upgrade() else {
                 return false;
             };
-            // A second of tolerance: handshakes compare whole seconds, and would admit the peer again.
+            // Waits one more second, because handshakes compare whole seconds and would still admit the peer if it reconnected.
             let is_valid = now < admission.expires + Duration::from_secs(1);
             if !is_valid {
                 expired += 1;

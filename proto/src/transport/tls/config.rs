@@ -21,7 +21,7 @@ const ALPN: &[u8] = b"h2";
 /// A renewal is due at most this long before the certificate expires.
 const MAX_RENEWAL_TIME: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// The TLS settings of new connections, from one state of the folder. A reload replaces them as a whole.
+/// The TLS settings of new connections, built from one snapshot of the certificate folder. A reload replaces them as a whole.
 pub(super) struct TlsConfig {
     pub(super) client: Arc<ClientConfig>,
     pub(super) server: Arc<ServerConfig>,
@@ -33,7 +33,8 @@ pub(super) struct TlsConfig {
 }
 
 impl TlsConfig {
-    /// Without a table, the URI of this process's certificate names the cluster, and the URIs of its peers name their roles.
+    /// Builds the settings. Without a role table, the URI in this process's certificate names the cluster, and the URI in each peer's
+    /// certificate names that peer's role.
     pub(super) fn new(
         files: &Files,
         roles: Option<&RoleTable>,
@@ -84,8 +85,8 @@ impl TlsConfig {
         self.verifier.principal(certificate)
     }
 
-    /// Checks the certificate of this process as peers with the same authorities would, for each direction in which its role
-    /// connects.
+    /// Checks the certificate of this process as peers with the same authorities would: as a client certificate, and for a node or
+    /// participant also as a server certificate.
     pub(super) fn check_own(&self) -> Result<(), Error> {
         self.check(Side::Client, &self.chain)?;
         match self.principal.role() {
@@ -108,7 +109,7 @@ impl TlsConfig {
     /// Refuses a new certificate if peers would refuse it, or if it names another role: a process checks its role only at startup.
     pub(super) fn check_successor(&self, next: &Self) -> Result<(), String> {
         let (started, found) = (&self.principal, &next.principal);
-        // The text of a role leaves out the participants that a client may use, which may change.
+        // Roles are compared as text, which omits the participants that a client may use, because a new certificate may change that list.
         let is_same_role = started.role().to_string() == found.role().to_string();
         if started.cluster() != found.cluster() || !is_same_role {
             return Err(format!(
@@ -154,8 +155,8 @@ pub(super) fn explain_refusal(error: &Error) -> String {
     }
 }
 
-/// The earliest expiry of a certificate that peers need to verify the chain. An unneeded one, such as an old cross-signed authority, does
-/// not count, unless the chain cannot be verified here.
+/// The earliest expiry of a certificate that peers need to verify the chain. An unneeded certificate, such as an old cross-signed
+/// authority, is ignored. If this process cannot verify the chain, every certificate counts.
 fn expiry(verifier: &Verifier, chain: &[CertificateDer<'_>], own: &Certificate) -> SystemTime {
     let from = own.valid_from().max(SystemTime::now());
     let intermediates = chain.iter().skip(1);
@@ -174,8 +175,8 @@ fn expiry(verifier: &Verifier, chain: &[CertificateDer<'_>], own: &Certificate) 
     ends.into_iter().find(is_needed).unwrap_or(own.expires())
 }
 
-/// A renewal is due in the last third of the validity period, because authorities that renew automatically issue certificates for days or
-/// hours.
+/// When renewal is due: in the last third of the validity period, at most 30 days before expiry. A fixed lead time would not suit automated
+/// authorities, whose certificates last only days or hours.
 fn renewal_due(valid_from: SystemTime, expires: SystemTime) -> SystemTime {
     let validity = expires.duration_since(valid_from).unwrap_or_default();
     expires - MAX_RENEWAL_TIME.min(validity / 3)
@@ -194,7 +195,7 @@ fn cluster(certificate: &Certificate) -> Result<ClusterId, String> {
     }
 }
 
-/// Avoids the process's default provider, because a program with several providers has no default.
+/// The `ring` crypto provider. The process's default is not used, because a program with several providers has none.
 #[cfg(feature = "tls")]
 #[allow(
     deprecated,
@@ -219,7 +220,8 @@ fn client(
 ) -> Result<ClientConfig, Error> {
     let mut provider = CryptoProvider::clone(provider);
     let groups = &mut provider.kx_groups;
-    // A server would choose P-384, which costs many times more CPU time, and a lost node makes all its peers reconnect.
+    // Does not offer P-384, which a server would choose over X25519 at many times the CPU cost. That cost matters when a node fails and all
+    // its peers reconnect.
     if groups.iter().any(|group| group.name() == NamedGroup::X25519) {
         groups.retain(|group| group.name() != NamedGroup::secp384r1);
     }

@@ -35,7 +35,7 @@ pub enum PlainText {
     /// Never.
     #[default]
     Refused,
-    /// While a cluster changes to TLS. An attacker on the path can suppress TLS as long as plain text is allowed.
+    /// Allowed, for use while a cluster migrates to TLS. An attacker on the path can suppress TLS as long as plain text is allowed.
     Allowed,
 }
 
@@ -108,9 +108,9 @@ impl Credentials {
     /// A channel for the application's own calls to a participant's service, in interactive transactions. The server's certificate
     /// must name that participant.
     ///
-    /// Its connection keeps the certificates that it was made with, and ends in the middle of calls when one of them expires or its
-    /// authority is removed. So make another channel once a day, and whenever [`reloads`](Self::reloads) has risen; running calls continue
-    /// on the old channel.
+    /// The connection keeps using the certificates of its handshake. When one of them expires or its authority is removed, the connection
+    /// closes, even in the middle of calls. So make another channel once a day, and whenever [`reloads`](Self::reloads) has risen; running
+    /// calls continue on the old channel.
     ///
     /// # Errors
     ///

@@ -67,9 +67,9 @@ impl Credentials {
         Self::new(folder.into(), None)
     }
 
-    /// As [`open`](Self::open), for certificates of another authority, which name no role. `names` has the subject or the URI of
-    /// each certificate, with its role. It must cover this process, the nodes, its callers, and the participants that it calls. The nodes'
-    /// configuration files have the same table (`[[roles]]`).
+    /// As [`open`](Self::open), for certificates of another authority, which name no role. `names` has the subject or the URI of each
+    /// certificate, with its role. It must cover the nodes, this process, the callers of this process, and the participants that this
+    /// process calls. The nodes' configuration files have the same table (`[[roles]]`).
     ///
     /// ```no_run
     /// # use unanimo_proto::transport::{Credentials, CredentialsError};
@@ -131,7 +131,7 @@ impl Credentials {
         self.current().principal.clone()
     }
 
-    /// When the certificate of this process expires, or an intermediate one that peers need to verify it.
+    /// The earliest expiry among the certificate of this process and the intermediate certificates that peers need to verify it.
     pub fn expires(&self) -> SystemTime {
         self.current().expires
     }
@@ -151,7 +151,7 @@ impl Credentials {
     pub fn revoke(&self, serials: BTreeSet<SerialNumber>) {
         let revoked = serials.len();
         if self.shared.revoked.replace(serials) {
-            // The thread that watches the files checks the connections: verifying thousands of signatures would block the calling
+            // The file watcher thread rechecks the open connections, because verifying thousands of signatures here would block the calling
             // task.
             self.shared.unchecked.store(true, Ordering::Release);
             tracing::info!(revoked, "revocation list changed");
@@ -181,7 +181,7 @@ impl Credentials {
         self.shared.current()
     }
 
-    /// Admits a peer whose chain the `used` settings have accepted.
+    /// Admits a peer whose chain was verified with `used`, the settings of its handshake.
     pub(super) fn admit(
         &self,
         side: Side,
@@ -190,7 +190,7 @@ impl Credentials {
         used: &Arc<TlsConfig>,
     ) -> Result<Arc<Admission>, rustls::Error> {
         let admission = self.shared.admissions.admit(side, chain, expires);
-        // A reload in the meantime may not have seen the new admission.
+        // A reload during the handshake may have rechecked the open connections before this one was added, so it is rechecked here.
         let current = self.current();
         if !Arc::ptr_eq(&current, used) {
             current.check(side, admission.chain())?;
@@ -224,7 +224,7 @@ impl CredentialsState {
         is_due
     }
 
-    /// Applies changed files. Returns certificates that a later check may accept.
+    /// Applies changed files. If the check refuses the new certificates, returns them so that the caller can retry.
     fn reload(&self, files: Result<Files, CredentialsError>) -> Option<Successor> {
         match files.and_then(|files| TlsConfig::new(&files, self.roles.as_ref(), &self.revoked)) {
             Ok(config) => self.replace(config, None),
@@ -235,7 +235,7 @@ impl CredentialsState {
         }
     }
 
-    /// Applies the certificates, or returns them if the check refuses them. The `known` problem is not logged again.
+    /// Applies the certificates, or returns them if the check refuses them. A problem equal to `known` is not logged again.
     fn replace(&self, config: TlsConfig, known: Option<String>) -> Option<Successor> {
         if let Err(problem) = self.current().check_successor(&config) {
             if known.as_ref() != Some(&problem) {

@@ -82,7 +82,7 @@ pub(super) struct Files {
     key: Vec<u8>,
 }
 
-/// Distinguishes contents without keeping a copy of the key.
+/// A hash of the three files, which detects changes without keeping a copy of the private key.
 pub(super) type Fingerprint = [u8; 32];
 
 impl Files {
@@ -121,9 +121,9 @@ impl Files {
                 "every user of this machine can read the private key; restrict it with chmod o-r"
             );
         }
-        // The library's message could quote the file.
+        // Drops the library's error, which could quote the private key.
         PrivateKeyDer::from_pem_slice(&normalize_pem(&self.key)).map_err(|_| {
-            // The word is in the label of PKCS #8, and in a header of the older formats.
+            // An encrypted key has "ENCRYPTED" in its PEM label (PKCS #8), or in a header (older formats).
             if String::from_utf8_lossy(&self.key).contains("ENCRYPTED") {
                 self.bad_key("it is encrypted; remove the passphrase with `openssl pkey`")
             } else {

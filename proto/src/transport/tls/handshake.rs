@@ -124,13 +124,13 @@ pub(super) async fn connect(
         stream.flush().await
     };
     let sent = sent.await;
-    // With TLS 1.3 the client's handshake ends before the server has verified the client's certificate. The server's first bytes,
-    // its HTTP/2 settings, show that it has accepted the certificate. Calls that were sent before a refusal would have an unknown
-    // outcome.
+    // With TLS 1.3 the client's handshake ends before the server has verified the client's certificate. The server's first bytes, its
+    // HTTP/2 settings, show that it has accepted the certificate. The client waits for them, because a call sent before a refusal would
+    // have an unknown outcome.
     if stream.fill_buf().await?.is_empty() {
         return Err(HandshakeError::Closed);
     }
-    // Checked after the read, because a refusal from the server names its reason.
+    // A write error is reported only after the read, because the read returns the server's reason for a refusal.
     sent?;
     let mut socket = admit(stream.into(), Side::Server, credentials, &config)?;
     socket.sent_ahead = BytesSentAhead(PREFACE.len());
@@ -158,7 +158,7 @@ fn admit(
     let admission = credentials
         .admit(side, chain, read.expires(), used)
         .map_err(HandshakeError::Tls)?;
-    // Checked again, because a revocation in the meantime may not have seen the new admission.
+    // Checked again, because a concurrent revocation may have rechecked the open connections before this one was added.
     used.principal_of(&certificate).map_err(HandshakeError::Tls)?;
     Ok(TlsSocket {
         stream,

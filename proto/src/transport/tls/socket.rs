@@ -34,7 +34,8 @@ pub struct TlsSocket {
     pub(super) sent_ahead: BytesSentAhead,
 }
 
-/// Number of bytes that the connector has already sent, and that the HTTP/2 library will write again.
+/// Number of bytes of the HTTP/2 preface that the connector has already sent. The HTTP/2 library writes them again, and the socket discards
+/// that copy.
 #[derive(Debug)]
 pub(super) struct BytesSentAhead(pub(super) usize);
 

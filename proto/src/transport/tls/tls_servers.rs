@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use unanimo_core::access::Server;
 
-/// How long a server is remembered as one that speaks TLS. Later another server may have its address.
+/// How long a server is remembered as one that speaks TLS. Entries expire because another server may take over the address.
 const REMEMBERED_FOR: Duration = Duration::from_secs(600);
 /// Limit of the remembered servers. Beyond the limit no server is called in plain text.
 const MAX_SERVERS: usize = 65_536;
