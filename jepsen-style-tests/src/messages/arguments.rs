@@ -7,7 +7,7 @@ use local_processes::duration;
 
 use super::broker::Broker;
 
-/// A killed process is restarted after up to 1.5 s.
+/// The allowed intervals between kills. The minimum exceeds the longest downtime of a killed process, 1.5 s.
 const KILL_EVERY: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(3600);
 
 /// Arguments of a run.

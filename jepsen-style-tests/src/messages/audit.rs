@@ -19,7 +19,7 @@ const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(300);
 const QUIET: Duration = Duration::from_secs(10);
 const POLL_EVERY: Duration = Duration::from_millis(500);
 
-/// Whether each message has had its last effect, and none is in transit.
+/// Query whether every order has been billed, which is its last effect, and no message or prepared transaction is pending.
 const IS_QUIET: &str = "select (select sum(number) from sent) = (select count(*) from (select distinct key, number from billed) effect) \
      and not exists (select from unanimo_outbox) and not exists (select from unanimo_blocked_keys) \
      and not exists (select from pg_prepared_xacts)";
@@ -43,7 +43,7 @@ pub(super) struct Leftovers {
 pub(super) struct Audit {
     /// Messages of the load.
     pub(super) messages: u64,
-    /// Their effects in all services.
+    /// The effects of those messages in all services.
     pub(super) effects: u64,
     #[serde(flatten)]
     pub(super) violations: Violations,

@@ -26,12 +26,12 @@ use super::servers::Server;
 #[path = "../../../messages/sqs/tests/sqs/client.rs"]
 mod sqs;
 
-/// The topic of the first messages, which distributed transactions handle.
+/// The topic of the orders that the load sends. A distributed transaction handles each order.
 pub(super) const ORDERS: &str = "orders";
-/// The topic of the messages that these transactions send.
+/// The topic of the shipments that those distributed transactions send.
 pub(super) const SHIPMENTS: &str = "shipments";
 
-/// Enough for both consumers.
+/// Partitions per Kafka topic: enough for both consumers.
 const PARTITIONS: i32 = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
@@ -49,8 +49,8 @@ pub(super) enum Broker {
 }
 
 impl Broker {
-    /// Starts a server in this folder, which must not exist, and returns its URL. Blocks. Programs without a system package are installed
-    /// below `programs`.
+    /// Starts a server in this folder, which must not exist, and returns its URL. Blocks. A broker that has no system package is installed
+    /// in the folder `programs`.
     pub(super) fn start(self, folder: &Path, programs: &Path) -> Result<(Server, String), ServerError> {
         Ok(match self {
             Self::Rabbitmq => {
@@ -149,9 +149,10 @@ impl Broker {
 /// The options for the server at this address.
 pub(super) fn sqs_options(address: &str) -> SqsOptions {
     let mut options = SqsOptions::new(sqs::client(address));
-    // The redelivery timeout of the other brokers. The audit waits longer.
+    // The same redelivery timeout as for the other brokers, and shorter than the audit's quiet period.
     options.redeliver_after = Duration::from_secs(5);
-    // The visibility timeout of each prefetched message is extended every 1.7 s, and this server takes some milliseconds for each call.
+    // Kept small, because the visibility timeout of each prefetched message is extended every 1.7 s, and this server takes some
+    // milliseconds for each call.
     options.prefetch = 64;
     options
 }

@@ -1,7 +1,7 @@
 //! The consumers of the shop, and the operations of its transactions.
 //!
-//! An order is shipped: a distributed transaction marks it in the inbox, changes the shop and the stock, and sends a shipment.
-//! The shop bills the shipment in an SQL transaction.
+//! To ship an order, a distributed transaction marks it in the inbox, updates the shop's and the stock's databases, and sends a shipment
+//! message. The shop then bills the shipment in an SQL transaction.
 
 use std::future::pending;
 use std::path::PathBuf;
@@ -31,13 +31,13 @@ use crate::cluster::CLUSTER;
 const SHIPPING: &str = "shipping";
 const BILLING: &str = "billing";
 
-/// Timeout of a transaction: many elections.
+/// Timeout of a transaction, long enough for many leader elections.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Size of the connection pool: above the consumer's concurrency.
 const CONNECTIONS: usize = 32;
 
-/// A message, by its key and its number among the messages of the key.
+/// Identifies a message by its key and its sequence number within that key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Order {
     key: String,
@@ -57,7 +57,7 @@ impl Order {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct ShipOrder {
     order: Order,
-    /// None without an inbox.
+    /// The message's inbox mark; `None` in a run without an inbox.
     mark: Option<Mark>,
 }
 
@@ -77,7 +77,7 @@ pub(super) async fn ship(sql: &mut Sql, ship: ShipOrder) -> Result<Vote, BoxErro
         kind: "OrderShipped",
         payload: payload.as_bytes(),
     };
-    // Sends last: until the commit, a send blocks other transactions that send under the same key.
+    // The send comes last, because it blocks other transactions that send under the same key until this one commits.
     Outbox::new(SHIPMENTS).send(sql, event).await?;
     Ok(Vote::Yes)
 }

@@ -1,6 +1,7 @@
 //! Counts the deliveries of a broker, including those to processes that are killed.
 //!
-//! The marks of an inbox count a repeated delivery only if its transaction commits, and a distributed transaction aborts on a repetition.
+//! The inbox's marks cannot provide this count: they record a repeated delivery only if its transaction commits, and a distributed
+//! transaction aborts when its message is a duplicate.
 
 use std::collections::HashSet;
 use std::io;
@@ -18,7 +19,7 @@ pub(super) struct RecordingSubscriber<S> {
 }
 
 impl<S> RecordingSubscriber<S> {
-    /// Adds the deliveries to this consumer's file.
+    /// Wraps `subscriber`, and appends its deliveries to this consumer's file.
     pub(super) fn new(subscriber: S, folder: &Path, consumer: Role) -> io::Result<Self> {
         let deliveries = EventLog::open(&file_of(folder, consumer))?;
         Ok(Self {

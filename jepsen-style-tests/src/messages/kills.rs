@@ -28,11 +28,11 @@ const ELECTION: Duration = Duration::from_secs(60);
 pub(super) enum Victim {
     /// The database server of all services.
     Database,
-    /// The server of the broker, or only its connections if it keeps the messages in memory.
+    /// The broker's server. If the broker keeps its messages in memory, its connections are cut instead.
     Broker,
-    /// The relays in turn. Usually the next victim is the active one.
+    /// The two relays, alternately. The one that is killed is usually the active relay.
     Relay,
-    /// The consumers alternately. Each process also serves the participant.
+    /// The two consumers, alternately. Each consumer process also serves the shop's participant.
     Consumer,
     /// The leader of the coordinators.
     Leader,
@@ -47,7 +47,8 @@ impl Victim {
         Self::Leader,
     ];
 
-    /// The victims of a run with this broker. Kafka's test server never expires a dead consumer, so its partitions are never reassigned.
+    /// The victims of a run with this broker. Kafka runs kill no consumer, because the test server never expires a dead consumer and so
+    /// would never reassign its partitions.
     pub(super) fn of(broker: Broker) -> Vec<Self> {
         let can_die = |victim: &Self| broker != Broker::Kafka || *victim != Self::Consumer;
         Self::ALL.into_iter().filter(can_die).collect()

@@ -30,7 +30,7 @@ const COUNT_IN_FLIGHT: &str = "select (select coalesce(sum(number), 0) from sent
      - (select count(*) from (select distinct key, number from billed) effect)";
 const MEASURE_EVERY: Duration = Duration::from_secs(1);
 
-/// Increments the counter of a key. The row is locked until the commit, so the numbers have the order of the commits, and no gap.
+/// Increments the counter of a key. The row is locked until the commit, so the numbers follow commit order without gaps.
 const COUNT: &str = "update sent set number = number + 1 where key = $1 returning number";
 
 /// Sends orders until this time. Returns the number of transactions whose commit was confirmed.
@@ -81,7 +81,7 @@ async fn write(
                 Some(open)
             }
             Err(error) => {
-                // The transaction may have committed. The audit reads that from the database.
+                // The transaction may have committed. The audit learns from the database whether it did.
                 tracing::debug!(%error, "a transaction of the load failed");
                 None
             }

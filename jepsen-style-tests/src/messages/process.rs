@@ -70,7 +70,7 @@ async fn participate(
     add_operation: fn(Postgres) -> Postgres,
 ) -> Result<(), BoxError> {
     let address = setup.addresses[&role].clone();
-    // Bound first: a second process at the same address fails here.
+    // Binds first, so that a second process with the same address fails before it does anything else.
     let listener = TcpListener::bind(&address).await?;
     let (cluster, name) = (CLUSTER.parse()?, service.name.parse()?);
     let mut options = ParticipantOptions::without_folder(cluster, name, address, setup.coordinators.clone());

@@ -24,7 +24,8 @@ pub struct Report {
 }
 
 impl Report {
-    /// Whether the run passed. Without an inbox some effects have to be duplicated: this shows that the inbox prevents duplicates.
+    /// Whether the run passed. A run without an inbox passes only if some effects are duplicated, which shows that it is the inbox that
+    /// prevents duplicates in other runs.
     pub fn holds(&self) -> bool {
         let Audit {
             messages,
@@ -155,7 +156,7 @@ mod tests {
         report.kills.remove(&Victim::Consumer);
         assert!(!report.holds());
         assert!(report.to_string().ends_with("too short: consumer"), "{report}");
-        // Kafka's test server never expires a dead consumer, so its runs kill none.
+        // Kafka's test server never expires a dead consumer, so Kafka runs kill no consumer.
         report.broker = Broker::Kafka;
         assert!(report.holds());
         report.kills.clear();

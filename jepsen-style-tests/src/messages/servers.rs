@@ -67,7 +67,7 @@ impl Server {
 /// Starts a database server for all services, in a folder that must not exist. Blocks.
 pub(super) fn start_postgres(folder: &Path) -> Result<PostgresServer, ServerError> {
     let settings = [
-        // Participants and consumers, and connections of killed processes that the server has not closed yet.
+        // Enough for the participants and consumers, plus connections of killed processes that the server has not closed yet.
         ("max_connections", "300"),
         ("max_prepared_transactions", "200"),
         ("shared_buffers", "32MB"),

@@ -13,7 +13,7 @@ use super::broker::Broker;
 
 /// The service that sends messages and consumes them. Its participant and its database have the same name.
 pub(super) const SHOP: &str = "shop";
-/// The other service that a message changes.
+/// The second service, whose data each order also changes.
 pub(super) const STOCK: &str = "stock";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
@@ -21,7 +21,7 @@ pub(super) enum Role {
     /// One of the relays is active, and the other is its standby.
     Relay1,
     Relay2,
-    /// Both consume the same topics, and serve the participant of the shop.
+    /// Both consumers read the same topics, and serve the participant of the shop.
     Consumer1,
     Consumer2,
     /// Serves the participant of the stock.

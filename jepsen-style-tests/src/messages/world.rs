@@ -16,7 +16,7 @@ use super::setup::{Role, SHOP, STOCK, Service, Setup};
 use crate::cluster::{Cluster, ClusterError, Layout, Place, Settings};
 use crate::random::Seed;
 
-/// Timeout until all processes serve.
+/// Timeout for all processes to start serving.
 const START: Duration = Duration::from_secs(120);
 
 /// The retention of transactions. Short, so that the inbox has to recognise messages whose transactions the cluster has forgotten.
@@ -154,7 +154,7 @@ impl World {
     }
 }
 
-/// The error names the first participant that is missing.
+/// Checks that both participants are registered. The error names the first one that is missing.
 async fn check_registrations(cluster: &Cluster) -> Result<(), String> {
     let leader = cluster.leader().await.ok_or("there is no leader")?;
     let status = cluster.status(leader).await.ok_or("the leader does not answer")?;

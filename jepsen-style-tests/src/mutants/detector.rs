@@ -18,8 +18,8 @@ use crate::{nemesis, workload};
 
 /// Duration of the faults in one run.
 const RUN_SECONDS: u64 = 12;
-/// Additional time for a run: the cluster's start, and the end of open transactions. A bug that prevents restarts causes
-/// several timeouts.
+/// Additional time for a run to start the cluster and finish open transactions. Generous, because with a bug that prevents restarts the run
+/// waits for several timeouts.
 const RUN_OVERHEAD: Duration = Duration::from_secs(600);
 /// Timeout of one program's tests. They usually take a few seconds, except where a planted bug blocks them.
 const TESTS: Duration = Duration::from_secs(240);
@@ -74,7 +74,7 @@ impl Detector {
         }
     }
 
-    /// Whether it uses real processes. A repetition may then find what the first attempt has missed.
+    /// Whether the detector runs real processes. If so, another attempt may find a bug that the first one missed.
     pub(super) fn is_real(&self) -> bool {
         matches!(self, Self::Run { .. })
     }
@@ -97,7 +97,7 @@ impl Detector {
         })
     }
 
-    /// Tries once to find the bug. Without a bug, checks that nothing is found.
+    /// Tries once to find the bug. If `mutant` is `None`, this is a control run, which must find nothing.
     pub(super) async fn attempt(
         &self,
         mutant: Option<Mutant>,
@@ -250,7 +250,7 @@ fn judge(mutant: Option<Mutant>, result: &Value) -> DetectorOutcome {
     match result["verdict"].as_str() {
         Some("valid") => DetectorOutcome::Escaped,
         Some("invalid") if let Some(kinds) = conclusive_violations(result) => DetectorOutcome::Caught(kinds),
-        // A missing fault counts only for the mutant of the fault injection itself.
+        // A fault without evidence catches only M30, the bug that is planted in the fault injection itself.
         _ if mutant == Some(Mutant::M30) && !missing.is_empty() => {
             DetectorOutcome::Caught(format!("faults_missing: {}", missing.join(", ")))
         }
@@ -277,8 +277,8 @@ const LIVENESS_CHECKERS: [&str; 3] = ["in-doubt", "availability", "non-trivialit
 
 /// The violations of an invalid run; None if a problem of the harness may explain them.
 ///
-/// A problem of the harness may look like a violation. An unexpected exit is a problem of the product, but it makes other processes wait.
-/// So the findings of `LIVENESS_CHECKERS` count only if no fault had affected the exited process.
+/// A problem of the harness may look like a violation. An unexpected exit is the product's problem, so it does not void the run. But the
+/// exit makes other processes wait, so the findings of `LIVENESS_CHECKERS` count only if no fault had affected the exited process.
 fn conclusive_violations(result: &Value) -> Option<String> {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -391,7 +391,7 @@ mod tests {
     async fn a_timeout_kills_the_process_group() {
         let folder = tempfile::tempdir().unwrap();
         let mut within = Duration::from_secs(1);
-        // The shell needs longer on a busy machine.
+        // Retries with a doubled timeout until the shell has printed its child's id, which takes longer on a busy machine.
         let left = loop {
             let mut command = Command::new("sh");
             command.args(["-c", "sleep 600 & echo $!; wait"]);

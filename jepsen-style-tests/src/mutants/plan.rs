@@ -72,9 +72,10 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
         Mutant::M32 => vec![raft("raft::tests::panic")],
         Mutant::M33 => vec![coordinator("whose_log_")],
         Mutant::M34 => vec![raft("raft::tests::stale_vote")],
-        // Runs do not notice it: coordinators call a dead process until the participant registers again.
+        // Runs do not notice this bug, because its only effect is that coordinators call a dead process until the participant registers
+        // again.
         Mutant::M35 => vec![Detector::test("unanimo-core", "model", "")],
-        // No workload uses holds, which reserve something before a transaction.
+        // No run can find this bug, because no workload uses holds (reservations made before a transaction).
         Mutant::M36 => vec![Detector::test("unanimo-core", "holds", "")],
         Mutant::F1 => vec![raft("raft_config::")],
         // Left to the full-stack simulation, which finds these bugs sooner than runs with real connections.
@@ -110,7 +111,7 @@ mod tests {
 
     use super::*;
 
-    /// The sources below a folder, or those of a file.
+    /// All files below `path`, or `path` itself if it is a file.
     fn sources(path: &Path) -> Vec<PathBuf> {
         let Ok(entries) = std::fs::read_dir(path) else {
             return Vec::from([path.to_owned()]);
@@ -119,8 +120,8 @@ mod tests {
         entries.flat_map(|entry| sources(&entry)).collect()
     }
 
-    /// Whether any identifier in the sources, as `folder::file::name`, contains the filter. Looks not only at functions, because macros
-    /// define some of the tests.
+    /// Whether any identifier in the sources, as `folder::file::name`, contains the filter. Checks all identifiers, not just function
+    /// names, because macros define some of the tests.
     fn selects(filter: &str, sources: &[PathBuf]) -> bool {
         sources.iter().any(|file| {
             let module = file.with_extension("").to_str().unwrap().replace('/', "::");

@@ -38,7 +38,7 @@ pub struct MutantRow {
     pub attempts: u64,
     /// Duration.
     pub seconds: u64,
-    /// Why it was skipped, or is inconclusive.
+    /// Why the detector was skipped, or why its result is inconclusive.
     pub note: Option<String>,
 }
 
@@ -67,7 +67,7 @@ impl MutantRow {
 }
 
 impl KillTable {
-    /// Whether every mutant was found, and nothing in the control runs.
+    /// Whether every mutant was found, and every control run was conclusive and found nothing.
     pub fn has_passed(&self) -> bool {
         self.without_bug.iter().all(MutantRow::is_clean) && self.escaped().is_empty()
     }

@@ -10,7 +10,7 @@ const TURN_SECONDS: u64 = 6;
 
 /// A random choice of faults: as many as fit into the time, in random order.
 ///
-/// Consecutive runs (all `workloads` with one seed, then all with the next) cycle through the faults, so that few runs cover
+/// Consecutive runs (all `workloads` with one seed, then all with the next) cycle through the faults, so that a few runs suffice to cover
 /// all of them. `workload` is the index of this run's workload.
 pub fn draw(
     mut faults: Vec<Box<dyn Fault>>,
@@ -21,7 +21,7 @@ pub fn draw(
     let all = faults.len();
     let count = usize::try_from(seconds / TURN_SECONDS).unwrap_or(usize::MAX);
     let count = count.clamp(1, all.max(1));
-    // The number of runs that use each fault at least once. The next round has another order.
+    // A round is the number of runs needed to use every fault at least once. Each round shuffles the faults differently.
     let round = all.div_ceil(count).max(1) as u64;
     let run = seed
         .0

@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// In a description, precedes each log line of a panic that the fault excuses.
+/// Marker that a fault's description puts before each quoted log line of an expected panic.
 pub(crate) const EXPECTED_PANIC: &str = "; expected panic: ";
 
 /// The evidence that a fault took effect.
@@ -54,7 +54,7 @@ impl Response {
         }
     }
 
-    /// The response in a result of an earlier version, which stores only the description.
+    /// Derives the response from a fault's description, because results written by earlier versions store only the description.
     pub(super) fn from_description(fault: &str, description: &str) -> Option<Self> {
         let phrases: &[(&str, Self)] = match fault {
             "bit-flip" | "truncate" => &[

@@ -11,7 +11,8 @@ use super::effect::{FaultEffect, Response};
 use crate::cluster::Cluster;
 use crate::late::LateAnswers;
 
-/// Timeout for a healthy cluster after a fault. Ample for a busy machine: `checker/availability.rs` limits the recovery time.
+/// Timeout for a healthy cluster after a fault. Ample for a busy machine; the real limit on recovery time is enforced by
+/// `checker/availability.rs`.
 pub(super) const HEALTHY_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// An injected fault.
@@ -32,7 +33,7 @@ pub struct InjectedFault {
     pub ended_ns: u64,
     /// Its description: "kill -9 of c2, the leader".
     pub what: String,
-    /// The evidence of its effect. Absent without an effect or proof, which fails the run.
+    /// The evidence of its effect. Absent if the fault had no effect or could not prove one; that fails the run.
     pub evidence: Option<String>,
     /// How the affected process responded, if the fault requires a particular response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -45,7 +46,7 @@ impl InjectedFault {
         format!("{}: {}", self.what, self.evidence.as_deref().unwrap_or_default())
     }
 
-    /// Adds the response to a fault that an earlier version has stored.
+    /// Fills in `response` from the evidence, for a record written by an earlier version.
     pub(crate) fn migrate(&mut self) {
         let described = || Response::from_description(&self.fault, self.evidence.as_deref()?);
         self.response = self.response.or_else(described);
@@ -67,12 +68,12 @@ pub trait Fault: Send {
         false
     }
 
-    /// The retention that it needs, if any. Applies to the whole run.
+    /// The transaction retention that the fault needs, if any. Applies to the whole run.
     fn retention(&self) -> Option<Duration> {
         None
     }
 
-    /// Called before every fault, for faults that collect data from the start of the run on.
+    /// Called before each injection of any fault, so that this fault can collect data throughout the run.
     fn collect_data<'a>(&'a mut self, cluster: &'a Cluster) -> BoxFuture<'a, ()> {
         let _ = cluster;
         Box::pin(async {})
@@ -93,8 +94,8 @@ pub trait Fault: Send {
         random: &'a mut StdRng,
     ) -> BoxFuture<'a, Result<String, NemesisError>>;
 
-    /// Ends the fault completely, and returns the evidence of its effect, or `None`. A fault that
-    /// then waits for the cluster has to call [`Cluster::note_healed`] before, when the cause is removed.
+    /// Ends the fault completely, and returns the evidence of its effect, or `None`. An implementation that waits for the cluster to
+    /// recover must first call [`Cluster::note_healed`], as soon as it has removed the cause.
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,

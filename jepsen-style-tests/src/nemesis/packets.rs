@@ -103,7 +103,7 @@ impl Fault for Packets {
 
     fn unavailable(&self) -> Option<String> {
         match self.what {
-            // Proxies delay streams, too.
+            // Delay needs no packet-level network, because the proxies can delay streams.
             PacketFault::Delay => None,
             PacketFault::Loss | PacketFault::Duplication | PacketFault::Reordering => {
                 network::packets_unavailable()

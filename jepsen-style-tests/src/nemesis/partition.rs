@@ -21,7 +21,7 @@ struct Partition {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shape {
-    /// Two halves of the hosts.
+    /// The hosts are split into two halves.
     Halves,
     /// The leader is isolated, in both directions.
     Leader,
@@ -37,7 +37,7 @@ enum Shape {
     Participants,
     /// The leader and the other nodes do not reach each other. Participants and clients reach all.
     Raft,
-    /// The leader is isolated and reconnected periodically, at the rate of elections.
+    /// The leader is isolated and reconnected periodically, at intervals comparable to an election.
     Flapping,
 }
 
@@ -240,7 +240,8 @@ fn both_ways(some: &BTreeSet<Host>, others: &BTreeSet<Host>) -> Vec<Link> {
     links
 }
 
-/// The links between hosts that are not neighbours, in both directions. A ring of three has none, so it is opened.
+/// The links between hosts that are not neighbours, in both directions. In a ring of three all hosts are neighbours, so the links between
+/// the first and the last host are returned instead.
 fn not_neighbours(ring: &[Host]) -> Vec<Link> {
     let mut links = Vec::new();
     let closed = ring.len() > 3;

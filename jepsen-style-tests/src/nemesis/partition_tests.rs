@@ -77,7 +77,7 @@ fn a_ring_links_only_neighbours_and_with_three_nodes_is_open_at_the_leader() {
     let (three, what) = links(Shape::Ring, 3, 1);
     assert!(is_symmetric(&three));
     assert_eq!(three.len(), 2, "{what}");
-    // At the leader: a cut between two followers has hardly any effect.
+    // The cut is at the leader, because a cut between two followers has hardly any effect.
     assert_eq!(unreached(&three, node(1)), 1, "{what}");
 }
 

@@ -1,4 +1,4 @@
-//! Finds the host that has opened a connection, by the open files of the processes.
+//! Finds the host that has opened a connection, by searching the processes' open files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -8,7 +8,8 @@ use std::path::Path;
 use super::Host;
 use super::socket_inode::{connection_end, listener};
 
-/// Identifies each process by its listen address. This program counts as the clients.
+/// Maps connections to the hosts that opened them. A process is identified by its listen address; the harness's own connections belong to
+/// the clients' host.
 #[derive(Default)]
 pub(super) struct Diallers {
     /// The processes found so far. They are searched first, because they open most connections.

@@ -1,10 +1,10 @@
-//! A private network: each process, and the clients together, has its own network namespace, connected only through a router in
-//! this program. The router applies the [`Rule`] of each link to its packets and counts the effects, which are the evidence of
-//! network faults.
+//! A private network in which each process has its own network namespace, and all clients share another. The namespaces are connected only
+//! through a router in this program. The router applies the [`Rule`] of each link to its packets and counts the effects, which are the
+//! evidence of network faults.
 //!
 //! Needs root, /dev/net/tun and iproute2, but neither bridges nor packet filters.
 //!
-//! Where namespaces are unavailable, each process has a proxy in front instead. The proxy identifies the connecting process, so links
+//! Where namespaces are unavailable, a proxy runs in front of each process instead. The proxy identifies the connecting process, so links
 //! can be cut, delayed and made to flap; packet-level faults are not supported.
 
 mod dialler;

@@ -46,8 +46,8 @@ impl Namespace {
         })
     }
 
-    /// Assigns the address of the namespace. The returned device receives packets for other hosts, and delivers those
-    /// written to it.
+    /// Creates the namespace's network device with this address. Reading from the returned device yields the packets that the namespace
+    /// sends to other hosts; writing to it delivers packets into the namespace.
     pub(super) fn connect(&self, address: Ipv4Addr) -> io::Result<SyncDevice> {
         self.inside(|| {
             let device = DeviceBuilder::new().name(DEVICE).build_sync()?;

@@ -37,7 +37,8 @@ struct ProxyState {
     hosts: Mutex<BTreeMap<Host, SocketAddr>>,
     /// Notifies of changed rules.
     changed: watch::Sender<()>,
-    /// One lookup at a time: each reads the open files of several processes, and a burst would delay the processes' replies.
+    /// Finds the host that opened a connection. The mutex allows one lookup at a time, because each reads the open files of several
+    /// processes, and a burst would delay those processes' replies.
     diallers: Arc<tokio::sync::Mutex<Diallers>>,
 }
 
@@ -148,7 +149,8 @@ impl ProxyState {
         let find = move || diallers.find(from, at, &hosts);
         let found = tokio::task::spawn_blocking(find).await.ok().flatten();
         let Some(from) = found else {
-            // The connection is closed, or belongs to no process of this run. A process of this run reconnects.
+            // The connection is already closed, or belongs to no process of this run. Dropping it is safe, because the run's processes
+            // reconnect.
             return;
         };
         let (there, back) = (Link { from, to }, Link { from: to, to: from });

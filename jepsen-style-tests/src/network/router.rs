@@ -106,7 +106,8 @@ impl RouterThread {
         }
     }
 
-    /// Sleeps until a packet arrives or is due, or a device is added. Returns whether it was woken, and the hosts with packets.
+    /// Sleeps until a packet arrives or is due, or a device is added. Returns whether the wake-up socket was signalled, and the hosts that
+    /// have sent packets.
     fn wait(&self) -> io::Result<(bool, Vec<Host>)> {
         let timeout = match lock(&self.traffic).due() {
             None => PollTimeout::NONE,

@@ -1,7 +1,7 @@
 //! The inode of a TCP socket, queried from the kernel by address.
 //!
-//! `/proc/net/tcp` also lists closed connections for a minute (TIME_WAIT). Reading thousands of them for each new connection takes longer
-//! than the callers' timeouts.
+//! `/proc/net/tcp` is not used, because it also lists closed connections for a minute (TIME_WAIT). Reading thousands of them for each new
+//! connection takes longer than the callers' timeouts.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -19,7 +19,7 @@ pub(super) fn listener(local: SocketAddr) -> Option<u64> {
     connection_end(local, (Ipv4Addr::UNSPECIFIED, 0).into())
 }
 
-/// The `local` end of an open connection.
+/// The inode of the socket at the `local` end of an open connection.
 pub(super) fn connection_end(local: SocketAddr, remote: SocketAddr) -> Option<u64> {
     let request = InetRequest {
         family: AF_INET,

@@ -61,8 +61,8 @@ pub(super) fn first_bad<'a>(seen: &RunView<'a>, findings: &'a [Findings]) -> Opt
     })
 }
 
-/// The index of the operation that shows a violation: the one that the violation refers to, or the last one of the first
-/// transaction that it names.
+/// The index of the operation that shows a violation. If the violation refers to no event, this is the last operation of the first
+/// transaction that its text names.
 fn locate(seen: &RunView<'_>, violation: &Violation) -> Option<usize> {
     let at = |index: u64| {
         let is_it = |event: &Event| event.index == index;
@@ -119,7 +119,7 @@ fn around<'a>(seen: &RunView<'a>, bad: usize, violation: &Violation) -> Vec<Rela
         let apart = from.saturating_sub(bad_span.1) + bad_span.0.saturating_sub(until);
         found.push((apart, place, why));
     }
-    // The nearest of each relation.
+    // For each relation, keeps the operations closest in time to the bad one.
     found.sort_by_key(|(apart, place, _)| (*apart, *place));
     let (mut sharing, mut named) = (0, 0);
     found.retain(|(_, _, why)| match why {

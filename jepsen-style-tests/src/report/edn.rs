@@ -41,7 +41,7 @@ pub(super) fn history(history: &History, faults: &[InjectedFault]) -> String {
     text
 }
 
-/// Cells with appends: reads of them return a list, reads of others a number.
+/// The cells that the history appends to. A read of such a cell returns a list; a read of any other cell returns a number.
 fn cells_with_lists(history: &History) -> BTreeSet<String> {
     let steps = history.events.iter().flat_map(|event| event.call.steps());
     steps

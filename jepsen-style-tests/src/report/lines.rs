@@ -12,7 +12,7 @@ use crate::nemesis::InjectedFault;
 pub(super) struct MemberLog {
     pub(super) member: String,
     pub(super) lines: Vec<Line>,
-    /// Number of relevant lines above the limit.
+    /// Number of relevant lines that were omitted because of `MAX_LINES`.
     pub(super) left_out: u64,
     /// The error, if the log cannot be read.
     pub(super) unreadable: Option<String>,
@@ -37,7 +37,7 @@ pub(super) enum Level {
     Error,
 }
 
-/// Interval before and after the start and end of a fault in which all lines are relevant.
+/// All lines within this time of a fault's start or end are relevant.
 const AROUND_NS: i128 = 1_000_000_000;
 /// Maximum number of lines for each process.
 const MAX_LINES: usize = 150;

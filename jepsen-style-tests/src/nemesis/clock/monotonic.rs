@@ -1,5 +1,5 @@
-//! Restarts some killed processes with a shifted monotonic clock, as after a reboot of their machine. A second restart at the end removes
-//! the shift.
+//! Kills some processes and restarts them with a shifted monotonic clock, as after a reboot of their machine. A second restart at the end
+//! removes the shift.
 
 use std::fs;
 use std::process::Command;
@@ -137,7 +137,7 @@ impl Fault for MonotonicOffset {
     }
 }
 
-/// In seconds: up to months ahead, or back as far as the machine's uptime allows.
+/// A random clock offset in seconds: up to months ahead, or back as far as the machine's uptime allows.
 fn offset(random: &mut StdRng) -> i64 {
     let uptime = fs::read_to_string("/proc/uptime").unwrap_or_default();
     let uptime = uptime

@@ -190,7 +190,7 @@ impl ClockFault {
                     false => random.random_range(0.2..0.9),
                 };
                 clock.set(ClockError::Rate(rate)).map_err(unusable)?;
-                // Less than a tenth of the fault's minimum duration.
+                // The rate is off by at least a tenth, so even the shortest fault (1.5 s) accumulates more than this offset.
                 let wrong_by_ms = if rate > 1.0 { 100 } else { -100 };
                 (
                     format!("its clock runs {rate:.2} times as fast"),
@@ -201,7 +201,7 @@ impl ClockFault {
     }
 }
 
-/// The offset of a jump in milliseconds: within a call's duration, within the tolerance for transaction ids, or hours.
+/// A random jump in milliseconds, on one of three scales: a call's duration, the clock skew tolerated in transaction ids, or hours.
 fn jump(random: &mut StdRng) -> i64 {
     let most = [5_000, 300_000, 12 * 3_600_000];
     let most = most.choose(random).copied().unwrap_or(5_000);
@@ -230,7 +230,7 @@ fn is_right(ahead: &RangeInclusive<i64>, wrong_by_ms: i64) -> bool {
     }
 }
 
-/// Runs until it is dropped.
+/// Alternates the clock between the offset `ms` and the right time, until the future is dropped.
 async fn strobe(clock: FakeClock, ms: i64, every: Duration) {
     loop {
         for wrong in [ClockError::By(ms), ClockError::By(0)] {
@@ -260,7 +260,7 @@ impl WrongClock {
         }
     }
 
-    /// The process's own time, if its offset proves the fault.
+    /// Reads the process's clock, and describes the measured offset if it proves that the fault took effect.
     async fn evidence(&self, cluster: &Cluster) -> Option<String> {
         let (mut wrong, mut right) = (None, None);
         for _ in 0..READINGS {

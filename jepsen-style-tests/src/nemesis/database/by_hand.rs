@@ -28,11 +28,12 @@ use crate::wire::{Add, SettleRequest, Step, Steps, step};
 const SUBMIT: Duration = Duration::from_secs(60);
 /// Time in which the participant has to report the loss. Disks may stall for ten seconds.
 const REPORT: Duration = Duration::from_secs(60);
-/// The cell of the transaction.
+/// The cell (a key in the participant's test store) that the fault's transaction changes.
 const CELL: &str = "by-hand";
 const POLL_EVERY: Duration = Duration::from_millis(20);
 
-/// The fault submits the transaction itself, and no other transaction uses its cell, so the loss has no further effect.
+/// Fault that rolls back the prepared branch of a committed transaction. It submits that transaction itself, on a cell that no other
+/// transaction uses, so the lost write has no further effect.
 #[derive(Default)]
 pub(super) struct ManualRollback {
     rolled_back: Option<(Member, Tx)>,
@@ -89,7 +90,7 @@ impl Fault for ManualRollback {
                         "{member} has accepted the commit of the lost {transaction}"
                     ))));
                 }
-                // Refused until the participant has set the branch aside.
+                // The participant refuses to settle the branch until it has set the branch aside.
                 match settle(cluster, member, transaction).await? {
                     Ok(()) => break,
                     Err(error) if Instant::now() > deadline => {
@@ -114,7 +115,7 @@ impl Fault for ManualRollback {
     }
 }
 
-/// The participants whose promises are prepared transactions, which an administrator can roll back.
+/// The participants that keep each prepared branch as a prepared transaction in their database, where an administrator can roll it back.
 fn with_prepared(cluster: &Cluster) -> Vec<Member> {
     let prepares = |member: &Member| {
         let product = cluster.database(*member).map(Database::product);
@@ -143,7 +144,8 @@ async fn settle(
     Ok(settled)
 }
 
-/// Repeats the Commit at each process: one that has not set the branch aside learns from the shared journal that it is settled.
+/// Repeats the Commit at each process of the participant. A process that has not set the branch aside learns from the shared journal that
+/// the branch is settled.
 async fn repeat_commit(
     cluster: &Cluster,
     member: Member,
@@ -183,7 +185,8 @@ fn branch(member: Member) -> Result<(ParticipantId, Operation), NemesisError> {
     Ok((member.to_string().parse().map_err(other)?, operation))
 }
 
-/// Commits a transaction with this participant as its only member, while the Commit is held back, and rolls it back at the server.
+/// Submits a transaction whose only member is this participant. After the decision to commit, while the Commit message is held back, rolls
+/// the prepared branch back at the database server.
 async fn commit_and_roll_back(cluster: &mut Cluster, member: Member) -> Result<Tx, NemesisError> {
     let name: ClusterId = CLUSTER.parse().map_err(other)?;
     let client = cluster.client(name).map_err(other)?;

@@ -1,4 +1,4 @@
-//! A server terminates all connections of its participant, several times.
+//! A database server terminates all connections of its participant, several times.
 
 use std::time::Duration;
 

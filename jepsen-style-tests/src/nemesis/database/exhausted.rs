@@ -1,4 +1,4 @@
-//! Other programs exhaust the connections of a server.
+//! Other programs exhaust the connections of a database server.
 
 use std::time::Duration;
 
@@ -59,7 +59,7 @@ impl Fault for ConnectionExhaustion {
             let (held, refused) = cluster.at_database(member, |_| Ok(foreign.close()))?;
             cluster.note_healed();
             cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
-            // A failed login counts as a refusal, too.
+            // Requires `held > 0`, because `refused` also counts failed logins.
             Ok((held > 0 && refused > 0).then(|| {
                 format!("other programs had {held} connections, and {refused} more were refused").into()
             }))

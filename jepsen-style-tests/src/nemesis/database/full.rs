@@ -1,4 +1,4 @@
-//! Fills the disk of a server temporarily. The server refuses changes, or exits.
+//! Fills the disk of a database server temporarily. The server refuses changes, or exits.
 
 use std::path::PathBuf;
 use std::time::Duration;

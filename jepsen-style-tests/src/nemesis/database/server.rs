@@ -1,4 +1,4 @@
-//! Kills or stops a server, and restarts it.
+//! Kills or stops a database server, and restarts it.
 
 use std::time::Duration;
 

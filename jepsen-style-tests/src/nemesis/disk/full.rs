@@ -128,7 +128,7 @@ pub(crate) fn is_full(filler: &Path) -> bool {
     let more = File::options()
         .append(true)
         .open(filler)
-        // Exceeds the free space in the file's last block.
+        // Writes more than could fit into the file's last block.
         .and_then(|mut file| file.write_all(&[0; 8192]));
     more.is_err_and(|error| error.kind() == io::ErrorKind::StorageFull)
 }

@@ -1,7 +1,7 @@
 //! Disk faults: lost unsynced data, failed syncs, full disks, damaged files, and old copies.
 //!
-//! A process that finds unusable data has to exit with a reason. The faults then restore the right files and restart it. Their
-//! evidence has the process's [`Response`], and quotes each expected panic.
+//! A process that finds unusable data has to exit with a reason. The faults then restore the right files and restart it. A fault's evidence
+//! contains the process's [`Response`], and quotes each expected panic.
 
 mod command;
 mod damage;
@@ -36,7 +36,7 @@ pub(super) fn all() -> Vec<Box<dyn Fault>> {
     faults
 }
 
-/// The reason why processes have no disks of their own. None if they have, as in runs with network namespaces.
+/// The reason why processes have no disks of their own. `None` if each process has one, as in runs with network namespaces.
 pub(super) fn no_disks() -> Option<String> {
     network::unavailable().or_else(disks_unavailable)
 }
@@ -63,8 +63,8 @@ async fn one_of(
     Ok((member, process_of(cluster, member)?))
 }
 
-/// Restarts killed processes, and waits for a healthy cluster. `allowed` may exit once because of the fault, also with a delay.
-/// Any other exit is an error.
+/// Restarts killed processes, and waits for a healthy cluster. The process `allowed` may exit once because of the fault, even after a
+/// delay. Any other exit is an error.
 async fn restore_health(cluster: &mut Cluster, allowed: Option<Member>) -> Result<(), NemesisError> {
     let deadline = Instant::now() + HEALTHY_TIMEOUT;
     if let Some(allowed) = allowed {
@@ -84,7 +84,8 @@ async fn restore_health(cluster: &mut Cluster, allowed: Option<Member>) -> Resul
             cluster.start_again(member)?;
             cluster.note_healed();
         }
-        // One call with the whole timeout, because each call waits until the followers have the leader's log as of its start.
+        // Passes all the remaining time to one call. Each call waits for the followers to reach the leader's current log index, so repeated
+        // short calls would chase a moving target.
         let left = deadline.saturating_duration_since(Instant::now());
         match cluster.wait_until_healthy(left).await {
             Ok(()) => return Ok(()),

@@ -1,4 +1,5 @@
-//! Replaces data of a process by a copy from some seconds before. The process has to refuse it, or the cluster has to refuse the process.
+//! Replaces data of a process by a copy from some seconds before. The process has to refuse the copy, or the cluster has to refuse the
+//! process.
 
 use std::io;
 use std::path::Path;
@@ -32,12 +33,12 @@ const REFUSALS: [&str; 4] = [
 const END: Duration = Duration::from_secs(180);
 const POLL_EVERY: Duration = Duration::from_millis(20);
 
-/// The newest data is restored at the end of the fault.
+/// Fault that restarts a process from a stale copy of its data, then restores the current data.
 ///
-/// For a participant, the whole data folder is replaced: the cluster knows of a later start. For a coordinator node, only the
-/// log is: the node's table knows of a later term. (A consistent old copy of log and table cannot be detected; see
-/// `docs/durability.md`.) The node is isolated during the fault, so that an undetected copy causes no further
-/// violations: the fault itself reports [`Response::Accepted`].
+/// For a participant, the whole data folder is replaced, which the cluster detects by its stale generation. For a coordinator node, only
+/// the Raft log is replaced, which the node detects because its table records a later term. (A consistent old copy of log and table cannot
+/// be detected; see `docs/durability.md`.) The node is isolated during the fault, so that an undetected copy causes no further violations.
+/// In that case the fault itself reports [`Response::Accepted`].
 struct OldCopy {
     target: Target,
     taken: Option<NodeCopy>,
@@ -121,7 +122,7 @@ impl NodeCopy {
     async fn restart_from_copy(&self, cluster: &mut Cluster) -> Result<Option<FaultEffect>, NemesisError> {
         let member = self.member;
         let now = self.wait_for_progress(cluster).await?;
-        // Gracefully, so that the node's table is complete.
+        // Stops the process gracefully, so that the node's table is complete.
         cluster.terminate(member)?;
         cluster.wait_for_end(member, END).await?;
         let newest = FolderCopy::of(cluster, member, part(member)).await;
@@ -216,9 +217,9 @@ fn is_refusal(why: &str) -> bool {
     REFUSALS.iter().any(|known| why.contains(known))
 }
 
-/// A prepare, or a commit without a prepare, that a participant has written since it started with an old or empty data folder. Both are
-/// violations, because the cluster has to refuse the participant. Outcomes of branches that were prepared in the old copy are allowed: a
-/// participant inquires about those branches at its start.
+/// Looks for a prepare, or a commit without a prepare, that a participant has written since it started with an old or empty data folder.
+/// Either is a violation, because the cluster should have refused the participant. Outcomes of branches that were prepared in the old copy
+/// are allowed: a participant inquires about those branches at its start.
 fn written_since(old: Option<&Path>, data: &Path) -> io::Result<Option<String>> {
     let (before, now) = (
         old.map_or(Ok(ParticipantEvidence::default()), journal),

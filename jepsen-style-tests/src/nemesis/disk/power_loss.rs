@@ -14,7 +14,7 @@ use super::shutdown::{self, shut_down};
 use super::{Fault, FaultEffect, NemesisError, disk_of, failed, no_disks, one_process, restore_health};
 use crate::cluster::{Cluster, Disk, Member};
 
-/// Written between the kill and the power loss without a sync, so it must be gone afterwards.
+/// Name of a canary file that is written without a sync between the kill and the power loss, so its content must be lost afterwards.
 const CANARY: &str = "not-synced";
 /// Size of that file.
 const CANARY_BYTES: usize = 10_000;
@@ -161,7 +161,7 @@ fn mount_again(disk: &Disk) -> io::Result<bool> {
     }
     let canary = disk.folder().join(CANARY);
     match fs::read(&canary) {
-        // The file name may have become durable with other metadata, but not the content.
+        // The file may exist, because its name can become durable along with other metadata. Its content must still be lost.
         Ok(bytes) => {
             fs::remove_file(&canary)?;
             Ok(bytes != [0xA5; CANARY_BYTES])

@@ -40,10 +40,10 @@ impl FolderCopy {
         self.copy.path()
     }
 
-    /// Replaces the folder's content by the copy, and syncs it, as the process had done.
+    /// Replaces the folder's content by the copy, and syncs it, because the process had synced the original files.
     pub(super) async fn restore(&self) -> io::Result<()> {
         clear(&self.folder)?;
-        // Not sparse: preallocated space must be available on a full disk.
+        // Not sparse, because the journal's preallocated space must remain writable when the disk is full.
         copy_all("never", self.copy.path(), &self.folder).await?;
         sync(&self.folder).await
     }

@@ -1,12 +1,12 @@
-//! The power loss of one file system, by the ioctl `FS_IOC_SHUTDOWN`.
+//! Simulates a power loss for one file system with the ioctl `FS_IOC_SHUTDOWN`.
 
 use std::io;
 use std::path::Path;
 
 use super::command::{exists, run};
 
-/// `FS_IOC_SHUTDOWN` without a flush of the journal, in two languages: in Rust the call needs unsafe code, and most machines
-/// have one of these interpreters.
+/// Perl and Python scripts that call `FS_IOC_SHUTDOWN` without flushing the file system's journal. In Rust the call would need unsafe code,
+/// and most machines have one of these interpreters.
 const PROGRAMS: [(&str, &str, &str); 2] = [
     (
         "perl",

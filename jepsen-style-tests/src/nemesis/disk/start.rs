@@ -1,4 +1,4 @@
-//! Starts a process with wrong files, and observes whether it refuses them or serves.
+//! Starts a process with damaged, stale or missing files, and observes whether it refuses them or serves.
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -24,7 +24,7 @@ const SERVING: &str = ": serving ";
 const PANIC: &str = "panicked at";
 const SLED: &str = "/sled-0.34";
 
-/// A start of a process with wrong files.
+/// One start of a process with damaged, stale or missing files.
 pub(super) struct Start {
     member: Member,
     log: PathBuf,
@@ -59,7 +59,8 @@ impl Start {
     pub(super) async fn outcome(&self, cluster: &mut Cluster) -> Result<StartOutcome, NemesisError> {
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            // One call with the whole timeout, because each call waits until the followers have the leader's log as of its start.
+            // Passes all the remaining time to one call. Each call waits for the followers to reach the leader's current log index, so
+            // repeated short calls would chase a moving target.
             let left = deadline.saturating_duration_since(Instant::now());
             let healthy = cluster.wait_until_healthy(left).await;
             // Checked first, because a process that exited may have served before.
@@ -83,7 +84,7 @@ impl Start {
         }
     }
 
-    /// Its log output since this start.
+    /// The process's log output since this start.
     pub(super) fn output(&self) -> io::Result<String> {
         let mut file = File::open(&self.log)?;
         file.seek(SeekFrom::Start(self.from))?;

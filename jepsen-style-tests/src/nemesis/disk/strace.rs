@@ -20,7 +20,7 @@ pub(super) struct Injection {
     log: PathBuf,
 }
 
-/// The missing requirement, found by attaching once. None if strace works.
+/// The reason why strace cannot be used on this machine, found by attaching it once. None if it works.
 pub(super) fn unavailable() -> Option<String> {
     static TRIED: OnceLock<Option<String>> = OnceLock::new();
     let tried = TRIED.get_or_init(|| {
@@ -57,8 +57,8 @@ fn attach_to_a_process() -> io::Result<String> {
 }
 
 impl Injection {
-    /// Injects an error or delay (`error=EIO:when=3`, `delay_enter=300000`) into these calls of a process. Active when this
-    /// returns.
+    /// Injects an error or delay (`error=EIO:when=3`, `delay_enter=300000`) into these calls of a process. The injection is active when
+    /// this function returns.
     pub(super) async fn attach(process: u32, calls: &str, what: &str, log: PathBuf) -> io::Result<Self> {
         let mut strace = Command::new("strace")
             .args(["-f", "-y", "-e", &format!("trace={calls}")])
@@ -101,7 +101,7 @@ impl Injection {
 
     /// Sends SIGTERM: strace detaches and exits.
     fn terminate(&self) {
-        // Absent if strace has exited with the process.
+        // The id may be absent, because strace exits when the traced process does.
         if let Some(id) = self.strace.id().and_then(|id| i32::try_from(id).ok())
             && let Err(error) = kill(Pid::from_raw(id), Signal::SIGTERM)
         {
@@ -116,7 +116,8 @@ impl Drop for Injection {
     }
 }
 
-/// The affected calls. Joins calls that strace has split into two lines because of concurrent ones.
+/// Extracts the failed or delayed calls from strace's log. Rejoins each call that strace has split into two lines because another thread
+/// made a call meanwhile.
 fn parse_injected_calls(log: &str) -> Vec<String> {
     let mut unfinished: BTreeMap<&str, &str> = BTreeMap::new();
     let mut happened = Vec::new();

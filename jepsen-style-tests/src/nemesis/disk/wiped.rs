@@ -12,7 +12,7 @@ use super::start::Start;
 use super::{Fault, FaultEffect, NemesisError, Target, failed, old_copy, one_of, restore_health};
 use crate::cluster::{Cluster, Member};
 
-/// The data of the process is restored at the end of the fault.
+/// Fault that restarts a process with an empty data folder, then restores its data.
 struct WipedFolder {
     target: Target,
     started: Option<(Member, FolderCopy, Start)>,

@@ -23,7 +23,7 @@ pub(super) struct MessageSituation {
 }
 
 impl MessageSituation {
-    /// A message whose transaction is unknown, or that has none.
+    /// The situation of a message that has no transaction, or whose transaction is unknown.
     pub(super) fn nothing(delivery: DeliveryKind) -> Self {
         Self {
             delivery,

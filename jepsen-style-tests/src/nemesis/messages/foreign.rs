@@ -1,5 +1,5 @@
-//! Sends messages of another cluster to every participant and node: as its coordinators, initiators, participants, operators and nodes. All
-//! of them are otherwise valid.
+//! Sends messages that name another cluster to every participant and node, posing as that cluster's coordinators, initiators, participants,
+//! operators and nodes. Apart from the cluster name, the messages are valid.
 
 use std::time::Duration;
 
@@ -27,9 +27,9 @@ use crate::nemesis::{Fault, FaultEffect, NemesisError};
 
 /// The name of a cluster that does not exist.
 const FOREIGN_CLUSTER: &str = "elsewhere";
-/// Maximum number of messages made from recorded calls, for participants and for coordinators each.
+/// Maximum number of messages made from recorded calls. Applies separately to participants and to coordinators.
 const CALLS: usize = 30;
-/// A term above all others.
+/// A Raft term higher than any that the cluster reaches.
 const TERM: u64 = 1_000_000;
 
 pub(super) struct OtherCluster {

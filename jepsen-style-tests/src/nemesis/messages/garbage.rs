@@ -148,7 +148,7 @@ async fn send_garbage(
     Ok(answers.into_iter().map(answer).collect())
 }
 
-/// The role that may call this method. Processes refuse other callers before they read the message.
+/// The role that may call this method. With any other role, the process would refuse the call without reading the malformed message.
 fn sender(to: Member, method: &str) -> Caller {
     match (to, method) {
         (Member::Participant(_), _) | (_, "Raft.Vote" | "Raft.Append") => Caller::Node,

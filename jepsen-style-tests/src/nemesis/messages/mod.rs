@@ -1,7 +1,7 @@
 //! Late, duplicate and misdirected messages.
 //!
-//! The stores record the calls of coordinators and hold some of them. Faults replay the recorded calls: to the original receiver
-//! and to others, in any order, before and after a restart. Every reply is counted and checked.
+//! A *tap* in each test participant records the calls that coordinators make to it, and can hold some of them back. Faults replay the
+//! recorded calls: to the original receiver and to others, in any order, before and after a restart. Every reply is counted and checked.
 
 mod answers;
 mod foreign;
@@ -24,9 +24,9 @@ use crate::cluster::{Caller, Cluster, Member};
 
 /// Timeout of one message.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout until a call is recorded, held or answered. On a busy machine a process may be starved of CPU for seconds.
+/// Timeout for the first call to be recorded, held or answered. On a busy machine a process may be starved of CPU for seconds.
 const FIRST_CALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Messages in flight.
+/// Maximum number of messages in flight.
 const CONCURRENT: usize = 16;
 
 pub(super) fn all() -> Vec<Box<dyn Fault>> {
@@ -40,7 +40,7 @@ pub(super) fn all() -> Vec<Box<dyn Fault>> {
     ]
 }
 
-/// A new connection to a process. Processes refuse the wrong role before they read the message.
+/// A new connection to a process, in the role `caller`. The process refuses a call in the wrong role without reading its message.
 pub(super) fn channel(cluster: &Cluster, caller: &Caller, member: Member) -> Result<Channel, NemesisError> {
     let channel = cluster.channel(caller, member);
     channel.map_err(|error| NemesisError::Other(error.to_string()))

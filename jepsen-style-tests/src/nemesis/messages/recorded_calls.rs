@@ -88,7 +88,8 @@ impl SharedCalls {
 #[derive(Default)]
 pub(super) struct RecordedCalls {
     recorded: Vec<RecordedCall>,
-    /// The outcome that each participant has acknowledged for a transaction, with its process id.
+    /// The outcome that each participant has confirmed for a transaction, by an acknowledgement or a No vote, and the id of the process
+    /// that replied.
     ends: BTreeMap<(Member, Tx), (KnownOutcome, u32)>,
     /// The hash of each transaction's first request.
     requests: BTreeMap<Tx, bytes::Bytes>,
@@ -163,7 +164,8 @@ impl RecordedCalls {
             .unwrap_or(KnownOutcome::Open)
     }
 
-    /// The situation of a message that this process of a participant receives.
+    /// Classifies a message for process `process` of participant `to`: its kind of delivery, its transaction's known outcome, and whether
+    /// the transaction is below the watermark.
     pub(super) fn about(
         &self,
         to: Member,
@@ -189,7 +191,7 @@ impl RecordedCalls {
         }
     }
 
-    /// The complete request of a transaction, if the operations of all members are known. None for an interactive one.
+    /// The complete request of a transaction, if the operations of all members are known. None for an interactive transaction.
     pub(super) fn request(&self, transaction: Tx) -> Option<Vec<v1::Branch>> {
         let mut branches: BTreeMap<String, v1::Branch> = BTreeMap::new();
         let mut members = BTreeSet::new();

@@ -154,7 +154,7 @@ impl Replay {
         answers.absorb(self.to_coordinators(cluster, &chosen, random).await?);
         let number = random.random_range(1..=participants(cluster).len() as u64);
         let restarted = Member::Participant(number);
-        // The kill loses the calls that the participant has recorded.
+        // Fetches the participant's recorded calls first, because the kill would lose them.
         self.call_log.refresh(cluster).await?;
         cluster.kill_together(&[restarted])?;
         cluster.start_again(restarted)?;
@@ -215,8 +215,8 @@ impl Fault for Replay {
         async move { Ok(self.latest.take().map(FaultEffect::from)) }.boxed()
     }
 
-    /// Fetches recorded calls from the start of the run: the earliest calls expire first, and a participant loses its recorded calls when
-    /// it is killed.
+    /// Fetches recorded calls throughout the run, because the earliest transactions expire first, and a participant loses its recorded
+    /// calls when it is killed.
     fn collect_data<'a>(&'a mut self, cluster: &'a Cluster) -> BoxFuture<'a, ()> {
         async move {
             if !self.after_forgetting {

@@ -1,4 +1,5 @@
-//! Calls to the tap of a participant. They are retried, because on a busy machine connects and handshakes time out.
+//! Calls to a participant's tap, which records and holds the coordinators' messages. The calls are retried, because on a busy machine
+//! connects and handshakes time out.
 
 use std::error::Error;
 use std::io;

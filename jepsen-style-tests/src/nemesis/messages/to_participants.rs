@@ -66,7 +66,7 @@ async fn deliver(channel: Channel, envelope: ParticipantEnvelope) -> MessageAnsw
     }
 }
 
-/// Marks a message, so that the tap forwards it.
+/// Marks a message as replayed, so that the tap forwards it without recording or holding it.
 pub(crate) fn late<M>(message: M) -> tonic::Request<M> {
     let mut request = tonic::Request::new(message);
     request.set_timeout(TIMEOUT + Duration::from_secs(1));

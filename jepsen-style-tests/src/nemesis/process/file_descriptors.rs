@@ -20,7 +20,8 @@ use crate::nemesis::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
 const REASON: &str = "Too many open files";
 /// Maximum length of the quoted reason.
 const WIDTH: usize = 300;
-/// Timeout of a new connection. Short, because the process accepts the connection as soon as it has closed another file.
+/// Timeout of a new connection. Short, because the process accepts the connection as soon as it has closed another file, which would hide
+/// the limit's effect.
 const CONNECTION: Duration = Duration::from_secs(1);
 
 pub(super) struct FileDescriptors {
@@ -68,8 +69,8 @@ impl Fault for FileDescriptors {
             let process = process_of(cluster, member)?;
             let usual = file_limit(process).ok_or_else(missing)?;
             let open = open_files(process).map_err(|_| missing())?;
-            // The process would open its next file under the lowest free number. The limit is below some used numbers, so that
-            // closing files does not help for long.
+            // A new file gets the lowest free descriptor number. The limit is half that number, so it also excludes some descriptors in
+            // use, and closing files does not help for long.
             let free = (0..).find(|number| !open.contains(number)).unwrap_or_default();
             let limit = free / 2;
             let log = cluster.log(member);
@@ -121,7 +122,7 @@ impl LimitedProcess {
     async fn lift(&self, cluster: &mut Cluster) -> Result<Option<String>, NemesisError> {
         let Self { member, limit, .. } = *self;
         let was = file_limit(self.process);
-        // A new connection needs a new file.
+        // Probes the limit with a new connection, for which the process needs a new file descriptor.
         let status = async {
             match member {
                 Member::Coordinator(node) => cluster.status(node).await.is_some(),
@@ -155,7 +156,7 @@ impl LimitedProcess {
     }
 }
 
-/// Its log output from this offset on.
+/// The process's log output from this offset on.
 fn read_log_from(cluster: &Cluster, member: Member, from: usize) -> Result<String, NemesisError> {
     let log = cluster.log(member);
     let text = fs::read(&log).map_err(|error| NemesisError::Other(format!("{}: {error}", log.display())))?;

@@ -19,8 +19,8 @@ const PREFIX: &str = "jepsen-";
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Limits further memory of a process, through a control group in which its earlier allocations do not count. Dropping it
-/// removes the limit.
+/// Limits a process's further allocations by moving it to a new control group, where its earlier allocations do not count. Dropping this
+/// value removes the limit.
 #[derive(Debug)]
 pub(super) struct MemoryLimit {
     process: u32,
@@ -35,7 +35,8 @@ pub(super) struct MemoryLimit {
 #[derive(Debug, PartialEq, Eq)]
 struct ControlFiles {
     limit: &'static str,
-    /// The file that counts how often the limit was hit, and the key of the line; empty if the file has only one.
+    /// The file that counts how often the limit was hit, and the prefix of the line with that count. The prefix is empty if the file has
+    /// only one line.
     hits: (&'static str, &'static str),
 }
 
@@ -216,7 +217,8 @@ mod tests {
     fn the_limit_of_an_exiting_process_is_lifted() {
         assert_eq!(unavailable(), None);
         for _ in 0..10 {
-            // Blocks on the pipe with a large buffer. The kernel needs some milliseconds to free it at the exit.
+            // `dd` allocates a large buffer and blocks on the pipe. Its exit is slow, because the kernel needs some milliseconds to free
+            // the buffer.
             let mut command = Command::new("dd");
             command
                 .args(["if=/dev/zero", "bs=64M", "count=1"])

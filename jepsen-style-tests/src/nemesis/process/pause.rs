@@ -111,7 +111,7 @@ impl Fault for Pause {
     }
 }
 
-/// Whether all these processes are in state T.
+/// Whether all these processes are stopped (state `T` in `/proc`).
 fn are_stopped(cluster: &Cluster, members: &[Member]) -> bool {
     let is_stopped = |member: &Member| cluster.process(*member).and_then(state_of) == Some('T');
     members.iter().all(is_stopped)
