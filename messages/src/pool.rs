@@ -151,6 +151,23 @@ impl<D: Database> Pool<D> {
         .await
     }
 
+    /// As [`query`](Self::query), but always in one round trip, possibly at the server's default isolation level. Only for tables that a
+    /// service's transactions do not write.
+    pub(crate) async fn query_directly(
+        &self,
+        query: &'static Statement,
+        values: &[Value<'_>],
+    ) -> Result<Vec<Row>, BoxError> {
+        with_default_timeout(async {
+            let mut lease = self.take().await?;
+            let query = query.text(lease.connection.dialect());
+            let rows = lease.connection.query(query, values).await?;
+            lease.give_back();
+            Ok(rows)
+        })
+        .await
+    }
+
     /// Runs a statement in its own transaction, and returns the number of changed rows.
     pub(crate) async fn execute(
         &self,

@@ -117,7 +117,7 @@ impl<D: Database> Queue<D> {
         }
         let ordering_key = dead_letter_ordering_key(delivered);
         let key = [Value::Text(&self.consumer), Value::Text(&ordering_key)];
-        Ok(!self.pool.query(&tables::FIND, &key).await?.is_empty())
+        Ok(!self.pool.query_directly(&tables::FIND, &key).await?.is_empty())
     }
 
     /// Queues a message if its key is blocked. Returns false if the key is free.
@@ -147,7 +147,11 @@ impl<D: Database> Queue<D> {
         if number >= last_check.until {
             let until = self.check_calls.load(Ordering::SeqCst);
             let consumer = [Value::Text(&self.consumer)];
-            let is_any = !self.pool.query(&tables::FIND_ANY, &consumer).await?.is_empty();
+            let is_any = !self
+                .pool
+                .query_directly(&tables::FIND_ANY, &consumer)
+                .await?
+                .is_empty();
             *last_check = BlockedCheck { until, is_any };
         }
         Ok(last_check.is_any)
