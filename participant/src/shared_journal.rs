@@ -1,6 +1,6 @@
 //! A journal that several identical processes of one participant share, in the database of their service.
 //!
-//! For database adapters, which also commit or roll back what another process has prepared. Calls are retried after
+//! Database adapters implement it, and must also be able to commit or roll back what another process has prepared. Calls are retried after
 //! [`ResourceError::Unavailable`], except `promise`, `lock`, `unlock` and `leave`.
 
 use std::future::ready;
@@ -21,12 +21,12 @@ pub const CLOSED: &str = "the transaction is closed: its outcome may be forgotte
 /// A running call of a [`SharedJournal`].
 pub type JournalFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ResourceError>> + Send + 'a>>;
 
-/// A shared journal. With it [`ResourceManager::vote`](crate::ResourceManager::vote) is not called: [`promise`](Self::promise) takes
-/// its place. `commit` and `abort` get an empty redo for a promise. An `abort` with another redo, or none, is for work that was never
-/// promised, and must leave alone what any process has prepared.
+/// A shared journal. With it [`ResourceManager::vote`](crate::ResourceManager::vote) is not called: [`promise`](Self::promise) takes its
+/// place. `commit` and `abort` get an empty redo for a promise. An `abort` with a non-empty redo, or with `None`, is for work that was
+/// never promised, and must not roll back anything that a process has prepared.
 ///
-/// A [`Generation`] is one run of the database server. Restoring a copy of the data begins another run, so the cluster checks the
-/// position of the journal before any promise in it (R11).
+/// A [`Generation`] is one run of the database server. Restoring a copy of the data begins a new generation, so the cluster checks the
+/// journal's position before any promise is made in that generation (R11).
 pub trait SharedJournal: Send + Sync + 'static {
     /// Heartbeat of this process, which serves at this address. Returns the state that all processes share. Called every second.
     fn attend<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState>;
@@ -50,9 +50,9 @@ pub trait SharedJournal: Send + Sync + 'static {
     /// abandoned.
     fn find(&self, transaction: TransactionId) -> JournalFuture<'_, Lookup>;
 
-    /// Locks a transaction that this process has joined with read-only operations. Then [`find`](Self::find) refers the other processes to
-    /// this one: coordinators may ask any of them for the vote. [`unlock`](Self::unlock) releases the lock, and so does `abort` with a
-    /// redo.
+    /// Locks a transaction that this process has joined with read-only operations. Coordinators may ask any process for the vote, so while
+    /// the lock is held, [`find`](Self::find) refers the other processes to this one. [`unlock`](Self::unlock) releases the lock, and so
+    /// does `abort` with a redo.
     ///
     /// The default locks nothing, so that such a transaction aborts if a coordinator asks another process.
     fn lock(&self, transaction: TransactionId) -> JournalFuture<'_, ()> {
@@ -60,17 +60,18 @@ pub trait SharedJournal: Send + Sync + 'static {
         Box::pin(ready(Ok(())))
     }
 
-    /// Ends a [`lock`](Self::lock). False if it was lost before: another process may have joined the transaction since.
+    /// Releases a [`lock`](Self::lock). False if the lock was already lost, in which case another process may have joined the transaction
+    /// since.
     fn unlock(&self, transaction: TransactionId) -> JournalFuture<'_, bool> {
         let _ = transaction;
         Box::pin(ready(Ok(true)))
     }
 
-    /// Promises that are some seconds old, and whose process may have died.
+    /// Lists the promises that have been open for several seconds, because the process that made them may have died.
     fn open_promises(&self) -> JournalFuture<'_, Vec<TransactionId>>;
 
-    /// Marks a transaction as committed: the database had lost its promise, and an operator has applied the Commit by hand. From then on
-    /// [`find`](Self::find) returns [`Lookup::Committed`] to every process. [`sync`](Self::sync) makes it durable.
+    /// Marks a transaction as committed after the database has lost its promise and an operator has applied the Commit by hand. From then
+    /// on [`find`](Self::find) returns [`Lookup::Committed`] to every process. [`sync`](Self::sync) makes it durable.
     ///
     /// The default marks nothing, so that the other processes refuse a repeated Commit.
     fn settle(&self, transaction: TransactionId, request: RequestHash) -> JournalFuture<'_, ()> {
@@ -88,7 +89,7 @@ pub trait SharedJournal: Send + Sync + 'static {
 /// The state that the processes of a participant share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SharedState {
-    /// The generation and the position of the last record.
+    /// The generation, and the position of the journal's last record.
     pub witness: Witness,
     /// Whether the cluster has confirmed the generation.
     pub is_confirmed: bool,
@@ -123,7 +124,7 @@ pub enum Lookup {
     Nothing,
     /// A process has work for the transaction, and has not promised it.
     Held {
-        /// The address of the holder, if it is another process and still listed.
+        /// The address of the holder, if it is another process and still listed as live.
         by: Option<String>,
     },
     /// The transaction is promised, and not decided.
@@ -145,7 +146,7 @@ pub enum Lookup {
         /// Hash of the committed request.
         request: RequestHash,
     },
-    /// The transaction is closed, and forgotten if it was committed.
+    /// The transaction is closed. If it was committed, the journal has forgotten that.
     Closed {
         /// All transactions below this one are closed.
         below: TransactionId,

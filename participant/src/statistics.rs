@@ -12,7 +12,7 @@ use crate::metrics::Metrics;
 /// Longest time in doubt that the histogram distinguishes: a day.
 const LONGEST_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// Counts since the participant's start, and current levels.
+/// Counters since the participant's start, and current gauges.
 #[derive(Clone, Debug)]
 pub struct Statistics {
     /// Branches that are not finished.
@@ -23,7 +23,7 @@ pub struct Statistics {
     pub oldest_in_doubt: Option<Duration>,
     /// Branches that were in doubt after recovery.
     pub recovered_in_doubt: u64,
-    /// Yes votes. Repeated votes are not counted, here and below.
+    /// Yes votes. None of the three vote counters includes repeated votes.
     pub voted_yes: u64,
     /// ReadOnly votes.
     pub voted_read_only: u64,
@@ -33,7 +33,7 @@ pub struct Statistics {
     pub committed: u64,
     /// Branches aborted, including those that never prepared.
     pub aborted: u64,
-    /// Branches inquired about, counted at each inquiry.
+    /// Inquiries sent. A branch counts once for each time that the participant asks for its decision.
     pub inquiries: u64,
     /// Calls that carried inquiries.
     pub inquiry_calls: u64,
@@ -61,7 +61,7 @@ pub struct Statistics {
     pub overloads: u64,
     /// Calls of the resource manager that returned `Unavailable` or panicked.
     pub resource_manager_errors: u64,
-    /// Damaged parts of the journal that the start did not need, and that were found later. Anything but zero is an alarm (R10).
+    /// Damaged parts of the journal that were found after the start, which did not need to read them. Anything but zero is an alarm (R10).
     pub journal_damages: u64,
     /// Whether the cluster has confirmed the registration of this start.
     pub registered: bool,
@@ -71,7 +71,7 @@ pub struct Statistics {
 
 /// A histogram of times in doubt, with a resolution of one millisecond and two significant digits.
 ///
-/// Measured by the wall clock, because a restart may lie in between. A clock that jumps distorts the times, and nothing else
+/// Measured by the wall clock, because a branch may stay in doubt across a restart. A clock that jumps distorts the times, and nothing else
 /// (R8).
 #[derive(Clone, Debug)]
 pub struct InDoubtTimes {
@@ -102,7 +102,7 @@ impl InDoubtTimes {
         Duration::from_millis(self.milliseconds.max())
     }
 
-    /// The time that this share of the branches stayed below, for example 0.99.
+    /// The time in doubt at the quantile `share`, for example 0.99.
     pub fn quantile(&self, share: f64) -> Duration {
         Duration::from_millis(self.milliseconds.value_at_quantile(share))
     }

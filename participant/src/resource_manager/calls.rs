@@ -1,4 +1,5 @@
-//! The calls of the resource manager for a branch. A decision is retried until it is applied, or an operator has settled the branch.
+//! Calls to the resource manager for a branch. A decision is retried until the resource manager applies it or an operator settles the
+//! branch.
 
 mod lock_holders;
 mod shared;
@@ -21,7 +22,7 @@ use crate::lifecycle::Lifecycle;
 use crate::resource_error::OtherHolder;
 use crate::{Durable, Preparation, ResourceError};
 
-/// Calls the resource manager. Callers drop a running call when the participant has stopped.
+/// Makes the calls to the resource manager. Once the participant has stopped, the users of this type cancel running calls by dropping them.
 pub(crate) struct ResourceCalls {
     manager: Arc<dyn AnyResourceManager>,
     shared: Option<Arc<SharedCalls>>,
@@ -35,7 +36,7 @@ pub(crate) struct ResourceCalls {
     lacks_prepared: AtomicBool,
 }
 
-/// Why the retries of an unapplied decision end.
+/// Why the participant stops retrying a decision that the resource manager has not applied.
 enum Interruption {
     /// The participant is shutting down.
     Stopping,
@@ -84,8 +85,8 @@ impl ResourceCalls {
         })
     }
 
-    /// As [`prepare`](Self::prepare), but returns an error if another process of the participant may have promised the branch: because
-    /// that process works on it, or because the resource manager is unavailable.
+    /// As [`prepare`](Self::prepare), but returns an error if another process of the participant may have promised the branch. That is
+    /// possible if another process is working on the branch, or if the resource manager is unavailable.
     async fn try_prepare(
         &self,
         transaction: TransactionId,
@@ -196,7 +197,7 @@ impl ResourceCalls {
         )
     }
 
-    /// Calls `commit` until it succeeds. None if the participant stops, or if an operator has applied it.
+    /// Calls `commit` until it succeeds. None if the participant stops, or if an operator has applied the decision.
     pub(crate) async fn commit(&self, transaction: TransactionId, redo: &Bytes) -> Option<Durable> {
         let call = || self.manager.commit(transaction, redo.clone());
         let committed = self.carry_out(transaction, StuckCall::Commit, Some(redo), call);
@@ -219,7 +220,7 @@ impl ResourceCalls {
             .await
     }
 
-    /// Calls `abort` until it succeeds. None if the participant stops, or if an operator has applied it.
+    /// Calls `abort` until it succeeds. None if the participant stops, or if an operator has applied the decision.
     pub(crate) async fn abort(&self, transaction: TransactionId, redo: Option<Bytes>) -> Option<()> {
         self.try_abort(transaction, redo).await.ok()
     }
@@ -325,7 +326,7 @@ impl ResourceCalls {
                 if self.has_lost_promise(transaction, redo).await {
                     return self.wait_for_operator(transaction, what, error).await;
                 }
-                // Before the registration every branch is from an earlier generation.
+                // Until this generation is registered, every branch is from an earlier one.
                 if self.stuck.is_recovered(transaction) || !self.lifecycle.is_registered() {
                     tracing::error!(%transaction, call = %what, %error,
                         "resource manager failed on a branch of an earlier start; the next start sets the branch aside and serves the others");
@@ -336,7 +337,8 @@ impl ResourceCalls {
         }
     }
 
-    /// Whether the resource manager persists prepared transactions itself, and has lost this one. If so, its storage is not at fault.
+    /// Whether the resource manager persists this prepared transaction itself (the redo is empty) but no longer lists it. If so, the
+    /// failure concerns only this branch, not the whole storage.
     async fn has_lost_promise(&self, transaction: TransactionId, redo: Option<&Bytes>) -> bool {
         if !redo.is_some_and(Bytes::is_empty) {
             return false;

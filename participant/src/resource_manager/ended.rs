@@ -12,7 +12,8 @@ use unanimo_core::TransactionId;
 /// Maximum number of transactions in one call.
 const MAX_BATCH: usize = 1024;
 
-/// Maximum length of the queue: 16 MiB. The resource manager forgets further transactions after its next start.
+/// Maximum length of the queue: 16 MiB. Transactions that do not fit are not queued; the resource manager forgets them after its next
+/// start.
 const MAX_QUEUED: usize = 1024 * MAX_BATCH;
 
 #[derive(Default)]
@@ -49,8 +50,8 @@ impl EndedTransactions {
         QueuePosition(queue.taken + queue.transactions.len())
     }
 
-    /// Confirms the transactions up to this position: the cluster refuses any copy of the journal that lacks one of their Committed
-    /// records.
+    /// Marks the transactions up to this position as confirmed, which means that the cluster refuses any copy of the journal that lacks one
+    /// of their Committed records.
     pub(crate) fn confirm(&self, up_to: QueuePosition) {
         let mut queue = self.lock();
         queue.confirmed = queue.confirmed.max(up_to.0.saturating_sub(queue.taken));

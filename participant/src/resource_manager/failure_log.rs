@@ -1,6 +1,6 @@
 //! Rate-limits the warnings about failed calls: while a database is down, each open branch fails several times a second.
 //!
-//! The metric of errors counts all failures, and the stuck branches are listed with their last errors.
+//! Failures that are not logged still count in the error metric, and stuck branches are still listed with their last errors.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;

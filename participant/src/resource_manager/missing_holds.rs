@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use unanimo_core::TransactionId;
 
-/// Number of consecutive failed rounds after which a start continues without the missing holds. With the backoff they take some
+/// Number of consecutive failed rounds after which a start continues without the missing holds. With backoff, that many rounds take a few
 /// seconds.
 const MAX_FAILED_ROUNDS: u32 = 10;
 
-/// Prepared branches of earlier generations without their holds, in the order of their records.
+/// Prepared branches of earlier generations whose holds are not restored yet, in journal order.
 #[derive(Default)]
 pub(super) struct MissingHolds {
     pub(super) promises: Vec<MissingHold>,

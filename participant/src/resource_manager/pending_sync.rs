@@ -55,7 +55,7 @@ impl PendingSync {
         self.reach(self.full_batch).await;
     }
 
-    /// Serializes calls of `sync`, together with the steps of their branches.
+    /// Takes the lock that serializes calls of `sync`. The caller holds it until it has stepped the state machines of the synced branches.
     pub(crate) async fn begin_sync(&self) -> tokio::sync::MutexGuard<'_, ()> {
         self.syncing.lock().await
     }

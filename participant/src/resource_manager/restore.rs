@@ -1,8 +1,9 @@
 //! Restores the holds of prepared branches, before any traffic (R3).
 //!
-//! A storage that is down and a hold that can never be restored look alike, unless the resource manager reports a lost promise. Without
-//! that report, new operations are admitted without a branch's holds only if its `restore` fails at two starts while that of another branch
-//! succeeds. While no branch can be restored, operations of new transactions are refused: they could take held resources.
+//! The participant cannot tell a storage outage from a hold that can never be restored, unless the resource manager reports a lost promise.
+//! Without that report, it admits new operations despite a branch's missing holds only if `restore` fails for that branch at two starts and
+//! succeeds for another branch. While no branch can be restored, operations of new transactions are refused: they could take held
+//! resources.
 
 use std::sync::Arc;
 
@@ -16,8 +17,7 @@ use super::stuck::{NotSetAside, RESTORE_FAILED, Release, StuckBranches, StuckCal
 use super::supervisor::{BoxError, CallFailure, CallSupervisor};
 use crate::lifecycle::Lifecycle;
 
-/// Panics of `restore` that are retried in one start; the next one counts as a failure. With the backoff they
-/// take some seconds.
+/// How many panics of `restore` one start retries; a further panic counts as a failure. With backoff, these retries take a few seconds.
 const MAX_PANICS: u32 = 10;
 
 /// The remedy if no hold can be restored.
@@ -50,8 +50,8 @@ impl HoldRestorer {
         }
     }
 
-    /// Restores all holds. A storage failure stops the participant, unless the same branch has stopped an earlier start. None
-    /// if the participant stops.
+    /// Restores all holds. A storage failure stops the participant, unless `restore` of the same branch has already made an earlier start
+    /// fail. None if the participant stops.
     pub(crate) async fn restore_all(&self, promises: &[RecoveredBranch]) -> Option<()> {
         let mut missing = self.missing_holds.lock().await;
         let (mut new, mut panics) = (Vec::new(), 0);
@@ -127,8 +127,8 @@ impl HoldRestorer {
         self.supervisor.fail_stop(failures.swap_remove(0).1)
     }
 
-    /// Sets aside the branches without holds. If their data may be intact, new operations are refused: they could take the
-    /// resources of the missing holds.
+    /// Sets aside the branches whose holds are missing. If the fault may lie with the storage and not with these branches, also refuses new
+    /// operations, which could take the resources that the branches should hold.
     pub(crate) async fn set_missing_aside(&self) {
         let missing = self.missing_holds.lock().await;
         for promise in &missing.promises {

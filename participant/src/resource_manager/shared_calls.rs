@@ -9,7 +9,8 @@ use unanimo_proto::transport::Clock;
 use crate::peers::Peers;
 use crate::shared_journal::{SharedJournal, SharedState};
 
-/// The redo of joined work that has only read: the shared journal keeps the transaction locked, and the resource manager holds nothing.
+/// Placeholder redo of a branch whose joined operations were all read-only. The shared journal keeps the transaction locked, and the
+/// resource manager holds nothing.
 pub(super) const LOCKED: &[u8] = b"\0unanimo-participant locked";
 
 /// The shared journal, and the progress of this process in it.
@@ -56,7 +57,7 @@ impl SharedCalls {
         progress.closed = progress.closed.max(state.closed);
         let is_new = progress.reached.generation != state.witness.generation;
         if is_new {
-            // The position may not be on disk yet.
+            // Takes only the generation, because the position in `state` may not be on disk yet.
             let generation = state.witness.generation;
             progress.reached = Witness {
                 generation,

@@ -17,19 +17,19 @@ use unanimo_core::{ParticipantId, TransactionId};
 
 use crate::StopReason;
 
-/// How long a branch fails before operators are alerted: longer than the restart of a database.
+/// How long a branch may keep failing before operators are alerted. Longer than a database takes to restart.
 const ALARM_AFTER: Duration = Duration::from_secs(10);
 
 /// The remedy for a decided branch that was set aside.
 const REMEDY: &str = "make the branch's data match the decision by hand, then retry it; docs/operations/runbook.md, \
                       \"Branches changed by hand\", has the procedure";
 
-/// The remedy for a branch without its holds. Operators can release it only after its decision.
+/// The remedy for a branch whose holds are missing. Operators can release the branch only once its decision is known.
 const RESTORE_REMEDY: &str = "fix the cause of the error; the participant retries `restore`, at the latest when \
                               it receives the decision";
 
-/// Prefix of a recorded failure if the holds could not be restored; other failures are those of a commit or an
-/// abort. The branch table stores it, so it never changes.
+/// Prefix that marks a recorded failure as one of `restore`; failures without it come from a commit or an abort. The branch table stores
+/// this text, so it must never change.
 pub(crate) const RESTORE_FAILED: &str = "its holds could not be restored: ";
 
 /// A branch that the resource manager cannot finish. The coordinators redeliver the decision until it is acknowledged.
@@ -45,8 +45,8 @@ pub struct StuckBranch {
     /// Time since this process detected the failure.
     pub since: Duration,
     /// Whether its commit or abort is retried only on [request](crate::Participant::retry_branch). Otherwise the participant keeps
-    /// retrying. Always true for [`StuckCall::Restore`], which the participant retries itself, at the latest when it receives the
-    /// decision.
+    /// retrying. Always true for [`StuckCall::Restore`], although the participant retries that call itself, at the latest when it receives
+    /// the decision.
     pub set_aside: bool,
 }
 
@@ -179,7 +179,7 @@ impl StuckBranches {
         self.recovered.contains(&transaction)
     }
 
-    /// Records a failed call for the branch, which is retried.
+    /// Records that a call for the branch has failed and will be retried.
     pub(crate) fn record_failed_attempt(&self, transaction: TransactionId, call: StuckCall, error: String) {
         let mut branches = self.lock();
         let stuck = branches.entry(transaction).or_insert_with(|| StuckState {
@@ -231,7 +231,7 @@ impl StuckBranches {
         self.failed_before.get(&transaction).map(String::as_str)
     }
 
-    /// Whether `restore` stopped an earlier start because of the branch.
+    /// Whether a failed `restore` of this branch stopped an earlier start.
     pub(crate) fn failed_restore_before(&self, transaction: TransactionId) -> bool {
         self.failed_restore_before.contains(&transaction)
     }
@@ -244,7 +244,7 @@ impl StuckBranches {
             .is_some_and(|stuck| stuck.is_unrestored)
     }
 
-    /// Records that the holds of the branch are restored. If it was set aside because of them, its decision is retried.
+    /// Records that the holds of the branch are restored. If it was set aside because they were missing, its commit or abort is retried.
     pub(crate) fn record_restore(&self, transaction: TransactionId) {
         let mut branches = self.lock();
         let Some(stuck) = branches.get_mut(&transaction) else {
@@ -344,7 +344,7 @@ impl StuckBranches {
         listed.collect()
     }
 
-    /// The branch if its last call has failed, even if it does not need an operator yet.
+    /// Returns the branch if its last call has failed, even if it does not need an operator yet.
     pub(crate) fn find(&self, transaction: TransactionId) -> Option<StuckBranch> {
         let branches = self.lock();
         let stuck = branches.get(&transaction)?;

@@ -56,7 +56,7 @@ pub(crate) struct CallSupervisor {
     lifecycle: Arc<Lifecycle>,
     counters: Arc<Counters>,
     failures: FailureLog,
-    /// Rate-limited separately, so that an outage hides no panic.
+    /// Panics have their own rate limit, so that the warnings of an outage cannot crowd them out.
     panics: FailureLog,
     jitter: Arc<Jitter>,
     max_backoff: Duration,
@@ -128,7 +128,7 @@ impl CallSupervisor {
         }
     }
 
-    /// Removes the record of a resolved failure, so that a new failure of the branch stops a start again.
+    /// Removes the record of a resolved failure, so that the branch's next failure counts as its first, and stops the start.
     pub(super) async fn remove_failure(&self, transaction: TransactionId) {
         let store = Arc::clone(&self.store);
         if let Err(error) = run_blocking(self.writing, move || store.remove_failure(transaction)).await {

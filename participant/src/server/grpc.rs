@@ -23,9 +23,9 @@ pub struct Endpoint {
 }
 
 impl Participant {
-    /// The gRPC service, with Unanimo's message limits, for a server that the service runs itself. Stop that
-    /// server with [`shutdown_after`](Self::shutdown_after). [`serve`](Self::serve) runs the server instead,
-    /// and [`serve_with`](Self::serve_with) adds the service's own methods.
+    /// The gRPC service, with Unanimo's message limits, for an application that runs its own server. Stop that server with
+    /// [`shutdown_after`](Self::shutdown_after). [`serve`](Self::serve) runs the server instead, and [`serve_with`](Self::serve_with) adds
+    /// the application's own methods.
     pub fn service(&self) -> ParticipantServer<Endpoint> {
         ParticipantServer::new(self.endpoint())
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
@@ -67,7 +67,8 @@ impl Endpoint {
         })
     }
 
-    /// Refuses unauthorized callers, and a cluster that formed anew, which has no record of this participant's branches (R11).
+    /// Refuses unauthorized callers. Also refuses a cluster that was formed anew under the same name, because it has no record of this
+    /// participant's branches (R11).
     fn check<M>(&self, request: &Request<M>, callers: AllowedCallers) -> Result<(), Status> {
         self.check_peer(request.extensions(), callers)?;
         let options = &self.handlers.options;

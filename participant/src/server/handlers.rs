@@ -49,7 +49,7 @@ pub(crate) enum Applier {
 }
 
 impl Applier {
-    /// Reads the metadata of a delivery.
+    /// Reads the applier from the metadata of a Commit or Abort call.
     pub(crate) fn of(metadata: &MetadataMap) -> Self {
         match is_settled_by_operator(metadata) {
             true => Self::Operator,
@@ -58,7 +58,8 @@ impl Applier {
     }
 }
 
-/// Reply handle for a call on a stream. Each branch has two, so they are small, and need no task.
+/// Reply handle for a call on a stream. Every branch needs two (vote and acknowledgement), so a handle is kept small and has no task of its
+/// own.
 struct StreamReply<A> {
     /// The span of the call, which ends with the reply.
     _span: Span,
@@ -294,7 +295,7 @@ impl EndpointHandlers {
         );
     }
 
-    /// Counts a refusal. An error without a reason is not a refusal: the branch continues, and its caller retries.
+    /// Counts a refusal. An error without an `ErrorReason` is not counted, because the branch continues and its caller retries.
     fn count_refusal<A>(&self, call: metrics::Call, result: Result<A, Status>) -> Result<A, Status> {
         if let Some(reason) = result.as_ref().err().and_then(reason_of) {
             self.metrics.refused(call, reason);

@@ -20,10 +20,9 @@ use crate::{Bytes, JoinError, Participant, TransactionId};
 
 /// Tower layer that lets the methods of a gRPC service take part in interactive transactions.
 ///
-/// It reads the transaction's context from the metadata of a call, and puts an [`Enlistment`] into the
-/// request. The reply's metadata, also that of an error, reports the state of the branch. A call without a
-/// context passes unchanged. A call whose context is malformed, of another cluster or expired is refused
-/// before the method runs, and counted.
+/// It reads the transaction's context from the metadata of a call, and puts an [`Enlistment`] into the request. The reply's metadata, also
+/// that of an error, reports the state of the branch. A call without a context passes unchanged. If the context is malformed, expired or
+/// from another cluster, the layer counts the call and refuses it before the method runs.
 ///
 /// ```
 /// use unanimo_participant::{Bytes, Enlistment, JoinLayer, Participant};
@@ -160,7 +159,7 @@ struct JoinProgress {
     state: BranchState,
     /// Number of running operations. A dropped operation stays counted, because its result is unknown.
     in_flight: usize,
-    /// True once the reply is complete, and can report no further operation.
+    /// True once the reply is complete, so that it cannot report any further operation.
     closed: bool,
 }
 
@@ -210,8 +209,8 @@ impl Enlistment {
         &self.call.context
     }
 
-    /// Passes an operation to the resource manager, and holds its effects for the transaction. It has to
-    /// complete before the method returns its reply, whose metadata reports it.
+    /// Passes an operation to the resource manager, and holds its effects for the transaction. Await it before the gRPC method returns,
+    /// because the reply's metadata reports the operation's result.
     ///
     /// # Errors
     ///

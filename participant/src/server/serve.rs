@@ -49,7 +49,8 @@ impl Participant {
         listener: TcpListener,
         shutdown: impl Future<Output = ()>,
     ) -> Result<(), ServeError> {
-        // With credentials, plain text reaches only health and reflection here, and must not use up the connections of coordinators.
+        // With credentials, a plain-text connection can call only health and reflection here, and must not use up the connection limit that
+        // coordinators need.
         let acceptor = Acceptor::new(listener).with_plain_text(PlainText::Refused);
         let incoming = acceptor.incoming_with(self.credentials().cloned());
         self.serve_incoming(incoming, shutdown).await
@@ -82,11 +83,11 @@ impl Participant {
             .await
     }
 
-    /// The connections of this listener, with TLS if the participant has [credentials](crate::ParticipantOptions::with_credentials), for a
-    /// server that the service runs itself.
+    /// The connections of this listener, with TLS if the participant has [credentials](crate::ParticipantOptions::with_credentials), for an
+    /// application that runs its own server.
     ///
     /// With TLS other programs may still connect in plain text, and call the service's own methods. [`Peer::of`](crate::Peer::of) gives a
-    /// method the role and the address of its caller: `Request::remote_addr` is none there.
+    /// method the role and the address of its caller; `Request::remote_addr` returns `None` on these connections.
     pub fn incoming(
         &self,
         listener: TcpListener,
@@ -134,7 +135,7 @@ impl Participant {
             .add_routes(self.with_own_methods(routes, &calls))
             .serve_with_incoming_shutdown(incoming, async move { lifecycle.stopping().await });
         let mut server = std::pin::pin!(server);
-        // A server that has not ended is polled again below. The others are cancel-safe.
+        // If the server has not ended, it is polled again below. The other two futures are cancel-safe.
         let ended = tokio::select! {
             ended = &mut server => Some(ended),
             () = shutdown => None,
@@ -156,8 +157,8 @@ impl Participant {
         }
     }
 
-    /// gRPC health for a server that the caller builds. It reports `SERVING` while this participant serves, under the name of its service
-    /// and under the empty name. Spawns a task that keeps the status up to date.
+    /// gRPC health for a server that the caller builds. It reports `SERVING` while this participant serves, both for the participant's gRPC
+    /// service name and for the empty name. Spawns a task that keeps the status up to date.
     pub fn health_service(&self) -> HealthServer<HealthService> {
         let reporter = HealthReporter::new();
         let service = HealthService::from_health_reporter(reporter.clone());
@@ -171,7 +172,8 @@ impl Participant {
         HealthServer::new(service)
     }
 
-    /// The service's own methods, whose calls are counted, with those of the participant as fallback.
+    /// Routes each call to the application's own methods first, and otherwise to the participant's. `calls` tracks the running calls of the
+    /// application's methods.
     fn with_own_methods(&self, routes: Routes, calls: &TaskTracker) -> Routes {
         let endpoint = self.endpoint();
         // Checks the caller before the message is read, so that partial messages of other programs cannot exhaust the memory that

@@ -12,14 +12,14 @@ use unanimo_table::{Batch, Table, TableError};
 
 use crate::StopReason;
 
-/// Length of a transaction's key. No other key has it.
+/// Length of a transaction's key. No other key has this length.
 const TRANSACTION_BYTES: usize = 16;
 
-/// Key of the last journal record that the table covers.
+/// Key under which the table stores the sequence number of the last journal record that it covers.
 const COMPLETE: &[u8] = b"complete";
 
-/// Key of the bookmark. It sorts before the transactions' keys. After those keys it would share the block that every batch changes, and be
-/// rewritten with each batch.
+/// Key of the bookmark. It sorts before the transactions' keys. If it sorted after them, it would share the block that every batch changes,
+/// and be rewritten with each batch.
 const BOOKMARK: &[u8] = b"\0bookmark";
 
 /// Prefix of the keys for failures that branches caused; the transaction's key follows.
@@ -82,7 +82,7 @@ impl BranchTable {
             .map_err(StopReason::storage)
     }
 
-    /// As [`branch`](Self::branch), for recovery, where an unreadable value counts as absent: the journal has it.
+    /// As [`branch`](Self::branch), for recovery, where an unreadable value counts as absent because the journal still has the outcome.
     pub(crate) fn finish(&self, transaction: TransactionId) -> Result<Option<Finish>, TableError> {
         let value = self.table.get(&key(transaction))?;
         let branch = value.and_then(|value| decode_finished_branch(transaction, &value).ok());
@@ -92,7 +92,7 @@ impl BranchTable {
         }))
     }
 
-    /// Stores the branches, after which the table covers the journal up to this record.
+    /// Stores the branches, and records that the table covers the journal up to `complete`.
     pub(crate) fn put(&self, finished: &[FinishedBranch], complete: Sequence) -> Result<(), TableError> {
         let mut batch = Batch::new();
         for branch in finished {

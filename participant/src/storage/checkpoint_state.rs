@@ -1,4 +1,4 @@
-//! The participant's own state for the next bookmark.
+//! The participant-wide state for the next bookmark: generation, cluster identity, registration position and watermark.
 
 use std::collections::VecDeque;
 
@@ -11,8 +11,7 @@ use unanimo_proto::storage::Bookmark;
 /// describes the journal up to that record, and must not contain later changes, which may not be durable.
 pub(crate) struct CheckpointState {
     at_last_end: JournalState,
-    /// Later states, at most one between two outcome records. So the length exceeds the number of outcomes that await the table by at most
-    /// one.
+    /// Later states, at most one between two outcome records. So if n outcomes await the table, this queue has at most n + 1 entries.
     since: VecDeque<(Sequence, JournalState)>,
     /// The last outcome record in the journal.
     last_end: Sequence,

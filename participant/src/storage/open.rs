@@ -18,7 +18,7 @@ const REPAIR: &str = "The journal cannot be rebuilt, and the cluster refuses sta
                       docs/operations/runbook.md, \"Lost or old participant data\", says what can be done. \
                       Never delete or edit the file.";
 
-/// Opens the journal, and reads the part that the branch table does not cover; all of it if the bookmark is missing or
+/// Opens the journal, and reads the part that the branch table does not cover. Reads the whole journal if the bookmark is missing or
 /// unusable.
 pub(crate) fn open_journal(
     options: &ParticipantOptions,
@@ -43,8 +43,8 @@ pub(crate) fn open_journal(
     open_from(options, disk, table, None)
 }
 
-/// Opens the journal and completes the branch table from it. Before a bookmark it reads only the Prepared records of branches that were in
-/// doubt.
+/// Opens the journal and completes the branch table from it. Of the records that precede the bookmark, it reads only the Prepared records
+/// of branches that were in doubt.
 fn open_from(
     options: &ParticipantOptions,
     disk: &Arc<dyn Disk>,
@@ -66,7 +66,7 @@ fn open_from(
         landmark: position(bookmark.position),
         recognise: &matches_bookmark,
     });
-    // The journal passes the error of a callback on as text; the original is kept here.
+    // The journal returns a callback's error only as text, so the typed error is kept here.
     let mut refused = None;
     let mut take = |sequence, bytes: &[u8]| {
         replay.take(sequence, bytes).map_err(|error| {
@@ -101,9 +101,9 @@ pub(crate) fn journal_options(options: &ParticipantOptions) -> Options {
     let names = options.request.members * 80;
     let record = options.redo_bytes + names + 4096;
     journal.max_record_bytes = u32::try_from(record).unwrap_or(u32::MAX);
-    // Half of the queue fits one record of each branch in flight, and the tombstones that await the branch table. The other half is for
-    // records of aborted branches, which do not count as in flight; once it is used up, new branches are refused. So a known branch never
-    // finds the queue full.
+    // Half of the journal's queue has room for one record of each branch in flight, plus the tombstones that await the branch table. The
+    // other half is for records of aborted branches, which do not count as in flight; once that half is used up, new branches are refused.
+    // So a known branch never finds the queue full.
     let tombstones = options.unremembered.saturating_mul(TOMBSTONE_BYTES);
     let needed = options
         .in_flight

@@ -17,14 +17,15 @@ use crate::StartError;
 /// tests, whose few branches would otherwise fit a single extent, so that no segment could be released.
 const OUTCOMES_PER_EXTENT: u64 = if cfg!(test) { 8 } else { 1024 };
 
-/// Records in one fold. Only prepared branches are carried over to the next, so memory does not grow with the
-/// journal.
+/// Number of records that replay reads between two calls of `fold`, which writes finished branches to the table. Only prepared branches
+/// stay in memory after a fold, so memory does not grow with the journal.
 const RECORDS_PER_FOLD: usize = 1024;
 
 /// Folds the journal into the state for recovery: prepared branches in memory, and every finished branch in the branch table.
 ///
 /// The table may have lost everything since its last checkpoint, or all its data. It names the last record that it covers, and replay
-/// writes the later ones into it again. Before the bookmark, replay reads only the Prepared records of branches that were in doubt.
+/// writes the later ones into it again. Of the records that precede the bookmark, replay reads only the Prepared records of branches that
+/// were in doubt.
 pub(crate) struct Replay<'a> {
     cluster: &'a ClusterId,
     name: &'a ParticipantId,
@@ -100,7 +101,7 @@ impl<'a> Replay<'a> {
                     self.retention.ended(position, *transaction);
                     self.checkpoint_state.advance(sequence);
                 }
-                // Replay writes the branch to the table before it ends.
+                // The branch counts as stored already, because it is written to the table before the replay ends.
                 self.retention.stored(*transaction);
             }
         }

@@ -17,8 +17,8 @@ use super::replay::ReplayResult;
 use super::table_queue::TableQueue;
 use crate::{ParticipantOptions, StartError, StopReason, TransactionId};
 
-/// A tombstone needs no fsync, but its branch stays in memory until its record is durable. So one in this
-/// many is forced to disk.
+/// A tombstone needs no fsync, but its branch stays in memory until its record is durable. So after this many tombstones a forced write
+/// follows.
 const TOMBSTONES_PER_SYNC: usize = 256;
 
 /// The durable state of a participant: the journal, which has everything, and the branch table, which finds a
@@ -27,7 +27,7 @@ pub(crate) struct Store {
     journal: Journal,
     /// The part of the journal that the start did not read.
     unread: Mutex<DeferredCheck>,
-    /// Queued bytes of the journal past which new branches are refused.
+    /// New branches are refused while the journal has more than this many bytes queued.
     max_queued_bytes: usize,
     table: BranchTable,
     cluster: ClusterId,
@@ -110,7 +110,8 @@ impl Store {
         Ok(())
     }
 
-    /// Records the outcome of a branch durably, before its state machine does. Replay accepts the duplicate record.
+    /// Records the outcome of a branch durably. The branch's state machine later writes the same record again, and replay accepts the
+    /// duplicate.
     pub(crate) async fn record_end(&self, end: &Record) -> Result<(), StopReason> {
         self.append_and_wait(end).await.map_err(refused_append)?;
         Ok(())
@@ -130,8 +131,8 @@ impl Store {
         Ok(sequence)
     }
 
-    /// Appends the record of a branch, which [`take_recorded`](Self::take_recorded) returns once it is durable. Only a failure of the
-    /// journal prevents that.
+    /// Appends the record of a branch. Once the record is durable, [`take_recorded`](Self::take_recorded) returns the branch's transaction.
+    /// Only a failure of the journal prevents that.
     pub(crate) fn record(&self, transaction: TransactionId, record: &Record) -> Result<Sequence, StopReason> {
         let payload = encode_participant_record(&self.name, record);
         let confirms_early = !record.must_be_durable();
@@ -164,7 +165,7 @@ impl Store {
         let payload = encode_participant_record(&self.name, record);
         let mut queue = self.lock();
         queue.tombstones += 1;
-        // With a small limit the backlog would be full before a tombstone is forced to disk.
+        // Capped, because with a small `max_awaiting_table` the backlog would fill up before any tombstone is forced to disk.
         let tombstones_per_sync = TOMBSTONES_PER_SYNC.min(self.max_awaiting_table / 2).max(1);
         let sequence = if queue.tombstones < tombstones_per_sync {
             self.journal.append_lazily(payload)
@@ -205,8 +206,8 @@ impl Store {
         self.journal.hurry();
     }
 
-    /// The limit of queued bytes for new branches, if it is exceeded. The rest of the queue is reserved for
-    /// branches in flight.
+    /// Returns the limit of queued bytes above which new branches are refused, if the journal's queue exceeds it. The rest of the queue is
+    /// reserved for branches in flight.
     pub(crate) fn queue_limit_exceeded(&self) -> Option<usize> {
         let limit = self.max_queued_bytes;
         (self.journal.queued_bytes() > limit).then_some(limit)
@@ -245,8 +246,8 @@ impl Store {
         Ok(finished.iter().map(|branch| branch.transaction).collect())
     }
 
-    /// Stores the position from which the next start reads the journal. Call it only while no batch is being written to the table, which
-    /// has to cover everything up to the bookmark.
+    /// Stores the position from which the next start reads the journal. Call it only while no batch is being written to the table, because
+    /// the table has to cover everything up to the bookmark.
     fn put_bookmark(&self) -> Result<(), TableError> {
         let released = self.journal.first();
         let bookmark = self.lock().bookmark(&self.cluster, &self.name, released);
@@ -268,8 +269,8 @@ impl Store {
     }
 
     /// Makes the watermark durable, before any record below it is forgotten (R7). Call it only after the cluster has confirmed this start.
-    /// The Registered record then precedes the watermark's record, so a journal that is truncated up to this record, or later, still
-    /// determines the position for the next registration (R11).
+    /// The Registered record then precedes the watermark's record, so the journal still determines the position for the next registration
+    /// after the records before the watermark's record, or more, are released (R11).
     pub(crate) async fn close_below(
         &self,
         cluster: &ClusterId,
@@ -301,8 +302,8 @@ impl Store {
         self.table.drop_below(below, from).map_err(StopReason::storage)
     }
 
-    /// Releases the journal up to the first needed record. The remaining journal names its owner, has every prepared branch, and rebuilds a
-    /// lost table except for closed branches.
+    /// Releases the journal up to the first needed record. The remaining records still name the journal's owner, include every prepared
+    /// branch, and suffice to rebuild a lost table, except for closed branches.
     pub(crate) fn release_closed(&self) {
         let Some(closed) = self.closed() else {
             return;

@@ -16,7 +16,7 @@ const BRANCHES_PER_BATCH: usize = 1024;
 /// Finished branches that await the branch table, in journal order, and the state for the next bookmark.
 pub(crate) struct TableQueue {
     pub(crate) finished: VecDeque<FinishedBranch>,
-    /// Branches to be stepped once their record is durable, in journal order.
+    /// Branches whose state machines are stepped once their record is durable, in journal order.
     pub(crate) recorded: VecDeque<(Sequence, TransactionId)>,
     pub(crate) tombstones: usize,
     since_checkpoint: usize,
@@ -92,8 +92,8 @@ impl TableQueue {
             self.checkpoint_state.at_last_end(),
         );
         let closed = state.closed;
-        // The bookmark omits a release past the last outcome record: the journal may never record that release, and a start has to read the
-        // records in its range.
+        // Caps the released position at the last outcome record. The journal may never record a release that goes further, and a start has
+        // to read the records that such a release would cover.
         let released = Position(released.get()).min(known.position);
         Some(Bookmark {
             cluster: cluster.clone(),

@@ -91,7 +91,8 @@ impl DiskFile for VolatileFile {
     }
 }
 
-/// A table that drops its lowest keys when it is full: the bookmark, which no start reads, and the oldest transactions.
+/// A table that drops its lowest keys when it is full. Those are the bookmark, which no start reads from this table, and the oldest
+/// transactions.
 #[derive(Default)]
 pub(crate) struct RecentEnds(Mutex<BTreeMap<Vec<u8>, Vec<u8>>>);
 

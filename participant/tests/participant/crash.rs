@@ -10,7 +10,7 @@ use unanimo_participant::Participant;
 
 use crate::support::{Call, FakeCoordinator, Peer, World, transaction};
 
-/// The messages that the coordinators have received and sent, which no crash revokes.
+/// The messages that the coordinators have received and sent. They remain binding after a crash of the participant.
 #[derive(Clone, Default)]
 struct History {
     /// Yes votes, with the positions of their records.
@@ -193,7 +193,7 @@ async fn check(world: &World, history: &History, context: &str) {
     participant.shutdown().await;
 }
 
-/// Commits every transaction that a coordinator could commit and aborts the rest, twice.
+/// Commits every transaction that a coordinator could commit, and aborts the rest. Sends each decision twice.
 async fn settle(peer: &Peer, history: &History, context: &str) {
     for _ in 0..2 {
         for (n, _) in PLANS {

@@ -135,7 +135,7 @@ async fn a_full_disk_stops_the_participant_without_losing_prepared_branches() {
     ));
     drop((participant, peer));
     world.crash(0);
-    // The resource manager had committed: it reports that, and the effects happened once.
+    // The resource manager had committed before the crash, so the repeated commit succeeds without applying the effects again.
     let (_participant, peer) = world.start().await;
     peer.commit(transaction(1)).await.unwrap();
     assert_eq!(world.recorder.applied(transaction(1)), 1);
@@ -160,7 +160,7 @@ async fn a_slow_disk_refuses_new_branches_and_does_not_stop_the_participant() {
         .unwrap();
     eventually("registered", || participant.statistics().registered).await;
     let peer = Peer::new(&participant);
-    // The disk waits for the paused clock, which stands still while any task is ready.
+    // Pausing the clock stalls the disk: its writes wait on a timer, and a paused clock does not advance while any task is ready.
     tokio::time::pause();
     let large = format!("large {REDO_BYTES}");
     let mut refused = None;
@@ -231,7 +231,7 @@ impl Table for PanickingTable {
     }
 }
 
-/// The participant stops without any further message, and the next generation resumes.
+/// Asserts that the participant stops by itself, without receiving another message, and that the next generation commits the promise.
 async fn assert_stops_and_recovers(
     world: &World,
     participant: Participant,
@@ -425,8 +425,8 @@ async fn a_shutdown_times_out_on_a_hung_resource_manager() {
 #[tokio::test]
 async fn an_old_copy_stops_without_new_promises_or_aborts() {
     let world = World::new();
-    // The listed transaction may have been promised, and the other members may have committed: only the missing folder would show
-    // that.
+    // The listed transaction must not be aborted: its promise may be in the newer data that this copy lacks, and the other members may have
+    // committed.
     world.recorder.list_as_prepared(transaction(2));
     world.coordinator.refuse_registration(Some(ErrorReason::Outdated));
     let participant = world.try_start(world.options()).await.unwrap();
@@ -447,13 +447,15 @@ async fn a_replaced_process_stops_with_the_reason() {
     let (participant, peer) = world.start_with(options).await;
     let mut registrations = world.coordinator.hold_registrations();
     world.coordinator.refuse_registration(Some(ErrorReason::Outdated));
-    // While coordinators call the participant, the cluster may have seen a higher position than the registration's.
+    // While coordinators call the participant, a refusal does not stop it, because a vote may have overtaken the registration and shown the
+    // cluster a higher position.
     for n in 1..=3 {
         registrations.begun().await;
         peer.yes(transaction(n)).await;
         registrations.release();
     }
-    // Coordinators have stopped calling the participant. It registers again if an answer takes too long.
+    // Coordinators have stopped calling the participant. The loop is needed because the participant registers again if an answer takes too
+    // long.
     let stopped = loop {
         tokio::select! {
             stopped = participant.stopped() => break stopped,
@@ -523,7 +525,7 @@ async fn a_participant_stops_when_all_coordinators_are_foreign_but_not_for_one()
     }
 }
 
-/// A single node may have a wrong table of roles.
+/// One refusal is not final, because the refusing node may be the only one with a wrong table of roles.
 #[tokio::test]
 async fn a_refused_first_registration_is_retried() {
     let world = World::new();
@@ -563,7 +565,7 @@ async fn a_foreign_coordinator_does_not_stop_the_participant_while_the_others_ha
     eventually("registered", || participant.statistics().registered).await;
 }
 
-/// A leader of an earlier version would mistake the participant for another process.
+/// A cluster without an identity runs an earlier version, whose leader would mistake the repeated registration for that of another process.
 #[tokio::test]
 async fn an_unspecified_address_is_not_registered_again_in_a_cluster_without_an_identity() {
     let world = World::new();
@@ -600,7 +602,7 @@ async fn records_of_unregistered_generations_do_not_make_an_old_copy_look_comple
     let copy = world.disk.fork();
     let lost = peer.yes(transaction(2)).await;
     participant.shutdown().await;
-    // The copy starts, finishes its known branches, is never registered, and starts again.
+    // The participant starts repeatedly from the stale copy. It finishes the branches that it knows, but is never registered.
     world.disk = copy;
     world.table = MemoryTable::new();
     for start in 0..3 {

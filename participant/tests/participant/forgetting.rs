@@ -132,7 +132,7 @@ async fn the_journal_releases_closed_branches_but_never_a_promise() {
         remembered(&world) == (2150..2200).map(transaction).collect()
     })
     .await;
-    // The registration is the same (R11), also when the journal has nothing of the first generation.
+    // Registration works as usual (R11), even when the journal has released every record of the first generation.
     let generation = participant.generation();
     assert!(generation > first, "{generation} after {first}");
     peer.commit(transaction(100)).await.unwrap();
@@ -212,7 +212,7 @@ async fn a_watermark_far_ahead_of_the_clock_closes_nothing() {
     assert_eq!(reason(&refused), Some(ErrorReason::Expired));
 }
 
-/// The answers before the power failed.
+/// The answers that the participant sent before the power failed.
 #[derive(Clone, Default)]
 struct SentAnswers {
     promised: Vec<u128>,
@@ -224,7 +224,7 @@ struct SentAnswers {
 const LAST: u128 = 36;
 const IN_DOUBT: u128 = 13;
 
-/// None once the power has failed.
+/// Runs one generation, and records its answers in `history`. None once the power has failed.
 async fn run_process(world: &World, history: &mut SentAnswers) -> Option<()> {
     let participant = Participant::start_with(options(world), world.parts(), world.recorder.clone())
         .await
@@ -288,7 +288,7 @@ async fn check(world: &World, history: &SentAnswers, context: &str) -> bool {
     }
     assert_eq!(participant.statistics().violations, 0, "{context}");
     assert!(recorder.wrong().is_empty(), "{context}: {:?}", recorder.wrong());
-    // A promise whose vote was not received may be kept.
+    // A branch may still have its holds only if its Yes vote never arrived.
     let is_vote_received = |tx: &TransactionId| history.promised.iter().any(|n| *tx == transaction(*n));
     assert!(!recorder.holds().iter().any(is_vote_received), "{context}");
     participant.shutdown().await;

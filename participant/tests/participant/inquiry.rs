@@ -79,7 +79,7 @@ async fn inquiries_of_a_thousand_branches_in_doubt_are_batched() {
     }
 }
 
-/// A coordinator refuses larger calls.
+/// A coordinator refuses a call with more than `MAX_INQUIRIES` inquiries.
 #[tokio::test]
 async fn no_call_has_more_inquiries_than_the_limit() {
     let world = World::new();

@@ -19,7 +19,7 @@ use crate::support::{Call, World, eventually, reason, transaction};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A service whose calls carry operations, one per line, and that answers as gRPC does.
+/// A service method that joins each line of the request as one operation, and reports an error as a gRPC status.
 async fn join_operations(request: Request<&'static str>) -> Result<Response<String>, Infallible> {
     let (parts, operations) = request.into_parts();
     let mut request = tonic::Request::new(());
@@ -88,7 +88,7 @@ async fn a_reply_reports_the_joined_branch() {
     let asked = world.coordinator.commits();
     assert_eq!(asked.len(), 1);
     assert_eq!(asked[0].participants, ["stock"]);
-    // An abort of the committed transaction would arrive before that of the later one.
+    // Checks that the committed transaction sent no abort: that abort would arrive before the abort of a later transaction.
     let later = begin(&world).await;
     call(later.layer(), &participant, "yes").await;
     let aborted = later.transaction().to_string();

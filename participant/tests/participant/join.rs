@@ -303,7 +303,7 @@ async fn a_message_with_a_future_id_leaves_no_state() {
     peer.abort(transaction(1)).await.unwrap();
     participant.shutdown().await;
     assert!(is_in_journal(&world, transaction(1)) && !is_in_journal(&world, tx));
-    // The watermark shows that the participant's clock is behind, so the id is accepted.
+    // A watermark ahead of the participant's clock shows that this clock is behind, so the same id is then accepted.
     let (_participant, peer) = world.start().await;
     let mut wire = Peer::abort_request(transaction(0));
     wire.watermark = TransactionId::new(world.clock.now().after(day + day / 2), 0).to_string();

@@ -122,7 +122,7 @@ async fn a_read_only_vote_is_remembered_until_its_deadline() {
     for n in 2..=9 {
         peer.prepare(transaction(n), "read").await.unwrap();
     }
-    // The branch with the latest deadline outlives many later branches, and a new leader that requests its vote again gets the same one.
+    // The branch with the latest deadline outlives many later branches, so a new leader that repeats the Prepare gets the same vote.
     let again = peer.prepare_again(transaction(1)).await.unwrap().vote;
     assert_eq!(again, Vote::ReadOnly);
     // Some time after its deadline the next branch evicts it.

@@ -156,7 +156,7 @@ async fn invalid_contexts_are_counted_by_kind() {
             "{text}"
         );
     }
-    // A service that parses contexts itself is counted, too.
+    // A bad context is also counted if the service parses it itself, without `JoinLayer`.
     let error = participant.join(&foreign, Bytes::from("yes")).await.unwrap_err();
     assert!(matches!(error, JoinError::BadContext(_)), "{error}");
     let expected = [

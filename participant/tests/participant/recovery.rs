@@ -1,4 +1,4 @@
-//! Recovery after a restart, and refused data.
+//! Recovery after a restart, and the stored data with which a participant refuses to start.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -53,7 +53,7 @@ async fn a_restart_keeps_promises_and_outcomes() {
         (late.vote, late.promise),
         (Vote::Yes, Some(PromiseState::Committed))
     );
-    // The participant has forgotten the record's position, so it reports one between the record and the registered position.
+    // The participant has forgotten the position of the Prepared record, so it reports a position between that one and the registered one.
     let registered = world.coordinator.registrations().pop().unwrap().position;
     let position = late.witness.unwrap().position;
     assert!(position >= promise.position && position.0 <= registered);
@@ -158,7 +158,7 @@ async fn nothing_is_answered_before_the_holds_are_restored() {
     }
     world.recorder.release(Call::Restore);
     recovering.await.unwrap().unwrap();
-    // The second call does nothing.
+    // A second call of `recover` does nothing.
     eventually("registered", || participant.statistics().registered).await;
     peer.yes(transaction(2)).await;
     let listings = world.recorder.listings();
@@ -206,7 +206,7 @@ async fn restore_is_retried_until_it_succeeds() {
 async fn a_lost_branch_table_is_rebuilt_from_the_journal() {
     let mut world = World::new();
     let (participant, peer) = world.start().await;
-    // More records than the replay folds together, and a branch whose records are in two folds.
+    // Writes more records than replay handles in one batch (a fold), so that the records of the first branch fall into two folds.
     peer.yes(transaction(1)).await;
     peer.yes(transaction(2)).await;
     for n in 3..1300 {
@@ -234,7 +234,7 @@ async fn finished_branches_move_from_memory_to_the_table() {
         peer.yes(transaction(n)).await;
         peer.commit(transaction(n)).await.unwrap();
     }
-    // One entry for each branch, and the covered position.
+    // The table has one entry for each branch, and one for the journal position that it covers.
     let table = world.table.clone();
     eventually("all remembered", || {
         table.scan(&[], None, 100).unwrap().len() == 41
@@ -373,7 +373,7 @@ async fn records_that_contradict_each_other_are_refused() {
         request_hash: unanimo_core::RequestHash::from_bytes([7; 32]),
     };
     let mut far_apart = vec![started(1), committed.clone()];
-    // The records are too far apart for one fold.
+    // Puts the contradicting records so far apart that replay reads them in different batches (folds).
     far_apart.extend((2..1500).map(|n| Record::Aborted {
         transaction: transaction(n),
         reason: String::new(),

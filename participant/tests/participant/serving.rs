@@ -256,7 +256,7 @@ async fn health_and_reflection_report_the_services() {
     let names: Vec<_> = list.service.into_iter().map(|service| service.name).collect();
     assert!(names.iter().any(|name| name == SERVICE), "{names:?}");
 
-    // A watcher gets the final status, and does not delay the end.
+    // A health watcher gets the final status, and does not keep the server from stopping.
     recorder.fail_broken(Call::Prepare);
     let status = Peer::new(&served.participant)
         .prepare(transaction(1), "yes")

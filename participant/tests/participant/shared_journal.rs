@@ -221,7 +221,7 @@ async fn until_refused(participant: &Participant) {
     );
 }
 
-/// Starts a process that does not check its registration during a test.
+/// Starts a process whose periodic re-registration is too rare to run during a test.
 async fn start(coordinator: &FakeCoordinator, journal: Journal) -> (Participant, Peer) {
     let mut options = options(coordinator);
     options.retry_pause_max = Duration::from_secs(3600);
@@ -233,7 +233,7 @@ async fn start(coordinator: &FakeCoordinator, journal: Journal) -> (Participant,
     (participant, peer)
 }
 
-/// Calls on behalf of a restored cluster until the process belongs to it.
+/// Sends Commits with the identity of a restored cluster until the process has adopted that identity.
 async fn until_followed(restored: ClusterIdentity, peer: &Peer) {
     // The transaction is unknown, so the process refuses the Commit in any case. The reason shows whether it belongs to the restored
     // cluster.
@@ -504,7 +504,7 @@ async fn a_long_reason_of_a_refused_promise_is_truncated() {
     );
 }
 
-/// Serves a process to its peers, whose lookups name it as the holder of the transaction.
+/// Starts a server for `holder`, and makes the journal's lookups name its address as the holder of the transaction.
 async fn serve_holder(holder: &Participant, journal: &Journal, held: TransactionId) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let by = Some(listener.local_addr().unwrap().to_string());
@@ -553,7 +553,7 @@ async fn a_process_repeats_the_read_only_vote_of_the_holder() {
     join(&world, &holder, read, "read").await.unwrap();
     serve_holder(&holder, &journal, read).await;
     assert_eq!(vote(&peer, read).await, Vote::ReadOnly);
-    // The vote has released the transaction.
+    // The ReadOnly vote has released the holder's lock on the transaction.
     journal.promises.lock().unwrap().remove(&read);
     assert_eq!(vote(&peer, read).await, Vote::ReadOnly);
 }
@@ -584,7 +584,7 @@ async fn heartbeats_continue_while_the_disk_stalls() {
     let journal = Journal::new();
     let (_participant, _peer) = start(&coordinator, journal.clone()).await;
     let _stalled = journal.disk.lock().await;
-    // The next heartbeat finds another process, and syncs the journal before it registers the new list.
+    // The next heartbeat finds another process, and syncs the journal before it registers the new list of addresses.
     let other = "127.0.0.1:10".to_owned();
     journal.state.lock().unwrap().addresses.push(other);
     let heartbeats = || journal.heartbeats.load(Ordering::Relaxed);
@@ -626,7 +626,7 @@ async fn a_confirmation_is_stale_after_another_server_restart() {
     };
     restart(2);
     held.begun().await;
-    // The process reads the next generation while it confirms this one.
+    // A heartbeat reads generation 3 while the process is still confirming generation 2.
     let stalled = journal.disk.lock().await;
     held.release();
     restart(3);
@@ -647,7 +647,7 @@ async fn a_registered_process_stops_only_once_all_nodes_refuse_it() {
     let (participant, _peer) = start(&coordinator, journal.clone()).await;
     coordinator.refuse_registration(Some(ErrorReason::Malformed));
     let before = coordinator.registrations().len();
-    // The changed list is registered.
+    // A change in the list of addresses makes the process register again.
     let other = "127.0.0.1:10".to_owned();
     journal.state.lock().unwrap().addresses.push(other);
     eventually("another attempt", || {
@@ -656,7 +656,7 @@ async fn a_registered_process_stops_only_once_all_nodes_refuse_it() {
     .await;
     coordinator.require_tls();
     until_refused(&participant).await;
-    // Ten refusals of any kind would stop it, too.
+    // Ten refusals of any kind would also stop the process, so this checks that it stopped sooner.
     assert!(coordinator.registrations().len() < before + 10);
 }
 

@@ -28,7 +28,7 @@ use unanimo_proto::{
 
 use crate::support::{Call, Failure, Peer, World, commit_hash, reason, transaction};
 
-/// Timeout of a call, and of the shutdown. A server that ends within half of it has not waited for the timeout.
+/// Timeout of a call, and of the shutdown. A server that stops within half of this time has not merely waited for its shutdown to time out.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn start(world: &World) -> (Participant, TcpListener, Channel) {
@@ -97,8 +97,8 @@ impl Coordinator {
     }
 }
 
-/// Stops a participant with two promises in doubt. Branches in flight get their decisions, new ones are
-/// refused, and the server ends although the coordinator and a load balancer keep their streams.
+/// Stops a participant with two promises in doubt. Branches in flight get their decisions, new ones are refused, and the server ends
+/// although the coordinator and a load balancer keep their streams open.
 async fn assert_graceful_stop<E: std::fmt::Debug>(
     channel: Channel,
     stop: oneshot::Sender<()>,

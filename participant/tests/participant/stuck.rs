@@ -11,8 +11,7 @@ use unanimo_table::MemoryTable;
 
 use crate::support::{Call, Failure, Log, Peer, World, eventually, reason, transaction};
 
-/// The decision is refused without being lost, the branch is listed, and the participant serves other
-/// branches.
+/// Asserts that the participant refuses the Commit but remembers the decision, lists the branch as set aside, and serves other branches.
 async fn assert_set_aside(participant: &Participant, peer: &Peer, call: StuckCall) {
     let status = peer.commit(transaction(1)).await.unwrap_err();
     assert_eq!(reason(&status), Some(ErrorReason::BadState), "{status}");
@@ -26,8 +25,8 @@ async fn assert_set_aside(participant: &Participant, peer: &Peer, call: StuckCal
     commit_other_branches(peer).await;
 }
 
-/// Prepares two transactions. In a later generation the commit of the first fails and stops the participant: the resource manager still has
-/// the promise, so its storage may be broken. The second stays prepared.
+/// Prepares two transactions. In a later generation the commit of the first fails. That stops the participant, because the resource manager
+/// still lists the promise, so the fault may lie with its storage. The second transaction stays prepared.
 async fn stops_at_a_commit(world: &World) {
     let (participant, peer) = world.start().await;
     peer.prepare(transaction(1), "kept").await.unwrap();
@@ -186,7 +185,7 @@ async fn a_settled_branch_is_durable_and_a_stopped_participant_settles_none() {
         let settled = participant.settle_branch(transaction(2)).await;
         assert!(matches!(settled, Err(SettleError::Stopped(_))), "{settled:?}");
 
-        // Power fails right after the first is settled.
+        // The copy simulates a power failure right after the first branch was settled.
         copy.crash(0);
         let (participant, _) = copy.start().await;
         assert_eq!(participant.statistics().recovered_in_doubt, 1, "{call:?}");
@@ -194,7 +193,7 @@ async fn a_settled_branch_is_durable_and_a_stopped_participant_settles_none() {
     }
 }
 
-/// The resource manager reports a failure of its storage, and not a lost promise.
+/// The participant continues even though the resource manager reports a storage failure instead of a lost promise.
 #[tokio::test]
 async fn a_prepared_transaction_that_was_rolled_back_by_hand_does_not_stop_the_participant() {
     let world = World::new();
@@ -405,7 +404,7 @@ async fn a_failed_restore_is_retried_before_any_traffic() {
     assert!(world.recorder.wrong().is_empty(), "{:?}", world.recorder.wrong());
 }
 
-/// A resource manager may find its holds by the redo alone.
+/// `restore` has to precede `abort`, because a resource manager may identify the holds to release by the redo alone.
 #[tokio::test]
 async fn a_branch_without_its_holds_is_aborted_when_they_are_restored() {
     let world = World::new();
@@ -474,7 +473,7 @@ async fn an_unpromised_transaction_that_cannot_be_aborted_does_not_block_new_pro
     let (_participant, peer) = world.start().await;
     peer.yes(transaction(2)).await;
     peer.commit(transaction(2)).await.unwrap();
-    // No work begins under the transaction's id while it may hold something.
+    // No new operation runs under this id while the unaborted transaction may still have holds.
     peer.no(transaction(1), "yes").await;
     assert_eq!(world.recorder.count(Call::Prepare, transaction(1)), 0);
 }

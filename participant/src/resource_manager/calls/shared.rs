@@ -73,8 +73,8 @@ impl ResourceCalls {
         }
     }
 
-    /// Requests the vote from the process that works on the same request, so that no process promises a branch that another has refused.
-    /// `Some(None)` if the vote is still unknown.
+    /// Requests the vote from the holder, the process that is already handling the same Prepare, so that no process promises a branch that
+    /// another has refused. `Some(None)` if the vote is still unknown.
     async fn ask_holder(
         &self,
         shared: &SharedCalls,
@@ -125,7 +125,7 @@ impl ResourceCalls {
         }
     }
 
-    /// As [`join`](Self::join), after operations that have only read.
+    /// As [`join`](Self::join), for a transaction whose earlier operations were all read-only. Releases its lock first.
     pub(super) async fn join_after_reads(
         &self,
         transaction: TransactionId,
@@ -137,7 +137,7 @@ impl ResourceCalls {
         }
     }
 
-    /// Locks a transaction in which this process has only read. None if the participant stops.
+    /// Locks a transaction that this process has joined with read-only operations. None if the participant stops.
     async fn lock(&self, shared: &SharedCalls, transaction: TransactionId) -> Option<Resolution> {
         let call = async {
             match shared.journal.lock(transaction).await {
@@ -171,7 +171,7 @@ impl ResourceCalls {
         })
     }
 
-    /// Records the promise of held work. None if the participant stops.
+    /// Records the promise for a branch whose operations have already run. None if the participant stops.
     pub(crate) async fn promise(
         &self,
         shared: &SharedCalls,
@@ -214,7 +214,7 @@ impl ResourceCalls {
         Some(Resolution::NoWithHolds { reason, redo: held })
     }
 
-    /// The resolution of the work, if any process has promised or committed the transaction.
+    /// The branch's resolution according to the shared journal, if any process has promised or committed the transaction.
     async fn resolution_elsewhere(
         &self,
         shared: &SharedCalls,
@@ -331,7 +331,8 @@ impl ResourceCalls {
     }
 }
 
-/// Decodes a promise. None if a later version has written the record: processes of two versions may share the journal.
+/// Decodes a promise. None if a newer software version wrote the record, which can happen because processes of two versions may share the
+/// journal.
 fn read_promise(transaction: TransactionId, record: &Bytes) -> Option<Prepared> {
     match decode_participant_record(record) {
         Ok((_, Record::Prepared(_, promise))) => Some(promise),

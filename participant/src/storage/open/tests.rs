@@ -12,7 +12,7 @@ use unanimo_table::{Batch, MemoryTable, Table as _};
 use super::*;
 use crate::storage::Store;
 
-/// Ids for the branches of each generation.
+/// Number of transaction ids that each generation has for its branches.
 const BRANCHES: u64 = 48;
 
 /// The phases of a generation, in order.
@@ -69,7 +69,7 @@ fn committed(transaction: TransactionId) -> Record {
     }
 }
 
-/// None once the power has failed.
+/// Steps the writer until the future resolves. None once the power has failed.
 fn wait<T, E>(writer: &mut Writer, waiting: impl Future<Output = Result<T, E>>) -> Option<T> {
     let mut waiting = Box::pin(waiting);
     loop {
@@ -80,7 +80,7 @@ fn wait<T, E>(writer: &mut Writer, waiting: impl Future<Output = Result<T, E>>) 
     }
 }
 
-/// One generation. Some branches stay prepared over one or two more, some are aborted before they prepare, and old ones are
+/// Runs one generation. Some branches stay prepared for one or two more generations, some are aborted before they prepare, and old ones are
 /// closed and forgotten.
 fn run_generation(disk: &SimulatedDisk, table: &MemoryTable, number: u64) -> Option<()> {
     let (options, has) = (options(), |phase| GENERATIONS[number as usize].contains(&phase));
@@ -253,7 +253,7 @@ fn with_room_for(bookmark: Bookmark, promises: usize) -> Bookmark {
     }
 }
 
-/// Compares both starts. False if the table has no usable bookmark.
+/// Compares a start from the bookmark with a full replay. False if the table has no usable bookmark.
 fn compare(disk: &SimulatedDisk, table: &MemoryTable, room: usize, context: &str) -> bool {
     let options = options();
     let start = |table: &MemoryTable, bookmark: Option<&Bookmark>| {

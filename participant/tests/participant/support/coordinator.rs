@@ -33,13 +33,13 @@ struct CoordinatorState {
     requires_tls: bool,
     /// None for a cluster of an earlier version.
     identity: Option<ClusterIdentity>,
-    /// Serial numbers of certificates.
+    /// Serial numbers of revoked certificates.
     revoked: Vec<String>,
     /// Receives each registration, which then waits for permission to continue.
     register_after: Option<mpsc::UnboundedSender<oneshot::Sender<()>>>,
     failing_inquiries: u32,
     refused_inquiry: Option<TransactionId>,
-    /// Refuses only this inquiry of a call.
+    /// The transaction whose inquiry is refused, while the rest of the call is answered.
     refused_alone: Option<TransactionId>,
     /// Number of transaction ids handed out, from 1 on.
     begun: u128,

@@ -30,10 +30,10 @@ fn all() -> TransactionId {
     transaction(0)
 }
 
-/// A resource manager that records its calls, and every call that violates the contract. Its durable commits survive a crash, its
-/// holds do not. The operation determines the answer: `yes…`, `kept`, `no …`, `read`, `panic`, `panic early`, `unavailable`,
-/// `broken`, `large <bytes>`. `vote <answer>` takes holds, and gives that answer to the request for the vote: `grown` is a Yes with
-/// another redo, and the others are those of operations.
+/// A resource manager that records its calls, and every call that violates the contract. Its durable commits survive a crash, its holds do
+/// not. The operation determines the answer: `yes…`, `kept`, `no …`, `read`, `panic`, `panic early`, `unavailable`, `broken`,
+/// `large <bytes>`. The operation `vote <answer>` takes holds, and makes the later `vote` call return that answer: `grown` is a Yes with a
+/// longer redo, and the other answers mean the same as the operations of the same name.
 #[derive(Clone)]
 pub(crate) struct Recorder {
     state: Arc<Mutex<State>>,
@@ -65,7 +65,7 @@ struct State {
     /// Prepared transactions that it persists itself.
     kept: BTreeSet<TransactionId>,
     listings: usize,
-    /// Calls of each kind that are still to fail.
+    /// For each kind of call, how many more times it fails, and how.
     failing: BTreeMap<Call, (u32, Failure)>,
     /// Calls that fail each time, in every generation.
     always_failing: BTreeMap<(Call, TransactionId), Failure>,
@@ -97,7 +97,7 @@ impl Recorder {
         );
     }
 
-    /// Restarts after a crash, which keeps the durable commits and the records of the test.
+    /// Simulates a crash and a restart. Durable commits and the recorded calls survive.
     pub(crate) fn restart(&self) {
         let mut state = self.lock();
         state.holds.clear();
@@ -112,7 +112,7 @@ impl Recorder {
         self.held.send_replace(BTreeSet::new());
     }
 
-    /// Further commits are durable after the next sync.
+    /// Turns on group commit: later commits become durable only at the next sync.
     pub(crate) fn group_commits(&self) {
         self.lock().groups_commits = true;
     }
