@@ -28,13 +28,13 @@ const QUIET: Duration = Duration::from_secs(3);
 /// Timeout of a client's operation.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Attempts of a fault that may have no visible effect.
+/// Maximum attempts to inject a fault that may have no visible effect.
 const ATTEMPTS: u64 = 3;
 
 /// Maximum wait for a commit before the next fault: longer than the limit of `checker/availability.rs`.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(16);
 
-/// Marks an unexpected exit of a process that no fault explains.
+/// The end of the message that reports a process exit for which no fault accounts.
 pub(crate) const UNEXPLAINED: &str = "and no fault explains it";
 
 /// The plan of a run.
@@ -49,7 +49,7 @@ pub struct Plan {
     pub layout: Layout,
     /// The databases of the first participants.
     pub databases: Vec<Product>,
-    /// Whether participants with a database have no data folders, and two processes each: see
+    /// Whether each participant with a database runs as two processes without data folders: see
     /// [`nemesis::without_folders`](crate::nemesis::without_folders).
     pub without_folders: bool,
     /// Whether all connections are in plain text, not with TLS.
@@ -60,7 +60,7 @@ pub struct Plan {
     pub workload: Box<dyn Workload>,
     /// The kinds of fault that the nemesis may inject.
     pub faults: Vec<Box<dyn Fault>>,
-    /// This program.
+    /// The path of this program, which also runs the cluster's processes.
     pub executable: PathBuf,
     /// The folder for all files.
     pub folder: PathBuf,
@@ -68,7 +68,7 @@ pub struct Plan {
     pub command: String,
 }
 
-/// A run without a result.
+/// Why a run ended without a result.
 #[derive(Debug, Error)]
 pub enum RunError {
     /// The network or its threads are unavailable.
@@ -105,7 +105,7 @@ pub enum RunError {
     },
 }
 
-/// Executes and checks a run, unless it is interrupted (SIGINT, SIGTERM). In both cases only the run's folder remains.
+/// Executes and checks a run, unless it is interrupted (SIGINT, SIGTERM). Either way, it leaves nothing behind but the run's folder.
 pub async fn run(plan: Plan) -> Result<RunResult, RunError> {
     sweep_disks();
     let unusable = |source| RunError::Network { source };
@@ -125,7 +125,7 @@ pub async fn run(plan: Plan) -> Result<RunResult, RunError> {
     Err(RunError::Interrupted { signal })
 }
 
-/// A runtime in the clients' namespace. Dropping it does not wait for its tasks.
+/// A runtime in the clients' network namespace. Dropping it does not wait for its tasks.
 struct ClientRuntime(Option<Runtime>);
 
 impl ClientRuntime {
@@ -159,7 +159,7 @@ pub(crate) async fn interrupted() -> &'static str {
     }
 }
 
-/// Executes a run in the clients' namespace.
+/// Executes a run in the clients' network namespace.
 async fn run_in_namespace(mut plan: Plan, place: Place, addresses: Addresses) -> Result<RunResult, RunError> {
     let data = plan.folder.join("data");
     make(&data)?;
@@ -276,7 +276,7 @@ async fn open(cluster: &Cluster, data: &Path, opening: &[Step]) -> Result<(), Ru
             key: None,
             steps,
         };
-        // Refused until the participants have registered.
+        // The cluster refuses the transaction until the participants have registered.
         if !retry_until_committed(&executor, &scratch, &call).await {
             return Err(RunError::Opening(name));
         }
@@ -324,7 +324,7 @@ fn start_clients(
     clients
 }
 
-/// Retries a call until it commits. False after a timeout.
+/// Retries a call until it commits. Returns false after a timeout.
 async fn retry_until_committed(executor: &Executor, recorder: &Recorder, call: &Call) -> bool {
     let deadline = Instant::now() + START;
     let mut process = recorder.new_process();
@@ -341,7 +341,7 @@ async fn retry_until_committed(executor: &Executor, recorder: &Recorder, call: &
     }
 }
 
-/// The injected faults of a run.
+/// Injects the faults of a run, and records them.
 struct FaultInjector {
     recorder: Recorder,
     injected: Vec<InjectedFault>,
@@ -381,7 +381,7 @@ async fn disturb(
         let place = turn % plan.faults.len();
         let fault = &mut plan.faults[place];
         for attempt in 1..=ATTEMPTS {
-            // The number of draws may depend on the cluster's behaviour, so each attempt has its own random stream.
+            // The number of random draws may depend on the cluster's behaviour, so each attempt has its own random stream.
             let stream = format!("{} in turn {turn}, attempt {attempt}", fault.name());
             let mut random = plan.seed.stream(&stream);
             let seen = disturbance
@@ -440,8 +440,8 @@ impl FaultInjector {
         seen
     }
 
-    /// Waits until a client has received a commit since this time, so that the next fault does not hide a slow recovery.
-    /// Returns after the maximum recovery time in any case.
+    /// Waits until a client has received a commit since `healed_ns`, so that the next fault does not hide a slow recovery. Gives up
+    /// `RECOVERY_TIMEOUT` after that time.
     async fn wait_for_commit(&self, healed_ns: u64) {
         let late = healed_ns.saturating_add(u64::try_from(RECOVERY_TIMEOUT.as_nanos()).unwrap_or(u64::MAX));
         while self.now() < late && self.recorder.committed_ns().is_none_or(|at| at < healed_ns) {

@@ -10,7 +10,7 @@ use crate::cargo;
 /// Options of the mutation test.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SimulatedMutants {
-    /// Only these mutants, such as M4. By default all that concern the protocol.
+    /// The mutants to test, such as M4. If empty, all mutants of the protocol are tested.
     pub only: Vec<String>,
     /// Maximum number of runs for each mutant.
     pub seeds: u64,

@@ -13,7 +13,7 @@ use crate::checker::Verdict;
 use crate::report::{ReportError, StoredRun, Summary};
 use crate::run::{Plan, RunError, run};
 
-/// Files of successful runs that are deleted, because their histories would fill a disk within an hour.
+/// Files that are deleted after a successful run, because they would fill a disk within an hour.
 const LARGE: [&str; 3] = ["history.jsonl", "history.edn", "evidence.json"];
 
 /// The result of a soak.
@@ -33,7 +33,7 @@ pub struct SoakResult {
     pub fail: u64,
     /// Operations with an unknown outcome.
     pub info: u64,
-    /// Number of effective injections, by fault.
+    /// Number of injections that had an effect, by fault.
     pub faults: BTreeMap<String, u64>,
     /// The longest time in doubt, in milliseconds.
     pub in_doubt_ms_max: Option<u64>,

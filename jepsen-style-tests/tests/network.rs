@@ -22,7 +22,7 @@ use jepsen_style_tests::random::Seed;
 const MESSAGE: usize = 200_000;
 /// Connect timeout on a cut link.
 const CUT_TIMEOUT: Duration = Duration::from_millis(700);
-/// Timeout of every other condition: the router may be starved of CPU for seconds.
+/// Timeout of all other waits. It is long because the router may be starved of CPU for seconds.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 const ONE: Host = Host::Member(Member::Coordinator(1));
@@ -79,7 +79,7 @@ fn both_directions() -> [Link; 2] {
 /// Sends a message under this rule. Returns the result and the packet counters.
 fn send_under(network: &Network, rule: Rule) -> (io::Result<Duration>, network::Counts) {
     network.set(&both_directions(), rule);
-    // Counted from here: packets of earlier connections may pass until the rule takes effect.
+    // Counts only after the rule is set, because packets of earlier connections may pass until it takes effect.
     let before = network.counts(&both_directions());
     let asked = ask(network, if rule.cut { CUT_TIMEOUT } else { TIMEOUT });
     let counts = || network.counts(&both_directions()) - before;
@@ -219,7 +219,7 @@ fn router_ticks() -> u64 {
         .sum()
 }
 
-/// Resources of a cluster in this folder that may be left behind: mounts, loop devices, processes and named namespaces.
+/// Lists what still exists of the cluster in this folder: mounts, loop devices, processes and named namespaces.
 fn left_behind(folder: &str) -> Vec<String> {
     let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap();
     let loops = output(Command::new("losetup").args(["--all", "--noheadings", "--output", "NAME,BACK-FILE"]));

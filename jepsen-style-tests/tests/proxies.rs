@@ -1,4 +1,4 @@
-//! Proxies that identify the calling process: network faults for machines without root.
+//! Network faults on machines without root, injected by proxies that identify the calling process.
 
 // In tests a panic is the report.
 #![allow(clippy::unwrap_used)]
@@ -48,7 +48,7 @@ async fn a_leader_without_a_quorum_is_replaced_though_clients_reach_it() {
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     };
-    // If another node led already when the links were cut, its next heartbeat shows the cut.
+    // If another node was already the leader when the links were cut, no cut traffic may be counted until its next heartbeat.
     loop {
         let happened = cluster.network().counts(&links) - before;
         assert!(happened.cut <= happened.sent, "{happened}");

@@ -22,8 +22,8 @@ const LAYOUT: Layout = Layout {
 const DEADLINE: Duration = Duration::from_secs(60);
 /// Timeout of a whole workload, with room for requests that a stall of the machine delays.
 const LOAD: Duration = Duration::from_secs(180);
-/// Timeout of a client's operation: longer than on the slowest machine, because an unknown outcome fails the test. A fifth of it, the
-/// timeout of a call to a participant, is longer than a stall of the disk.
+/// Timeout of a client's operation. It has to suffice on the slowest machine, because an unknown outcome fails the test. A call to a
+/// participant gets a fifth of this time, which still outlasts a disk stall.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const CLIENTS: usize = 3;
 /// Number of requests of each client.

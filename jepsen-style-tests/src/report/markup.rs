@@ -1,5 +1,5 @@
 //! A builder for HTML and SVG. Only string constants of this program are markup; all other text is escaped, so that logs and errors cannot
-//! inject any.
+//! inject markup.
 
 use std::fmt::{Display, Write as _};
 
@@ -20,7 +20,7 @@ impl Markup {
         self
     }
 
-    /// Adds other markup.
+    /// Appends the content of another builder.
     pub(super) fn add(&mut self, other: &Self) -> &mut Self {
         self.0.push_str(&other.0);
         self

@@ -9,7 +9,7 @@ use super::words::{self, many, number};
 use crate::checker;
 use crate::history::{Action, Answer, Call, Kind, Step};
 
-/// One audit: its end, the sum that it read, and whether it committed.
+/// One audit: its completion time, the sum that it read, and whether it committed.
 struct BalanceAudit {
     at_ns: u64,
     total: i128,

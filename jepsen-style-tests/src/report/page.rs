@@ -393,7 +393,7 @@ impl Page<'_> {
         }
     }
 
-    /// Writes the lines, with the faults between them.
+    /// Writes a process's log lines, interleaved by time with the start and end of each fault.
     fn write_lines(&self, page: &mut Markup, log: &MemberLog) {
         let mut notes: Vec<(i128, String)> = Vec::new();
         for (place, fault) in self.result.faults.iter().enumerate() {

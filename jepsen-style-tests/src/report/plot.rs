@@ -1,4 +1,4 @@
-//! What all plots over time share: axes, legend and faults.
+//! The common parts of all plots over time: axes, legend and shaded faults.
 
 use super::markup::{Attribute, Markup, Px};
 use super::words;
@@ -9,7 +9,7 @@ use crate::nemesis::InjectedFault;
 pub(super) enum Size {
     /// For wide screens, and for the files.
     Wide,
-    /// For phones: faults have numbers only.
+    /// For phones: faults are labelled by number, without their names.
     Narrow,
 }
 
@@ -76,7 +76,7 @@ impl Axis {
         Self::between(0.0, most.max(1.0))
     }
 
-    /// At least this range, with equal steps.
+    /// A linear axis that covers at least this range, with evenly spaced ticks.
     pub(super) fn between(least: f64, most: f64) -> Self {
         let step = nice_step((most - least).max(1.0) / 4.0).max(1.0);
         let (first, last) = ((least / step).floor() as i64, (most / step).ceil() as i64);
@@ -182,7 +182,7 @@ impl<'a> Plot<'a> {
         self.top() + self.height
     }
 
-    /// The plot's markup. The legend has to be complete, because it moves the plot area.
+    /// The markup to draw into. Complete the legend before drawing, because each legend row moves the plot area down.
     pub(super) fn draw(&mut self) -> &mut Markup {
         &mut self.body
     }
@@ -254,7 +254,7 @@ impl<'a> Plot<'a> {
         }
     }
 
-    /// The visible faults, with their indices among all.
+    /// The visible faults, each with its index in the list of all faults.
     fn faults_shown(&self) -> impl Iterator<Item = (usize, &'a InjectedFault)> + use<'a> {
         let (from, until) = self.span;
         let in_sight =
@@ -338,14 +338,14 @@ impl<'a> Plot<'a> {
         line(svg, "axis", (LEFT, bottom), (right, bottom));
     }
 
-    /// Places the name of each fault above its start; only its number if the name does not fit, and nothing if neither does.
+    /// Places a label above the start of each fault: its name if that fits, otherwise its number. If neither fits, there is no label.
     fn place_labels(&mut self) {
         let mut order: Vec<(usize, &InjectedFault)> = self.faults_shown().collect();
         order.sort_by_key(|(_, fault)| fault.begun_ns);
         let mut ends: Vec<f64> = Vec::new();
         for (place, fault) in order {
             let x = self.x(fault.begun_ns);
-            // Below the last row with a conflict, so that no line crosses a name.
+            // The label goes below the last row that is occupied at `x`, so that its vertical line crosses no other label.
             let row = ends.iter().rposition(|end| *end > x).map_or(0, |row| row + 1);
             let named = format!("{} {}", place + 1, fault.fault);
             let numbered = (place + 1).to_string();

@@ -22,7 +22,7 @@ pub(super) struct Drawing {
 
 type PlotFunction = fn(&RunView<'_>, Size) -> Option<Markup>;
 
-/// CSS classes of participants; further ones share the last.
+/// CSS classes of the first five participants. Further participants share the last class.
 const MEMBERS: [&str; 5] = ["m1", "m2", "m3", "m4", "m5"];
 
 /// All plots that have data.
@@ -122,7 +122,7 @@ fn rate(seen: &RunView<'_>, size: Size) -> Option<Markup> {
             if *count == 0 {
                 continue;
             }
-            // A minimum height, so that one unknown among a thousand is visible.
+            // A minimum height, so that one unknown outcome among a thousand operations is visible.
             let height = if class == "info" {
                 (low - high).max(2.0)
             } else {
@@ -156,7 +156,7 @@ fn bin_ns(end_ns: u64) -> u64 {
 
 fn in_doubt(seen: &RunView<'_>, size: Size) -> Option<Markup> {
     let began = seen.case.evidence.began_unix_ms?;
-    // The opening precedes the history, and a changed clock may give any time.
+    // Skips promises dated before the history: those of the opening transactions, and those shifted by a clock fault.
     let times: Vec<(&String, Vec<(u64, u64)>)> = seen
         .case
         .evidence

@@ -6,7 +6,7 @@ use super::words::{self, number};
 use crate::checker::Case;
 use crate::history::{Event, Kind};
 
-/// A run with its operations and its end, on which all plots are drawn.
+/// The input of all plots: a run with its operations and its end time.
 pub(super) struct RunView<'a> {
     pub(super) case: Case<'a>,
     pub(super) operations: Vec<(&'a Event, Option<&'a Event>)>,

@@ -14,7 +14,7 @@ pub(super) struct Shapes {
     drawn: BTreeSet<(i64, i64)>,
 }
 
-/// The results of operations with their CSS classes and legends. In drawing order: rare ones are on top.
+/// Each operation result with its CSS class and legend text. Rare results come last, so that they are drawn on top.
 pub(super) const ENDS: [(Kind, &str, &str); 3] = [
     (Kind::Ok, "ok", "ok: it happened"),
     (Kind::Fail, "fail", "fail: it did not happen"),

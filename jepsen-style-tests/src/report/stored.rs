@@ -50,7 +50,7 @@ pub enum ReportError {
 }
 
 impl StoredRun {
-    /// Reads the files of a run, with this result.
+    /// Reads the history and evidence of a run, and takes `result` instead of reading `result.json`.
     pub fn new(folder: &Path, result: RunResult) -> Result<Self, ReportError> {
         Ok(Self {
             folder: folder.to_owned(),

@@ -28,7 +28,7 @@ pub struct Summary {
     pub fail: u64,
     /// Number of operations with an unknown outcome.
     pub info: u64,
-    /// Number of effective injections, by fault.
+    /// Number of injections that had an effect, by fault.
     pub faults: BTreeMap<String, u64>,
     /// Faults that had no effect, or that this machine does not support.
     pub faults_missing: Vec<String>,
@@ -55,7 +55,7 @@ pub struct ReportedViolation {
     pub kind: String,
     /// What was observed that breaks the invariant.
     pub what: String,
-    /// The line of the history that shows it, from 0.
+    /// The line of the history that shows the violation, counted from 0.
     pub event: Option<u64>,
 }
 
@@ -117,7 +117,7 @@ fn list_violations(findings: &Findings) -> Vec<ReportedViolation> {
     findings.violations.iter().map(reported).collect()
 }
 
-/// Missing evidence and problems with their sources, except missing faults.
+/// Problems of the harness and missing evidence, each prefixed with its source. Missing faults are not included.
 pub(super) fn missing(result: &RunResult) -> Vec<String> {
     let checkers = result.findings.iter().flat_map(|findings| {
         let said = |what: &String| format!("{}: {what}", findings.checker);

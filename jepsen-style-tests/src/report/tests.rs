@@ -46,8 +46,8 @@ struct ReportInput {
 }
 
 impl ReportInput {
-    /// A run of ten seconds: transfers, a fault from 2 s to 4 s, another one without evidence, and an audit at 8 s that reads too
-    /// little.
+    /// A run of ten seconds: transfers, a fault from 2 s to 4 s, a second fault without evidence, and an audit at 8 s whose total is too
+    /// low.
     fn new() -> Self {
         let layout = Layout {
             coordinators: 3,
@@ -286,7 +286,7 @@ fn money_that_is_missing_is_drawn_as_bad() {
     };
     assert_near(number("bad", "cx"), x(8_010));
     assert_near(number("final", "cx"), x(10_000));
-    // The audit with too low a sum is drawn below the line of the opening total, and the final total on it.
+    // The audit whose total is too low is drawn below the line of the opening total; the final total lies on that line.
     assert!(number("bad", "cy") > number("final", "cy") + 1.0);
     assert_near(
         number("final", "cy"),
@@ -377,7 +377,7 @@ fn a_stored_run_can_be_rechecked() {
         .map(|violation| violation.kind.as_str())
         .collect();
     assert!(kinds.contains(&"money_lost"), "{kinds:?}");
-    // Includes checkers that are missing in the stored result.
+    // The recheck also runs the checkers that the stored result did not list.
     let again: RunResult =
         serde_json::from_slice(&std::fs::read(folder.path().join("result.json")).unwrap()).unwrap();
     assert!(again.findings.len() > 5);

@@ -64,7 +64,7 @@ pub(super) fn ended(completion: Option<&Event>) -> Kind {
     }
 }
 
-/// "p1/a −5, p2/b +5", with at most this many steps.
+/// Formats a call, such as "p1/a −5, p2/b +5", showing at most `most` steps.
 pub(super) fn call(call: &Call, most: usize) -> String {
     match call {
         Call::Transact { steps, .. } => {

@@ -22,10 +22,10 @@ pub(super) trait Backend: Clone + Send + Sync + 'static {
         steps: Vec<Step>,
     ) -> impl Future<Output = Result<Vec<Cell>, Status>> + Send;
 
-    /// A page of cells after this one.
+    /// The next page of cells, starting after the cell named `after`.
     fn list_cells(&self, after: &str) -> impl Future<Output = Result<Vec<Cell>, BoxError>> + Send;
 
-    /// A page of effects after this transaction.
+    /// The next page of effects (the steps that each committed transaction applied), starting after transaction `after`.
     fn list_effects(
         &self,
         after: Option<TransactionId>,

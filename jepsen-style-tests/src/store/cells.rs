@@ -1,5 +1,5 @@
-//! The resource manager of the fault tests. Unlike the reference bank (`bank-transfer`), it supports reads, appends and lock
-//! queues, which show its isolation to checkers.
+//! The resource manager of the fault tests. Unlike the reference bank (`bank-transfer`), it supports reads, appends and lock queues, so
+//! that checkers can observe its isolation.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,8 +21,8 @@ use crate::wire::{Cell, Effect, Step, Steps, step};
 
 /// Timeout for each lock: a few times the duration of a transaction.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
-/// Timeout behind an older holder or waiter. In every deadlock some transaction waits for an older one. Its shorter
-/// timeout resolves the deadlock before the others time out.
+/// Lock timeout of a transaction that waits for an older one. Every deadlock contains such a transaction, so this shorter timeout breaks
+/// the deadlock before the other transactions time out.
 const LOCK_TIMEOUT_OF_YOUNGER: Duration = Duration::from_millis(200);
 /// The reason of a No after a lock timeout.
 pub(crate) const LOCKED: &str = "a cell is locked by another transaction";
@@ -50,7 +50,7 @@ struct CellsState {
     written: BTreeMap<TransactionId, BTreeMap<String, Cell>>,
 }
 
-/// The cells cannot be used.
+/// Why the cells cannot be read or written.
 #[derive(Debug, Error)]
 pub enum CellsError {
     /// The table failed. The last change may or may not be on disk.
@@ -78,7 +78,7 @@ impl Cells {
         }
     }
 
-    /// A cell with the transaction's own writes. The transaction has to hold a lock on it.
+    /// Reads a cell, including the transaction's uncommitted writes. The transaction has to hold a lock on the cell.
     pub fn seen_by(&self, transaction: TransactionId, name: &str) -> Result<Cell, CellsError> {
         let state = self.lock();
         let own = state.written.get(&transaction).and_then(|cells| cells.get(name));
@@ -93,7 +93,7 @@ impl Cells {
         self.lock().locks.holding()
     }
 
-    /// A page of cells after this one.
+    /// The next page of cells, starting after the cell named `after`.
     pub fn cells(&self, after: &str) -> Result<Vec<Cell>, CellsError> {
         let from = match after {
             "" => vec![CELL],
@@ -103,7 +103,7 @@ impl Cells {
         page.into_iter().map(|(_, value)| decode(&value)).collect()
     }
 
-    /// A page of effects after this transaction.
+    /// The next page of effects (the steps that each committed transaction applied), starting after transaction `after`.
     pub fn effects(&self, after: Option<TransactionId>) -> Result<Vec<Effect>, CellsError> {
         let from = after.map_or_else(|| vec![EFFECT], |after| [&effect_key(after)[..], &[0]].concat());
         let page = self.table.scan(&from, Some(&[EFFECT + 1]), PAGE)?;
@@ -120,8 +120,8 @@ impl Cells {
         }
     }
 
-    /// Acquires locks in the order of cell names, with a timeout for each. Acquired locks are kept while it waits: an audit
-    /// would never find all cells free simultaneously.
+    /// Acquires locks in the order of cell names, with a timeout for each. Keeps the acquired locks while it waits for the next, because an
+    /// audit would never find all cells free simultaneously.
     async fn take_locks(&self, transaction: TransactionId, steps: &[Step]) -> bool {
         let _guard = LockQueueGuard(self, transaction);
         for (cell, want) in wants(steps) {
@@ -146,7 +146,7 @@ impl Cells {
         true
     }
 
-    /// Applies steps to the transaction's own writes.
+    /// Executes steps, and buffers the changes as the transaction's uncommitted writes.
     fn carry_out(
         &self,
         transaction: TransactionId,
@@ -232,7 +232,7 @@ impl Cells {
     }
 }
 
-/// A cell after a prepared step, without further checks.
+/// Applies a step of a prepared branch to a cell, without checking it again.
 fn applied(mut cell: Cell, step: &Step) -> Cell {
     match &step.action {
         Some(step::Action::Add(add)) => cell.number = cell.number.wrapping_add(add.delta),
@@ -312,7 +312,7 @@ impl ResourceManager for Cells {
     async fn abort(&self, transaction: TransactionId, promised: Option<Bytes>) -> Result<(), ResourceError> {
         let key = decision_time_key(transaction);
         if promised.is_some() && self.table.get(&key).map_err(CellsError::from)?.is_none() {
-            // Evidence only, so it is not synced: after a crash the time is unknown.
+            // The decision time is only evidence for the checkers, so it is not synced, and a crash may lose it.
             let mut batch = Batch::new();
             batch.put(key, unix_ms().to_be_bytes());
             self.table.apply(batch).map_err(CellsError::from)?;

@@ -29,14 +29,14 @@ impl Store {
         }
     }
 
-    /// Reopens the cells as a new process, without locks.
+    /// Reopens the cells as a restarted process would: all cell locks are lost.
     fn restart(self) -> Self {
         let Self {
             folder,
             cells,
             writer,
         } = self;
-        // An open table is locked.
+        // The table cannot be reopened while it is open.
         drop(cells);
         writer.join().unwrap();
         let (cells, writer) = open(folder.path());
@@ -47,7 +47,7 @@ impl Store {
         }
     }
 
-    /// A store whose cell `account` has 10.
+    /// A store whose cell `account` has a balance of 10.
     async fn with_account() -> Self {
         let store = Self::new();
         let redo = store.promise(tx(1), vec![add(10)]).await;

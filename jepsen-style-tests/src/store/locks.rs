@@ -39,8 +39,8 @@ impl Locks {
         true
     }
 
-    /// Restores a lock that a transaction held before a restart, even if it conflicts: the previous holder is restored
-    /// too if its abort was applied but not yet recorded.
+    /// Restores a lock that a transaction held before a restart, even if it conflicts with another. A conflict arises if the previous
+    /// holder's abort was applied but not yet journaled, so that both are restored.
     pub(super) fn hold(&mut self, transaction: TransactionId, cell: &str, want: LockMode) {
         self.cells
             .entry(cell.to_owned())

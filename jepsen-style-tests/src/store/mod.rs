@@ -1,4 +1,4 @@
-//! The participant of the fault tests: cells with a number and a list each, under strict two-phase locking.
+//! The store, which is the participant of the fault tests. It keeps cells, each with a number and a list, under strict two-phase locking.
 //!
 //! Locks are held until the decision: exclusive for writes, shared for reads. A transaction votes No after a lock timeout,
 //! which also resolves deadlocks. Each commit stores its steps under the transaction's id, in the same batch as the change, as

@@ -25,7 +25,7 @@ use super::tap::Tap;
 use crate::tap::tap_server::TapServer;
 use crate::wire::store_server::StoreServer;
 
-/// The table of the cells within a store's data folder.
+/// The path of the cells' table, relative to a store's data folder.
 pub(crate) const CELLS: &str = "cells";
 
 /// Configuration of a store.
@@ -49,9 +49,9 @@ pub struct StoreConfig {
     pub certificates: Option<PathBuf>,
     /// The connection string of the database that holds the cells. None keeps the cells in the data folder.
     pub database: Option<String>,
-    /// Whether the participant keeps its journal in that database, too, where several processes share it.
+    /// Whether the participant also keeps its journal in that database, so that several processes can share the journal.
     pub without_folder: bool,
-    /// The size of its journal's segments. None for the default.
+    /// The size of the participant's journal segments. None for the default.
     pub segment_mib: Option<u16>,
 }
 
@@ -207,7 +207,7 @@ impl<T: Future<Output = ()>> StoreProcess<T> {
             participant: participant.clone(),
             replies: Arc::clone(&self.replies),
         };
-        // The process exits after the first completion, so dropping the other futures loses nothing.
+        // The process exits as soon as one of these futures completes, so dropping the other futures loses nothing.
         tokio::select! {
             served = serve(service, Tap::with_reply_log(self.replies), self.listener) => served,
             reason = participant.stopped() => Err(StoreError::Stopped(reason)),
@@ -230,7 +230,7 @@ fn open(data: &Path) -> Result<Cells, StoreError> {
     }
     let table: Arc<dyn Table> = Arc::new(opened.table);
     let (checkpointer, writer) = Checkpointer::new(Arc::clone(&table));
-    // The thread ends with the last handle on the checkpointer.
+    // The thread ends when the last handle on the checkpointer is dropped.
     drop(writer.spawn().map_err(unusable)?);
     Ok(Cells::new(table, checkpointer))
 }

@@ -97,7 +97,7 @@ impl<M: ResourceManager> ResourceManager for DecisionTimes<M> {
 }
 
 /// Copies the promises of a shared journal to the reply log, because the journal deletes their rows before the end of the run. If a process
-/// is killed before it copies a promise, the next process that reads the transaction from the journal copies it.
+/// is killed before it has copied a promise, the next process that looks up that transaction copies the promise.
 struct RecordingJournal {
     journal: Arc<dyn SharedJournal>,
     replies: Arc<ReplyLog>,

@@ -13,22 +13,22 @@ use unanimo_proto::storage::decode_participant_record;
 use crate::history::Tx;
 use crate::late::Reaction;
 
-/// A log of a store's binding replies, on another disk than its data, so that it survives all faults of the process and its
-/// disk.
+/// A log of a store's binding replies: Yes votes and Commit acknowledgements. It is not on the store's data disk, so it survives all faults
+/// of the process and of that disk.
 pub(super) struct ReplyLog(EventLog);
 
-/// The content of such a log.
+/// The content of a reply log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BindingReplies {
     /// Transactions with a Yes vote.
     pub(crate) yes: BTreeSet<Tx>,
     /// Transactions with an acknowledged Commit.
     pub(crate) committed: BTreeSet<Tx>,
-    /// When the decision of a prepared branch arrived first (Unix milliseconds). Only stores with a database record it here.
+    /// When each prepared branch first received its decision (Unix milliseconds). Only stores with a database record it here.
     pub(crate) decision_times: BTreeMap<Tx, u64>,
-    /// The journal records of a store without a data folder, in order. Both processes log them, so there are duplicates.
+    /// The journal records of a store without a data folder, in order. Both processes of such a store log them, so there are duplicates.
     pub(crate) records: Vec<Record>,
-    /// The numbers of that journal's generations.
+    /// The generation numbers of that store's shared journal.
     pub(crate) starts: Vec<u32>,
 }
 
@@ -116,7 +116,7 @@ pub(crate) fn read(path: &Path) -> io::Result<BindingReplies> {
     Ok(replies)
 }
 
-/// The record that a line stands for.
+/// Converts a line of the reply log to a journal record.
 fn record(word: &str, transaction: TransactionId, detail: &str) -> Option<Record> {
     match (word, detail) {
         ("ended", "commit") => Some(Record::Committed {

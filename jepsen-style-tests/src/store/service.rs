@@ -74,7 +74,7 @@ impl<B: Backend> Store for StoreService<B> {
         let transaction = transaction_of("transaction", &request.into_inner().transaction)?;
         let settled = self.participant.settle_branch(transaction).await;
         settled.map_err(|error| Status::failed_precondition(error.to_string()))?;
-        // The faults settle only branches of committed transactions.
+        // The outcome is recorded as a commit, because faults call `Settle` only for committed transactions.
         self.replies.note_end(transaction, true);
         Ok(Response::new(wire::SettleReply {}))
     }

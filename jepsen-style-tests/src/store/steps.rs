@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::locks::LockMode;
 use crate::wire::{Cell, Step, step};
 
-/// The reason of a No because of an insufficient balance; the floor follows.
+/// Part of the reason in a No vote for an insufficient balance. In the message, the minimum balance follows this text.
 pub(crate) const TOO_LITTLE: &str = "would leave less than";
 
 /// The cell after a step; None if the step only reads. The error is the reason of a No.
@@ -46,7 +46,8 @@ pub(super) fn apply_all(
     Ok(written)
 }
 
-/// The cell of each read, in the order of the steps. Callers pass the cells after all steps, so a read sees later writes of its call.
+/// The cell that each read returns, in the order of the steps. Callers pass the cells with all steps applied, so a read also sees later
+/// writes of the same call.
 pub(super) fn cells_read(cells: &BTreeMap<String, Cell>, steps: &[Step]) -> Vec<Cell> {
     let reads = steps.iter().filter(|step| is_read(step));
     reads.filter_map(|step| cells.get(&step.cell).cloned()).collect()

@@ -17,14 +17,14 @@ use super::reply_log::ReplyLog;
 use crate::late::Reaction;
 use crate::tap::{self, tap_server};
 
-/// Metadata key of replayed calls. They are forwarded and not recorded.
+/// Metadata key that marks a replayed call. The tap forwards such a call without recording it.
 pub(crate) const LATE: &str = "jepsen-late";
 /// Maximum number of recorded calls.
 const MAX_CALLS: usize = 2000;
 /// Calls in one page.
 const PAGE: usize = 500;
 
-/// Records calls of coordinators, and holds some. A clone is another handle.
+/// Records calls from coordinators, and withholds some from the participant. A clone is another handle.
 #[derive(Clone, Default)]
 pub(super) struct Tap {
     state: Arc<Mutex<TapState>>,
@@ -51,7 +51,7 @@ struct TappedCall {
 
 /// What happens to a call.
 enum Arrival {
-    /// Has the number under which the call is recorded, if it is.
+    /// Forwarded to the participant. Carries the call's number if the call is recorded.
     Forwarded(Option<u64>),
     /// Held; the caller receives an error.
     Refused,
@@ -82,7 +82,7 @@ impl Tap {
         }
     }
 
-    /// The service behind this tap.
+    /// Wraps the participant's service in this tap.
     pub(super) fn before(&self, service: ParticipantServer<Endpoint>) -> ParticipantServer<TappedService> {
         let inner = ParticipantClient::new(service)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
@@ -162,7 +162,8 @@ impl TapState {
         true
     }
 
-    /// Samples whole transactions, so that all their calls are recorded. The lowest bits are random.
+    /// Whether the transaction is in the sample, in which case all its calls are recorded. Decides by the id's lowest bits, which are
+    /// random.
     fn samples(&self, transaction: &str) -> bool {
         let last = transaction.get(transaction.len().saturating_sub(8)..);
         let bits = last.and_then(|last| u32::from_str_radix(last, 16).ok());
@@ -195,7 +196,7 @@ impl TapState {
 /// The reply to a held call.
 async fn held<A>(silent: bool) -> Result<A, Status> {
     if silent {
-        // Until the caller's timeout.
+        // Never replies, so that the caller times out.
         std::future::pending::<()>().await;
     }
     Err(Status::unavailable("held back"))

@@ -1,5 +1,5 @@
-//! Appends of unique values to lists at several participants, and reads. Lists with low numbers are used more often, above
-//! all the first list of the first participant.
+//! Workload that appends unique values to lists at several participants, and reads the lists. Lists with low numbers are used more often;
+//! the first list of the first participant is the hot list.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,17 +16,17 @@ use crate::history::{Action, Call, Step, Style};
 
 /// Active lists at each participant.
 const LISTS: u64 = 10;
-/// Appends to a list before a new one replaces it: each read returns the whole list, so it has to be short.
+/// Maximum appends to a list before a new list replaces it. Lists have to stay short, because each read returns the whole list.
 pub(super) const MAX_APPENDS: u64 = 32;
 /// Maximum steps of a transaction at one participant.
 const MAX_STEPS: u64 = 2;
-/// Percentage of each kind of operation. The rest is interactive, participant by participant.
+/// Percentage of each kind of operation. The rest is interactive transactions that call each of their participants once.
 const ONE_SHOT: u32 = 35;
 const SNAPSHOTS: u32 = 12;
 const REVISITS: u32 = 8;
 /// At the first participant, one in this many choices is forced to the hot list.
 const HOT_IN: u32 = 6;
-/// One in this many reads uses the previous list.
+/// One in this many reads goes to the full list that the current one has replaced.
 const PREVIOUS_IN: u32 = 10;
 
 #[derive(Default)]
@@ -53,7 +53,7 @@ impl Workload for AppendWorkload {
         "append"
     }
 
-    /// Only reads, so that clients find every participant registered.
+    /// Lists need no initial state. These reads only ensure that every participant has registered before the clients start.
     fn opening(&self, layout: Layout) -> Vec<Step> {
         let names = layout.names().into_iter();
         names.map(|name| read((name, list(0, 0)))).collect()
@@ -86,7 +86,7 @@ impl Work for Writer {
 }
 
 impl Writer {
-    /// A one-shot transaction, whose reads return nothing, but take locks.
+    /// A one-shot transaction. Its reads take locks, but return no values.
     fn one_shot(&mut self) -> Call {
         let names = self.some_names();
         let mut steps = self.visits(&names);

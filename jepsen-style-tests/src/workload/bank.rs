@@ -22,12 +22,14 @@ const LOCAL: u32 = 10;
 const INTERACTIVE: u32 = 12;
 const UNANSWERED: u32 = 2;
 const AFTER_BEGIN: u32 = 1;
-/// In one of this many operations the client disappears, and its locks stay until the deadline. Rare, because they block other clients.
+/// In one of this many operations the client disappears, and its locks stay until the deadline. This is kept rare, because those locks
+/// block other clients.
 const ONE_LEAVES_LOCKS_IN: u32 = 400;
 /// At the first participant, one in this many choices is forced to the hot account.
 const HOT_IN: u32 = 16;
 
-/// Some transfers exceed every balance, and some clients disappear. The first account of the first participant is the hot one.
+/// The bank workload. Some transfers exceed every balance, and some clients disappear. The first account of the first participant is the
+/// hot one.
 pub(super) struct Bank;
 
 struct BankClient {
@@ -115,7 +117,7 @@ impl BankClient {
         money::transact(style, money::transfer(&pair, amount))
     }
 
-    /// Reads each account before it changes it. Participants are sorted by name to avoid deadlocks.
+    /// An interactive transfer that reads each account before changing it. Participants are sorted by name to avoid deadlocks.
     fn interactive(&mut self) -> Call {
         let mut moves = self.transfer();
         moves.sort_by(|one, other| one.participant.cmp(&other.participant));

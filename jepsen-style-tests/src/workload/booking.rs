@@ -1,4 +1,4 @@
-//! Journeys of a seat, a room and a payment at three participants, booked and cancelled by interactive transactions.
+//! Workload that books and cancels journeys in interactive transactions. A journey is a seat, a room and a payment, at three participants.
 
 use std::time::Duration;
 
@@ -26,11 +26,12 @@ const AUDITS: u32 = 4;
 const CANCELLED: u32 = 35;
 const UNANSWERED: u32 = 2;
 const AFTER_BEGIN: u32 = 2;
-/// In one of this many operations the client disappears, and its locks stay until the deadline. Rare, because they block other clients.
+/// In one of this many operations the client disappears, and its locks stay until the deadline. This is kept rare, because those locks
+/// block other clients.
 const ONE_LEAVES_LOCKS_IN: u32 = 200;
 
-/// Sold items are counted in cells of their own, so that every transaction adds up to zero. Some cards have too little credit, and some
-/// clients disappear.
+/// The booking workload. Sold items are counted in cells of their own, so that every transaction adds up to zero. Some cards have too
+/// little credit, and some clients disappear.
 pub(super) struct Booking;
 
 /// The participants of seats, rooms and cards. With fewer than three participants, some have several roles.
@@ -134,7 +135,7 @@ impl Work for Traveller {
             }
             // The journey is still booked.
             (PendingOperation::Cancellation(journey), Some(Answer::Aborted(_))) => self.booked.push(journey),
-            // No journey is known to be booked, or the client remembers enough others.
+            // Nothing to remember: this operation left no journey that is known to be booked, or the client's list is full.
             (
                 PendingOperation::Purchase(_) | PendingOperation::Cancellation(_) | PendingOperation::Nothing,
                 _,
@@ -144,7 +145,7 @@ impl Work for Traveller {
 }
 
 impl Traveller {
-    /// Reads the availability and books, participant by participant.
+    /// Books a random journey. At each participant it first reads what is available.
     fn book(&mut self) -> Call {
         let journey = Journey {
             flight: skewed(&mut self.random, PLACES),
@@ -170,7 +171,7 @@ fn audit(layout: Layout) -> Call {
     let mut read: Vec<Step> = cells
         .map(|step| money::read((step.participant, step.cell)))
         .collect();
-    // One visit to each participant, in the order of bookings: seats, rooms, cards.
+    // Calls each participant once, in the same order as a booking does: seats, rooms, cards.
     read.sort_by(|one, other| one.participant.cmp(&other.participant));
     transact(Style::Interactive, read)
 }

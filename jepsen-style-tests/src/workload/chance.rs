@@ -11,7 +11,7 @@ impl PercentChoice {
         Self(Some(random.random_range(0..100)))
     }
 
-    /// Whether the choice is the next kind, which has this percentage. True at most once.
+    /// Whether the drawn number falls into the next `share` percent. Successive calls test successive ranges, so at most one returns true.
     pub(super) fn is(&mut self, share: u32) -> bool {
         let Some(drawn) = self.0 else { return false };
         self.0 = drawn.checked_sub(share);

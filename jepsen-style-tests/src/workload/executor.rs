@@ -23,8 +23,8 @@ use crate::history::{
 };
 use crate::wire::{Add, Read, Steps, step};
 
-/// Timeout of a call to a single node, before the client fails over to other nodes or continues. Shorter than the allowed recovery
-/// time, so that clients of a failed node do not look like an outage.
+/// Timeout of a call to a single node, after which the client fails over to other nodes or gives up. Shorter than the allowed recovery
+/// time, so that clients waiting for a failed node are not mistaken for an outage.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Executes the operations of clients, and records them. Cheap to clone.
@@ -35,7 +35,7 @@ pub struct Executor {
     pub(super) client: Client,
     /// A single-node client for each node.
     nodes: BTreeMap<u64, Client>,
-    /// Publishes changes of the nodes, if they may change.
+    /// Receives the new addresses after a membership change; `None` unless the executor has subscribed.
     changes: Option<watch::Receiver<Addresses>>,
     pub(super) stores: BTreeMap<String, Channel>,
     pub(super) timeout: Duration,
@@ -104,7 +104,7 @@ impl Executor {
         })
     }
 
-    /// Subscribes to changes of the nodes: see [`keep_up`](Self::keep_up).
+    /// Subscribes to membership changes: see [`keep_up`](Self::keep_up).
     #[must_use]
     pub fn following(self, changes: watch::Receiver<Addresses>) -> Self {
         Self {
@@ -113,7 +113,7 @@ impl Executor {
         }
     }
 
-    /// Applies the latest change of the nodes, if any.
+    /// Rebuilds the clients if the membership has changed.
     pub fn keep_up(&mut self) -> Result<(), ExecutorError> {
         let Some(changes) = &mut self.changes else {
             return Ok(());
@@ -126,7 +126,8 @@ impl Executor {
         Ok(())
     }
 
-    /// Executes the next operations of a client. Returns the process for its next operation.
+    /// Executes the next operations of a client. Returns the logical process under which the history records its next operation; this
+    /// changes after an unknown outcome.
     pub async fn turn(&self, process: Process, work: &mut dyn Work) -> Process {
         match work.next() {
             Request::One(ask) => {
@@ -212,7 +213,7 @@ impl Executor {
         }
     }
 
-    /// Generates a transaction id, unless there is one or the request has a key.
+    /// Builds a one-shot request. Sets `transaction` to a new id, unless it has one already or the request has an idempotency key.
     fn submission(
         &self,
         transaction: &mut Option<Tx>,
@@ -320,7 +321,7 @@ impl Executor {
         let members = members?;
         let result = self.client.abort(transaction.0, &members, self.timeout).await;
         Ok(match result {
-            // Every answer is a success: the register returns its value.
+            // Even a Commit is a success, because an abort request returns whichever decision was made.
             Ok(decision) => Outcome::Ok(answer(decision)),
             Err(error @ CallError::Refused { .. }) => Outcome::Fail(None, error.to_string()),
             Err(error) => Outcome::Info(error.to_string()),
@@ -328,7 +329,7 @@ impl Executor {
     }
 }
 
-/// A client for all nodes, and one for each. Votes may take as long as an operation.
+/// Creates one client for the whole cluster, and one for each node. Their voting timeout is the operation timeout.
 fn clients(
     connections: &Connections,
     addresses: &Addresses,

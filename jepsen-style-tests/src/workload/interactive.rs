@@ -11,11 +11,11 @@ use crate::history::{Action, Answer, CLIENT_GONE, Step, Tx};
 use crate::wire::ExecuteRequest;
 use crate::wire::store_client::StoreClient;
 
-/// Divides the operation timeout to give an interactive transaction's deadline: 5 of 10 s.
+/// Divides the operation timeout to give an interactive transaction's deadline: 5 s for a timeout of 10 s.
 const DEADLINE_DIVISOR: u32 = 2;
 /// Deadline of a transaction whose client disappears: other clients wait for its locks until then.
 const ABANDONED_DEADLINE: Duration = Duration::from_millis(500);
-/// Divides the operation timeout to give the timeout of one call to a participant: 2 of 10 s.
+/// Divides the operation timeout to give the timeout of one call to a participant: 2 s for a timeout of 10 s.
 const CALL_DIVISOR: u32 = 5;
 
 impl Executor {
@@ -36,7 +36,7 @@ impl Executor {
             Err(error) if is_abandoned => {
                 return Outcome::Fail(None, format!("{CLIENT_GONE} before it began: {error}"));
             }
-            // The coordinator may have generated an id; no participant has joined.
+            // A definite failure: even if the coordinator has generated an id, no participant has joined.
             Err(error) => return Outcome::Fail(None, error.to_string()),
         };
         *transaction = Some(Tx(interactive.transaction()));
@@ -86,7 +86,8 @@ impl Executor {
     }
 }
 
-/// Without a Commit request the transaction cannot commit. The participants release their locks at its deadline.
+/// Abandons the transaction, which is a definite failure, because it cannot commit without a Commit request. The participants release their
+/// locks at its deadline.
 fn abandon(transaction: InteractiveTransaction, when: &str) -> Outcome {
     // Dropping the transaction would send an Abort, which a crashed client cannot send.
     std::mem::forget(transaction);
@@ -103,8 +104,8 @@ async fn commit(transaction: InteractiveTransaction, timeout: Duration) -> Outco
     }
 }
 
-/// Aborts the transaction. Without a Commit request it cannot commit, even if the abort fails. If the cluster reports a commit,
-/// the history has a failure with that answer, which the checkers report.
+/// Aborts the transaction. Without a Commit request it cannot commit, even if the abort fails. If the cluster nevertheless answers Commit,
+/// the history records a failure with that answer, which the checkers flag.
 async fn give_up(transaction: InteractiveTransaction, timeout: Duration, error: String) -> Outcome {
     outcome_after_abort(transaction.abort(timeout).await.ok(), error)
 }

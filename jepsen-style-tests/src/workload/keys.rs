@@ -1,5 +1,5 @@
-//! Transfers under idempotency keys: concurrent requests through two nodes, later retries, retries after a lost reply, and other requests
-//! under the same key.
+//! Transfers under idempotency keys: concurrent requests through two nodes, later retries, retries after a lost reply, and reuse of a key
+//! for a different request.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::history::{Call, Step, Style};
 
 /// Keys that a client remembers in order to reuse them.
 const REMEMBERED: usize = 16;
-/// Percentage of each kind of operation. The rest is new keys with two equal concurrent requests.
+/// Percentage of each kind of operation. The rest sends two identical requests concurrently under a new key.
 const SINGLE: u32 = 15;
 const RETRY: u32 = 25;
 const MISMATCH: u32 = 8;

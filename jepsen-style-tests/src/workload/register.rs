@@ -1,5 +1,5 @@
-//! The decision of each transaction as a write-once register: one client submits it while others query its outcome at every node, and some
-//! abort it.
+//! Workload that treats each transaction's decision as a write-once register. A client submits the transaction, concurrently queries its
+//! outcome at every node, and sometimes also requests an abort.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use crate::history::Call;
 pub enum Request {
     /// A single call.
     One(ClientRequest),
-    /// Concurrent calls, each as a process of its own.
+    /// Concurrent calls, each recorded under a logical process of its own.
     Together(Vec<ClientRequest>),
 }
 

@@ -13,8 +13,8 @@ use jepsen_style_tests::workload;
 
 use crate::ALONE;
 
-/// The faults of the run without data folders. The run with folders has the other faults and the rollback, so that both runs
-/// together take little longer than one with all faults.
+/// The faults of the run without data folders. The run with folders injects the remaining faults, and `database-rollback` as well. Split
+/// this way, the two runs take only slightly longer than a single run with all faults.
 const WITHOUT_FOLDERS: [&str; 4] = [
     "database-connections",
     "database-rollback",
@@ -29,7 +29,7 @@ const LATE: [&str; 4] = [
     "in_doubt_too_long",
     "failed_for_nothing",
 ];
-/// Maximum attempts of a run; one has to meet all time limits.
+/// Maximum attempts of a run. At least one attempt has to meet all time limits.
 const ATTEMPTS: u32 = 3;
 
 /// Runs the bank workload until each of these faults has happened once. Returns the result with its folder.
@@ -104,7 +104,7 @@ async fn the_bank_survives_faults_of_its_databases_and_an_unexplained_loss_is_fo
     let is_asked = |name: &str| name == "database-rollback" || !WITHOUT_FOLDERS.contains(&name);
     let (mut result, folder) = run_bank(folder.path(), is_asked, false).await;
 
-    // Without the evidence of this fault, the checker has to report the lost promise as a violation.
+    // Once the rollback is removed from the recorded faults, the checker has to report the lost promise as a violation.
     result.faults.retain(|fault| fault.fault != "database-rollback");
     let mut unexplained = StoredRun::new(&folder, result).unwrap();
     unexplained.judge();

@@ -22,7 +22,7 @@ static ALONE: Mutex<()> = Mutex::const_new(());
 /// How long a fault without an effect is retried. One attempt with a failed sync may take three minutes.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Injects these faults under load, and returns their evidence. Runs in the clients' namespace.
+/// Injects these faults under load, and returns their evidence. Runs in the clients' network namespace.
 async fn inject(mut cluster: Cluster, folder: &Path, names: &[&str], seed: u64) -> Vec<InjectedFault> {
     cluster.wait_until_healthy(TIMEOUT).await.unwrap();
     let writing = write(&cluster, folder);
@@ -61,7 +61,7 @@ async fn inject(mut cluster: Cluster, folder: &Path, names: &[&str], seed: u64) 
     injected
 }
 
-/// Waits for a healthy cluster. A process may exit if a fault excuses it, for example when it finds damage late.
+/// Waits for a healthy cluster. Tolerates a process exit that a fault explains, for example when the process detects damage late.
 async fn recover(cluster: &mut Cluster) {
     loop {
         match cluster.wait_until_healthy(TIMEOUT).await {
@@ -78,7 +78,7 @@ async fn recover(cluster: &mut Cluster) {
     }
 }
 
-/// Sequential transactions with both participants.
+/// Spawns a task that runs transactions on both participants, one after another.
 fn write(cluster: &Cluster, folder: &Path) -> JoinHandle<()> {
     let recorder = Recorder::create(&folder.join("history.jsonl")).unwrap();
     let executor = Executor::new(cluster, recorder.clone(), Duration::from_secs(10)).unwrap();

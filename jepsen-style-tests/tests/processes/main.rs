@@ -134,7 +134,7 @@ async fn the_memory_fault_takes_effect() {
     let mut fault = fault("memory");
     let recorder = Recorder::create(&folder.path().join("history.jsonl")).unwrap();
     let executor = Executor::new(&cluster, recorder.clone(), TIMEOUT).unwrap();
-    // Load, because an idle process may need no further memory.
+    // Generates load, because an idle process may need no further memory.
     let working = async {
         loop {
             executor.perform(recorder.new_process(), deposit()).await;

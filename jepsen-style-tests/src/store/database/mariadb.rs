@@ -18,7 +18,7 @@ use crate::store::backend::{Backend, BoxError};
 use crate::store::steps::{apply_all, cells_read, wants};
 use crate::wire::{Cell, Effect, Step, Steps};
 
-/// A lock timeout, a deadlock, a row that has changed since it was read.
+/// Error codes of lock conflicts: a lock timeout, a deadlock, and a row that has changed since it was read.
 const BUSY: [u16; 3] = [1205, 1213, 1020];
 
 #[derive(Clone)]
@@ -54,7 +54,7 @@ impl Tables {
         Self { url }
     }
 
-    /// The rows of a query. A new connection each time: the server may have been restarted.
+    /// Runs a query. Opens a new connection each time, because the server may have been restarted.
     pub(super) async fn rows(
         &self,
         query: &str,
@@ -167,7 +167,7 @@ pub(super) fn cell(row: Row) -> Result<Cell, BoxError> {
     })
 }
 
-/// Converts a lock conflict to the reason that all stores give.
+/// Maps a lock conflict to `LOCKED`, the reason with which every kind of store votes No on a conflict.
 pub(super) fn refusal(error: BoxError) -> BoxError {
     match error.downcast_ref::<mysql_async::Error>() {
         Some(mysql_async::Error::Server(refused)) if BUSY.contains(&refused.code) => {

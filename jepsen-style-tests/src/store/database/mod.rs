@@ -14,7 +14,7 @@ pub(super) use mariadb::MariaDbCells;
 pub(super) use postgres::PostgresCells;
 pub(super) use reserved::ReservedCells;
 
-/// The tables of each product, for an empty database.
+/// The SQL that creates the tables in an empty database, one script for each database product.
 pub(crate) const POSTGRES: &str = include_str!("postgres.sql");
 pub(crate) const MARIADB: &str = include_str!("mariadb.sql");
 
@@ -38,7 +38,7 @@ fn list_from_text(text: &str) -> Result<Vec<u64>, BoxError> {
     Ok(values.map(str::parse).collect::<Result<_, _>>()?)
 }
 
-/// Joins the rows of a page of effects, which are sorted by transaction.
+/// Merges the rows of each transaction into one effect. The rows have to be sorted by transaction.
 fn effects_of(rows: impl IntoIterator<Item = (String, Vec<u8>)>) -> Result<Vec<Effect>, BoxError> {
     let mut effects: Vec<Effect> = Vec::new();
     for (transaction, steps) in rows {

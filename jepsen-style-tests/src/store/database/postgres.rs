@@ -19,7 +19,7 @@ use crate::store::locks::LockMode;
 use crate::store::steps::{apply_all, cells_read, wants};
 use crate::wire::{Cell, Effect, Step, Steps};
 
-/// A lock timeout, a deadlock, a serialisation failure.
+/// SQLSTATE codes of lock conflicts: a lock timeout, a deadlock, and a serialisation failure.
 const BUSY: [&str; 3] = ["55P03", "40P01", "40001"];
 
 #[derive(Clone)]
@@ -43,10 +43,10 @@ impl PostgresCells {
         })
     }
 
-    /// The rows of a query outside of all transactions. A new connection each time: the server may have been restarted.
+    /// Runs a query outside any transaction. Opens a new connection each time, because the server may have been restarted.
     async fn rows(&self, query: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, BoxError> {
         let (client, connection) = tokio_postgres::connect(&self.url, NoTls).await?;
-        // The task ends with the client, which reports its errors.
+        // The connection task ends when the client is dropped, and its errors surface in the client's calls.
         tokio::spawn(connection);
         Ok(client.query(query, parameters).await?)
     }
@@ -136,7 +136,7 @@ fn cell(row: &Row) -> Result<Cell, BoxError> {
     })
 }
 
-/// Converts a lock conflict to the reason that all stores give.
+/// Maps a lock conflict to `LOCKED`, the reason with which every kind of store votes No on a conflict.
 fn refusal(error: BoxError) -> BoxError {
     let refused = error.downcast_ref::<tokio_postgres::Error>();
     match refused.and_then(tokio_postgres::Error::code) {

@@ -1,7 +1,7 @@
-//! Cells behind reservations, for a store on MariaDB without a data folder.
+//! Cells that are protected by reservations instead of row locks, for a store on MariaDB without a data folder.
 //!
-//! A promise commits a database transaction, which releases its row locks. So each reserved row names its global transaction
-//! until the decision.
+//! Preparing a branch commits a local database transaction, which releases its row locks. So each reserved row stores the id of its global
+//! transaction until the decision.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub(in crate::store) struct ReservedCells {
     tables: Tables,
 }
 
-/// The callbacks of the library for each reservation.
+/// The callbacks with which `unanimo_mariadb` reserves rows, and confirms or cancels a reservation.
 pub(in crate::store) struct Rows;
 
 impl ReservedCells {
@@ -50,12 +50,12 @@ impl Backend for ReservedCells {
         let operation = Steps { steps: steps.clone() }.encode_to_vec();
         enlistment.join(operation.into()).await?;
         let internal = |error: BoxError| Status::internal(error.to_string());
-        // Neither this transaction nor another one changes the cells before the decision.
+        // Reading outside the transaction is safe, because no transaction changes reserved cells before the decision.
         let names = names(&steps);
         let rows = self.tables.rows(&select(&names), names.clone()).await;
         let mut cells = by_name(rows.map_err(internal)?).map_err(internal)?;
         for name in names {
-            // A new row is not committed yet.
+            // The query misses the row of a new cell, because its insert is not committed yet.
             cells.entry(name.clone()).or_insert(Cell {
                 name,
                 ..Cell::default()
