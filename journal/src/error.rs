@@ -72,15 +72,15 @@ pub enum OpenError {
         last_good: Sequence,
         /// A later record that was durable.
         proven: Sequence,
-        /// The file that proves it.
+        /// The file with the frame that proves that record `proven` was durable.
         proof_file: String,
-        /// The offset of the proof.
+        /// The offset of that frame.
         proof_offset: u64,
         /// What the operator should do, as the end of the message.
         repair: &'static str,
     },
-    /// The replay hint belongs to another journal, or is older than a release. Nothing was changed. The journal itself may be intact:
-    /// open it again without the hint.
+    /// The replay hint belongs to another journal, or is stale because records after its landmark were released. Nothing was changed. The
+    /// journal itself may be intact: open it again without the hint.
     #[error(
         "the replay hint does not fit the {journal}: its landmark, record {sequence}, is missing or different, or later \
          records were released"
@@ -88,10 +88,10 @@ pub enum OpenError {
     Unfamiliar {
         /// The name of the journal.
         journal: &'static str,
-        /// The landmark of the hint.
+        /// The position of the hint's landmark, the record by which the hint recognises its journal.
         sequence: Sequence,
     },
-    /// The owner has returned an error for a record during the replay.
+    /// The journal's owner has returned an error for a record during the replay.
     #[error("record {sequence} of the {journal} was refused at replay: {source}")]
     Refused {
         /// The name of the journal.

@@ -14,7 +14,7 @@ use crate::sequence::Sequence;
 
 const PREVIEW_BYTES: usize = 16;
 
-/// The content of a journal's directory, and the result of opening it.
+/// The content of a journal's directory, and whether the journal could be opened.
 ///
 /// `Display` prints one line for each frame.
 #[derive(Clone, Debug)]
@@ -23,7 +23,7 @@ pub struct Inspection {
     pub segments: Vec<InspectedSegment>,
     /// How the journal ends.
     pub ending: Ending,
-    /// All other reasons why the journal cannot be opened.
+    /// Reasons why the journal cannot be opened, other than those in `ending`.
     pub problems: Vec<String>,
 }
 
@@ -92,7 +92,7 @@ pub enum Ending {
         /// The offset in that file.
         offset: u64,
     },
-    /// Only zeros follow the last record: the last group was written, but not sealed.
+    /// Only zeros follow the last record: the last group commit was written, but not sealed.
     Open {
         /// Position of the last record.
         last: Sequence,
@@ -121,9 +121,9 @@ pub enum Ending {
         offset: u64,
         /// A record that was durable.
         proven: Sequence,
-        /// The file that proves it.
+        /// The file with the frame that proves that record `proven` was durable.
         proof_file: String,
-        /// The offset of the proof.
+        /// The offset of that frame.
         proof_offset: u64,
     },
     /// The first frame of the oldest segment is invalid, so the journal cannot be opened.

@@ -28,7 +28,7 @@ pub struct Journal {
     _close_on_drop: Arc<CloseOnDrop>,
 }
 
-/// Closes the journal with its last handle, so that the writer ends.
+/// Drop guard: closes the journal when its last handle is dropped, so that the writer ends.
 struct CloseOnDrop(Arc<SharedState>);
 
 impl Drop for CloseOnDrop {
@@ -108,10 +108,10 @@ impl Journal {
         AppendError,
     > {
         let (answer, answered) = oneshot::channel();
-        // Fails if the future was dropped, which does not matter.
+        // The send fails only if the future was dropped, which is harmless.
         let sequence = self.append(payload, move |result| drop(answer.send(result)))?;
         let shared = Arc::clone(&self.shared);
-        // The callback was not called, which happens only if the writer has panicked.
+        // A closed channel means that the callback was never called, which happens only if the writer has panicked.
         let durable = answered.map(move |result| result.unwrap_or_else(|_| Err(shared.writer_lost())));
         Ok((sequence, durable))
     }
@@ -137,7 +137,7 @@ impl Journal {
         )
     }
 
-    /// Releases the records before `before`. After this call they cannot be read, and the writer removes segments that have no other
+    /// Releases the records before `before`. After this call they cannot be read, and the writer removes segments that hold only released
     /// records. Until a segment is removed, recovery may replay its records.
     pub fn release_before(&self, before: Sequence) {
         let mut state = self.shared.lock();

@@ -38,10 +38,10 @@ pub trait DiskFile: Send + Sync + 'static {
     /// The length in bytes.
     fn length(&self) -> io::Result<u64>;
 
-    /// Fills the whole buffer from `offset`; fails with `UnexpectedEof` if the file ends before.
+    /// Fills the whole buffer from `offset`; fails with `UnexpectedEof` if the file is too short.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 
-    /// Writes all of `bytes` at `offset`. A power loss may keep any part of it until a sync has returned.
+    /// Writes all of `bytes` at `offset`. Until a sync has returned, a power loss may lose any part of the write.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
     /// Makes the bytes written so far survive a power loss (`fdatasync`).

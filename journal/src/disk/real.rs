@@ -151,8 +151,8 @@ impl Disk for RealDisk {
 
 struct RealFile(File);
 
-/// Maximum bytes of one write. Segments are zeroed in writes of megabytes. The kernel would cache each such write as one large page, and
-/// each later write of a small record would traverse the whole page.
+/// Maximum bytes of one write. Segments are zeroed in writes of megabytes. Without this limit, the kernel would cache each such write as
+/// one large page (a folio), and each later write of a small record would traverse that whole page.
 const PIECE_BYTES: usize = 64 * 1024;
 
 impl DiskFile for RealFile {

@@ -12,8 +12,8 @@ use crate::disk::{Disk, DiskFile};
 /// Unsynced bytes can be read, as from the page cache, and may be lost in a [`crash`](SimulatedDisk::crash). Names may be lost,
 /// too: a create, rename or remove is durable only after `sync_directory`. The seeds determine every loss.
 ///
-/// Creates, writes, syncs, renames and removes count as operations, reads do not. Faults are injected by number, so a test can first count
-/// the operations of a workload, and then repeat it with a fault at each of them.
+/// Creates, writes, syncs, renames and removes count as operations, reads do not. Faults are injected by operation number, so a test can
+/// first count the operations of a workload, and then repeat it with a fault at each of them.
 #[derive(Clone, Debug, Default)]
 pub struct SimulatedDisk {
     machine: Arc<Mutex<Machine>>,

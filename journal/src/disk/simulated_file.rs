@@ -102,7 +102,7 @@ impl SimulatedFile {
         }
     }
 
-    /// Keeps for each sector its content before the unsynced writes, or after any of them.
+    /// Picks a version of each sector independently: its content before the unsynced writes, or after one of them.
     fn keep_sectors(&mut self, choice: &mut SplitMix64) {
         let before = self.durable.clone();
         let sectors = self.cached.len().div_ceil(SECTOR_BYTES);

@@ -1,4 +1,4 @@
-//! The state of a simulated disk: its files, its directory before and after a power loss, and the injected faults.
+//! The state of a simulated disk: its files, its visible and its durable directory entries, and the injected faults.
 
 use std::collections::BTreeMap;
 use std::io;

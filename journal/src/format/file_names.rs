@@ -16,7 +16,7 @@ pub(crate) enum FileKind {
     Segment(u64),
     /// A segment whose creation was not completed.
     Temporary,
-    /// Has the extension of a segment, but not the name of this journal.
+    /// Has the extension of a segment, but is not a valid segment name of this journal.
     Foreign,
     /// Not a file of any journal.
     Other,

@@ -10,8 +10,9 @@
 //! ```
 //!
 //! All numbers are little-endian. The checksum covers the address, so a misplaced frame is invalid: a misdirected write, a copy inside a
-//! payload, or a frame of another segment. `previous` links each frame to the one before, so remnants of a torn group cannot become a part
-//! of the journal. A *chained* frame is any frame except a seal, which the next frame in the same segment overwrites.
+//! payload, or a frame of another segment. `previous` links each frame to the one before, so remnants of a torn group commit cannot become
+//! a part of the journal. A *chained* frame is any frame except a seal. Seals are left out of the chain because the next frame in the same
+//! segment overwrites them.
 
 use crate::sequence::Sequence;
 
@@ -63,7 +64,7 @@ impl FrameKind {
         FrameKind::ALL.into_iter().find(|kind| kind.tag() == tag)
     }
 
-    /// Whether a frame of this kind takes the next position.
+    /// Whether a frame of this kind carries a record, and is therefore assigned a new position.
     pub(crate) fn is_record(self) -> bool {
         matches!(self, FrameKind::Record | FrameKind::Truncation)
     }
@@ -131,7 +132,7 @@ impl<'a> Content<'a> {
     }
 }
 
-/// Appends a frame to `buffer`, and returns its checksum, which the next frame has as `previous`.
+/// Appends a frame to `buffer`, and returns its checksum, which the next frame stores in its `previous` field.
 pub(crate) fn encode(
     buffer: &mut Vec<u8>,
     address: Address,
@@ -326,7 +327,7 @@ mod tests {
 
     #[test]
     fn no_frame_is_shorter_than_a_seal() {
-        // Every frame has to be at least as long as a seal, so that it overwrites all of it.
+        // Every frame has to be at least as long as a seal, so that it overwrites a seal completely.
         let empty = Content::Record { payload: b"" };
         assert_eq!(empty.frame_bytes(), Content::Seal.frame_bytes());
     }

@@ -22,7 +22,7 @@ pub(crate) enum FrameRole {
     Chained,
     /// The seal at the end of its segment.
     Seal,
-    /// A remnant of a torn group, after the tail.
+    /// A remnant of a torn group commit, after the tail.
     Stray,
 }
 
@@ -149,7 +149,7 @@ impl Scan {
         self.released = self.released.max(released);
     }
 
-    /// The proof that a durable record is missing. `None` if none is.
+    /// The proof that a durable record is missing; `None` if no frame shows such a loss.
     pub(crate) fn proof_of_loss(&self) -> Option<Proof> {
         self.proof.filter(|proof| proof.sequence > self.last)
     }
@@ -275,7 +275,7 @@ pub(crate) fn bytes_from(bytes: &[u8], offset: u64) -> &[u8] {
         .unwrap_or(&[])
 }
 
-/// The range from the first to the last byte after `from` that is not zero.
+/// The range from the first to the last nonzero byte, starting the search at `from`.
 fn nonzero(bytes: &[u8], from: u64) -> Option<Range<u64>> {
     // Compares whole blocks, because most of a segment is zero.
     const BLOCK: usize = 4096;

@@ -25,7 +25,7 @@ pub(crate) struct SegmentDirectory {
 }
 
 impl SegmentDirectory {
-    /// Creates a segment, which is durable at its whole length. `None` if the journal was closed before that.
+    /// Creates a segment, preallocated to its full length and durable. `None` if the journal was closed meanwhile.
     pub(crate) fn create_segment(&self, number: u64) -> Result<Option<Segment>, JournalFailure> {
         let temporary = self.names.temporary(number);
         let name = self.names.segment(number);

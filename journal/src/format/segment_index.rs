@@ -3,7 +3,7 @@
 use crate::format::segment::Segment;
 use crate::sequence::Sequence;
 
-/// The frame of a record inside its segment.
+/// The offset and size of a record's frame inside its segment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Extent {
     pub(crate) offset: u32,
@@ -19,7 +19,7 @@ impl Extent {
     }
 }
 
-/// The number and the first record of a segment, which are enough for a release.
+/// A segment's number and first position, which suffice to decide when a release lets the segment be removed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SegmentStart {
     pub(crate) number: u64,
