@@ -39,7 +39,7 @@ pub struct Evidence {
     pub raft_logs: LogsEvidence,
     /// Log lines of panics.
     pub panics: Vec<LogLine>,
-    /// Log lines about protocol violations.
+    /// Log lines that report a protocol violation.
     #[serde(default)]
     pub alarms: Vec<LogLine>,
     /// Log lines about promises that a database has lost.
@@ -48,7 +48,7 @@ pub struct Evidence {
     /// The processes whose log was read completely.
     #[serde(default)]
     pub logs_read: BTreeSet<String>,
-    /// The errors of unreadable logs. `logs_read` does not show a gap for a second process or a removed node.
+    /// The errors from reading logs. `logs_read` alone would not reveal an unreadable log of a second process or of a removed node.
     #[serde(default)]
     pub log_errors: Vec<String>,
     /// Start of the history (Unix milliseconds), to compare it with the participants' clocks.
@@ -63,8 +63,8 @@ pub struct Evidence {
     /// Replies to late, repeated and misdirected messages.
     #[serde(default)]
     pub late: Vec<LateAnswers>,
-    /// Other errors of the collection, for diagnosis only: the evidence may be complete despite a late election or a table that a
-    /// fault has damaged. Each checker reports the evidence that it lacks.
+    /// Other errors that occurred while collecting. They serve only for diagnosis, because the evidence may be complete despite a late
+    /// election or a table that a fault has damaged. Each checker reports the evidence that it lacks.
     pub missing: Vec<String>,
 }
 
@@ -81,7 +81,7 @@ pub struct ParticipantEvidence {
     /// Whether its journal was read and reaches back to its first start. Otherwise prepares and outcomes may be missing.
     #[serde(default)]
     pub journal_whole: bool,
-    /// The prepares in its journal, with the time of each one's last record (its clock, Unix milliseconds).
+    /// For each transaction prepared in its journal, the time of the last prepare record (participant's clock, Unix milliseconds).
     pub promised: BTreeMap<Tx, u64>,
     /// The content of each prepare.
     #[serde(default)]
@@ -100,7 +100,7 @@ pub struct ParticipantEvidence {
     pub starts: Vec<u32>,
     /// The terminal records of each branch in its journal, in order.
     pub terminal: BTreeMap<Tx, Vec<Answer>>,
-    /// Transactions for which it voted Yes, recorded separately before each reply was sent.
+    /// Transactions for which it voted Yes, from its reply log, which it writes before it sends each reply.
     #[serde(default, rename = "said_yes")]
     pub voted_yes: Option<BTreeSet<Tx>>,
     /// Commits that it acknowledged, recorded in the same way.
@@ -132,11 +132,12 @@ pub struct LogEvidence {
     pub entries: u64,
     /// Stored votes.
     pub votes: u64,
-    /// Entries of a later term than the last stored vote before them.
+    /// Entries whose term is higher than that of the last vote stored before them.
     pub uncovered: Vec<String>,
     /// Votes that contradict an earlier one.
     pub repeated: Vec<String>,
-    /// Truncations below the committed index. A truncation also removes later records, so few are visible.
+    /// Truncations below the committed index. Few can be detected, because a truncation also erases the records written after the truncated
+    /// entries.
     #[serde(default)]
     pub committed_cut: Vec<String>,
 }
@@ -288,7 +289,7 @@ async fn effects(store: &mut StoreClient<Channel>) -> Result<Vec<EffectEvidence>
     }
 }
 
-/// Converts a step of a participant; its name is left empty.
+/// Converts a step that a participant returned. Leaves the `participant` field empty.
 fn from_wire(step: wire::Step) -> Step {
     let action = match step.action {
         Some(step::Action::Add(add)) => Action::Add {

@@ -36,7 +36,7 @@ pub struct FullStack {
     pub first: u64,
     /// Number of seeds.
     pub seeds: u64,
-    /// A build of `unanimo-full-stack`. Without it a release build is made.
+    /// The path of a prebuilt `unanimo-full-stack`. If `None`, a release build is made.
     pub program: Option<PathBuf>,
 }
 

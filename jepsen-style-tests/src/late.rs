@@ -7,10 +7,10 @@ use unanimo_proto::{ErrorReason, reason_of};
 
 use crate::history::Tx;
 
-/// Equal replies to messages of one kind in one situation.
+/// A count of identical replies from one process to messages with the same fault, method, kind of delivery and known outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LateAnswers {
-    /// The fault that sent them.
+    /// The fault that sent the messages.
     pub fault: String,
     /// The process that replied: `p1`, `c2`.
     pub to: String,
@@ -21,7 +21,7 @@ pub struct LateAnswers {
     pub delivery: DeliveryKind,
     /// The known outcome of its transaction before the message was sent.
     pub ended: KnownOutcome,
-    /// Whether the transaction was below the watermark, so that it may have expired.
+    /// Whether the transaction was below the watermark, in which case it may have expired.
     pub forgotten: bool,
     /// The receiver's reply to each of these messages.
     pub answer: Reaction,

@@ -36,7 +36,7 @@ pub mod soak;
 pub mod store;
 pub mod workload;
 
-/// The generated messages of the store, as protobuf has them.
+/// The generated protobuf types of the store's gRPC service.
 #[allow(missing_docs, unreachable_pub, clippy::all)]
 pub mod wire {
     tonic::include_proto!("store.v1");

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use crate::cluster::disks_unavailable;
 use crate::{nemesis, network, workload};
 
-/// Workloads, faults and networks, one per line, with the reason if a trial shows that this machine does not support one.
+/// Lists workloads, faults and networks, one per line. If a probe shows that this machine does not support one, its line gives the reason.
 pub fn list() -> String {
     let mut text = String::from("workloads\n");
     for workload in workload::all() {

@@ -48,7 +48,7 @@ enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Repeat runs with all workloads and new seeds, until the time is over or a run fails.
+    /// Repeat runs with all workloads and new seeds, until the time is up or a run fails.
     Soak(SoakArguments),
     /// Send messages between services while every server and process involved is killed in turn, and compare their effects with
     /// the messages.
@@ -87,7 +87,7 @@ struct StoreArguments {
     coordinators: Vec<String>,
     #[arg(long)]
     data: PathBuf,
-    /// The file for its replies, outside of its data folder.
+    /// The file in which the participant records its replies, outside its data folder.
     #[arg(long)]
     said: PathBuf,
     /// The folder with its certificate.
@@ -118,7 +118,7 @@ struct RunArguments {
 
 #[derive(Debug, Args)]
 struct SoakArguments {
-    /// Duration. A run in progress at its end is completed.
+    /// How long to keep starting runs. A run that is in progress when the time is up is completed.
     #[arg(long)]
     minutes: u64,
     /// The workloads, separated by commas; `all` for every workload in turn.
@@ -137,7 +137,7 @@ struct Simulation {
     /// full-stack/README.md.
     #[arg(long, conflicts_with_all = ["script", "shrink", "save", "hashes", "stop"])]
     full_stack: bool,
-    /// A build of `unanimo-full-stack`. Without it a release build is made.
+    /// The path of a prebuilt `unanimo-full-stack`. If omitted, a release build is made.
     #[arg(long, requires = "full_stack")]
     program: Option<PathBuf>,
     #[command(flatten)]
@@ -147,7 +147,7 @@ struct Simulation {
 /// Options of every run.
 #[derive(Debug, Args)]
 struct CommonArguments {
-    /// The faults, separated by commas. `none` for none; `all` for a random choice of all, as many as fit into the time. An
+    /// The faults, separated by commas. `none` for none; `all` for a random selection of as many faults as fit into the run. An
     /// unsupported fault is reported, and fails the run.
     #[arg(long, default_value = "all", value_delimiter = ',')]
     nemesis: Vec<String>,
@@ -157,13 +157,14 @@ struct CommonArguments {
     /// Coordinator nodes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=5))]
     nodes: u64,
-    /// Database servers for the first participants, separated by commas. The others keep their cells themselves.
+    /// Database servers for p1, p2 and so on, separated by commas. The remaining participants keep their cells in their data folders.
     #[arg(long, value_enum, value_delimiter = ',')]
     databases: Vec<Product>,
     /// Connect everything in plain text, not with TLS.
     #[arg(long)]
     plain_text: bool,
-    /// The size of the participants' journal segments. A start reads and rewrites up to two of them, so small ones shorten restarts.
+    /// The size of the participants' journal segments. A starting participant reads and rewrites up to two segments, so small segments
+    /// shorten restarts.
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u16).range(8..=64))]
     segment_mib: Option<u16>,
     /// Print the result as one line of JSON.
@@ -183,13 +184,13 @@ struct MutantsArguments {
     /// Also print the table as one line of JSON.
     #[arg(long)]
     json: bool,
-    /// Which tests run: those with real processes and the test suites, or the simulator, which covers the protocol's mutants.
+    /// Which tests run: either runs of real processes plus the crates' test suites, or the simulator, which covers the protocol's mutants.
     #[arg(long, value_enum, default_value_t)]
     by: TestLayer,
     /// Maximum number of simulator runs for each mutant.
     #[arg(long, default_value_t = 10_000)]
     seeds: u64,
-    /// Time limit of each detector for one mutant. A run in progress at its end is completed.
+    /// Time limit of each detector for one mutant. A run that is in progress when the time is up is completed.
     #[arg(long, default_value_t = 180)]
     seconds: u64,
     /// The folder for all runs.
@@ -405,7 +406,7 @@ async fn soak(arguments: SoakArguments) -> Result<ExitCode, AnyError> {
     let next = |number: u64| {
         let workload = &workloads[number as usize % workloads.len()];
         let own = folder.join(format!("{number:04}-{workload}"));
-        // One seed for each round of workloads: together they draw every fault.
+        // All workloads of a round share one seed, which makes consecutive runs cycle through all faults.
         choice.plan(workload, seed + number / workloads.len() as u64, own)
     };
     let log_summary = |summary: &Summary| drop(writeln!(io::stderr(), "{summary}\n"));

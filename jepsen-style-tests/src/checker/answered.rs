@@ -7,7 +7,7 @@ use crate::late::{LateAnswers, Reaction};
 pub(super) enum ReplyClass {
     /// The reply repeats the known result.
     Same,
-    /// A new prepare, because a crash lost the tombstone of an aborted branch. Safe: an inquiry will end it.
+    /// The participant prepared an aborted branch again, because a crash lost its tombstone. This is safe: an inquiry will end the branch.
     NewPromise,
     /// The participant refused the message.
     Refused,
@@ -18,7 +18,7 @@ pub(super) enum ReplyClass {
 }
 
 impl ReplyClass {
-    /// Classifies replies without a result.
+    /// Classifies a refusal, a missing reply or `Undecided`. None for any other reaction.
     pub(super) fn without_answer(answer: &Reaction) -> Option<Self> {
         match answer {
             Reaction::Refused(_) => Some(Self::Refused),

@@ -9,19 +9,19 @@ use crate::history::{Call, Kind};
 use crate::nemesis::InjectedFault;
 
 /// Recovery time starts when the cause of the fault is removed, not when the harness sees a healthy cluster. A run does not
-/// start the next fault before a transaction has committed, or the time for it has passed.
+/// start the next fault until a transaction has committed or the wait for a commit has timed out.
 ///
 /// While one node is unavailable, most clients have to receive answers: an operation unanswered for 2 s counts as hanging, and
 /// only many hanging clients are a violation. Not covered: a few hanging clients, and clients that wait for a store's lock, which a
-/// branch in doubt may hold (`in-doubt` bounds that time). Refusals of all operations because of locks are no outage, because the
+/// branch in doubt may hold (`in-doubt` bounds that time). Even if lock conflicts abort all operations, that is not an outage, because the
 /// cluster still decides.
 pub(super) struct Availability;
 
-/// Time after the loss of a node for an election, which takes about a second, and for clients to find the new leader.
+/// Grace period after the loss of a node: an election takes about a second, and then clients have to find the new leader.
 const ELECTION_MS: u64 = 3_000;
-/// The shortest interval after an election that allows a conclusion.
+/// Progress during a fault is checked only if the fault lasts at least this long beyond `ELECTION_MS`.
 const MIN_INTERVAL_MS: u64 = 1_500;
-/// An operation without an answer for this long hangs. Even on busy machines hardly any operation takes 1 s in that phase.
+/// An operation that is unanswered for this long counts as hanging. After the election, hardly any takes 1 s, even on a busy machine.
 const HANG_MS: u64 = 2_000;
 /// At most one client in this many may hang.
 const ONE_IN: u64 = 4;
@@ -82,8 +82,8 @@ fn takes_one_node(fault: &InjectedFault) -> bool {
         )
 }
 
-/// Whether a client was refused because of a lock in this interval. Decisions continue then, but branches in doubt since the
-/// node's failure may hold all locks.
+/// Whether a client was refused because of a lock in this interval. Such a refusal shows that the cluster still decides, even if nothing
+/// commits because branches that the node's failure left in doubt hold all locks.
 fn refused_for_locks(case: &Case<'_>, (from, until): (u64, u64)) -> bool {
     case.history.operations().into_iter().any(|(invoked, completed)| {
         let answered = completed.is_some_and(|completed| {
@@ -228,7 +228,7 @@ mod tests {
         busy(&mut made, 95..200);
         made.fault("pause-leader", 1_000, 9_000, Some("paused"));
         made.assert(&Availability, &["unavailable"]);
-        // Refusals because of locks that branches in doubt hold are no outage.
+        // Branches in doubt may hold locks; the resulting refusals are not an outage.
         made.now = 6_000 * MS;
         let locked = Answer::Aborted(format!("p1 voted No: {LOCKED}"));
         made.fail(Some(tx(5_000)), transfer(0), Some(locked));

@@ -21,7 +21,7 @@ impl Checker for Conservation {
         "V11: every committed audit and the final state have the opening total; no account is below its floor"
     }
 
-    /// Applies to histories with an opening balance and transfers only.
+    /// Applies if the run has an opening balance and the amounts of every transaction sum to zero.
     fn applies(&self, case: &Case<'_>) -> bool {
         let adds = |step: &Step| matches!(step.action, Action::Add { .. });
         let moves = |call: &Call| {
@@ -99,7 +99,7 @@ fn check_final_state(
     check_floors("the end", &found, floors, None, findings);
     let here: BTreeSet<&str> = participants.iter().map(|(name, _)| name.as_str()).collect();
     if accounts.iter().all(|(participant, _)| here.contains(participant)) {
-        // All cells, so that money in an unknown account is included.
+        // Sums all cells, not only the opening accounts, so that money in an unknown account is counted too.
         compare("the end", total, found.into_values(), None, findings);
     }
 }

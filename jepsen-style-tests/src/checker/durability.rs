@@ -1,5 +1,5 @@
-//! V6, V8: every node knows the outcomes that clients received, unless their retention has expired; and every member's journal has the
-//! commits, despite all kills and power losses of the run.
+//! V6, V8: despite all kills and power losses of the run, every node knows each outcome that a client received until its retention expires,
+//! and each reported commit is in the journal of every member.
 
 use super::transactions::{DecisionKind, Transactions, decision_of};
 use super::{Case, Checker, Findings, expired, needs};

@@ -8,8 +8,8 @@ use super::{Case, Checker, Findings, needs};
 use crate::evidence::EffectEvidence;
 use crate::history::{Kind, Step, Tx};
 
-/// An idempotency key without an answer explains the effects of one transaction that the history does not name. Other effects
-/// without a request are violations.
+/// Checks effects against requests. An effect under an id that is not in the history is a violation, unless an unanswered request accounts
+/// for it. One idempotency key accounts for at most one such id within its retention.
 pub(super) struct ExactlyOnce;
 
 impl Checker for ExactlyOnce {
@@ -73,7 +73,7 @@ impl Checker for ExactlyOnce {
     }
 }
 
-/// Checks one transaction: where it was applied, against its members.
+/// Checks that a committed transaction was applied at all its members, and an aborted one nowhere.
 fn judge(
     tx: Tx,
     transaction: &Transaction<'_>,

@@ -7,10 +7,10 @@ use crate::history::Tx;
 /// Tolerance between successive clock readings on one machine.
 const SLACK_MS: u64 = 1_000;
 
-/// Checks an answer `Expired` that was given before this time (Unix milliseconds).
+/// Checks that an `Expired` answer, given no later than `at` (Unix milliseconds), did not come too early.
 ///
-/// A finished transaction is retained for a window that starts with the time in its id, on whichever node the id was generated.
-/// Cluster time is not ahead of real time while at most one clock is wrong.
+/// The retention window of a finished transaction starts at the timestamp in its id, whichever node generated the id. Comparing with real
+/// time is sound, because cluster time does not run ahead of it while at most one clock is wrong.
 pub(super) fn judge(
     tx: Tx,
     whose: &str,

@@ -1,5 +1,5 @@
-//! V25, R11: each start of a participant has a higher generation, and a start with a stale data folder is refused. Messages for another
-//! target or of another cluster are refused with that reason.
+//! V25, R11: each start of a participant has a higher generation, and a start with a stale data folder is refused. A message meant for
+//! another process or another cluster is refused as `WrongTarget` or `WrongCluster`.
 
 use unanimo_proto::ErrorReason;
 
@@ -9,8 +9,8 @@ use super::{Case, Checker, Findings, needs};
 use crate::late::{DeliveryKind, LateAnswers, Reaction};
 use crate::nemesis::Response;
 
-/// V20 is covered here for the generations only. The effects of a coordinator of an earlier epoch are found by other
-/// checkers: a second decision by `agreement`, a protocol violation by `panics`.
+/// Of invariant V20, this checker covers only the participants' generations. Other checkers detect the actions of a deposed leader:
+/// `agreement` finds a second decision, and `panics` finds a protocol violation.
 pub(super) struct Fencing;
 
 impl Checker for Fencing {
@@ -69,7 +69,7 @@ fn judge(answers: &LateAnswers) -> Option<ReplyClass> {
         (refused @ Reaction::Refused(_), Some(reason)) if refused.is_refused_as(reason) => {
             ReplyClass::Refused
         }
-        // A process that refuses all calls hides whether it recognised this one.
+        // The process is refusing all calls, so its refusal does not show whether it recognised this message as misdirected.
         (Reaction::Refused(other), Some(_)) if concerns_all_callers(other) => ReplyClass::NoReply,
         (Reaction::Refused(_), Some(_)) => ReplyClass::Violation("stranger_not_recognised"),
         (Reaction::Nothing(_), _) => ReplyClass::NoReply,

@@ -6,8 +6,8 @@ use super::transactions::{DecisionKind, ObservationSource, Transactions};
 use super::{Case, Checker, Findings, needs};
 use crate::history::{Call, Kind, Tx};
 
-/// Compares the answers to clients with the effects, so it also finds lost data when nodes and journals agree with the
-/// answers.
+/// Compares the answers that clients received with the effects in the stores. It therefore finds lost data even if nodes and journals agree
+/// with the answers.
 pub(super) struct HonestUnknowns;
 
 impl Checker for HonestUnknowns {

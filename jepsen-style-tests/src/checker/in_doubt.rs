@@ -6,14 +6,14 @@ use crate::cluster::Layout;
 use crate::evidence::ParticipantEvidence;
 use crate::nemesis::InjectedFault;
 
-/// Time in doubt is the interval from the prepare to the first decision received, by the participant's clock. Some of it is
-/// excused:
+/// Time in doubt is the interval from the prepare to the first decision received, by the participant's clock. Faults excuse some of that
+/// time, which then does not count against the bound:
 ///
-/// - While a member of the transaction is disturbed, or the nodes have no quorum, no decision can be expected. The
-///   same holds for faults that may affect all processes: networks, messages, faults that name no process.
-/// - A node that is down while a quorum remains excuses one election, however long it is down. A node that is slow or lacks
-///   resources may stay the leader, so the whole time is excused.
-/// - Faults of other participants excuse nothing.
+/// - While a member of the transaction is disturbed, or the nodes have no quorum, no decision can be expected. The same holds during faults
+///   that may affect any process: network faults, message faults, and faults whose description names no process.
+/// - If a node is down while a quorum remains, only the time of one election is excused, however long the node is down. A node that is slow
+///   or lacks resources may remain the leader, so the whole duration of such a fault is excused.
+/// - Faults of participants that are not members of the transaction excuse nothing.
 ///
 /// The times of participants whose wall clock was changed are not checked.
 pub(super) struct InDoubtTime;
@@ -23,9 +23,9 @@ pub(super) struct InDoubtTime;
 pub(crate) const BOUND_MS: u64 = 10_000;
 /// Grace period after a fault, beyond `BOUND_MS`, in which processes reconnect.
 const SETTLE_MS: u64 = 1_000;
-/// Cost of losing a node beyond `BOUND_MS`, which includes one election.
+/// Time excused for the election after the loss of a node, in addition to `BOUND_MS`.
 const ELECTION_MS: u64 = 3_000;
-/// Faults that name the processes they affect.
+/// Words in the names of process faults, whose descriptions name the affected processes.
 const PROCESS_FAULTS: [&str; 15] = [
     "database",
     "kill",
@@ -43,7 +43,7 @@ const PROCESS_FAULTS: [&str; 15] = [
     "wiped",
     "restore",
 ];
-/// The faults that stop a process, so that the nodes replace an affected leader.
+/// Words in the names of faults that stop a process. If that process is the leader, the other nodes elect a new one.
 const STOPPING_FAULTS: [&str; 10] = [
     "kill",
     "pause",

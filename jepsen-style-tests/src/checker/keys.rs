@@ -78,7 +78,7 @@ impl Checker for Keys {
     }
 }
 
-/// Splits the answered requests of a key where its retention may have expired in between.
+/// Groups a key's requests whose transaction id is known. A new group starts wherever the key may have expired since the previous id.
 fn split_by_retention<'a>(attempts: &[Attempt<'a>], window_ms: Option<u64>) -> Vec<Vec<Attempt<'a>>> {
     let mut reported: Vec<(Tx, Attempt<'a>)> = attempts
         .iter()

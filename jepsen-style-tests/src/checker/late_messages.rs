@@ -144,7 +144,8 @@ fn judge(answers: &LateAnswers) -> Option<ReplyClass> {
         ("Submit" | "CommitTransaction" | "Inquire", _, Committed) if another => {
             ReplyClass::Violation("another_request_committed")
         }
-        // A request that does not own the id can never commit. An expired commit was acknowledged by all members, so none is in doubt.
+        // A request that does not own the id can never commit. `Aborted` is also harmless for an expired commit: all members have
+        // acknowledged it, so none is in doubt.
         ("Inquire", _, Aborted) if another || forgotten => ReplyClass::Same,
         (_, KnownOutcome::Committed, Aborted) => ReplyClass::Violation("outcome_changed"),
         (_, KnownOutcome::Aborted, Committed) => ReplyClass::Violation("outcome_changed"),

@@ -58,7 +58,7 @@ fn replay(participant: &ParticipantEvidence) -> BTreeMap<&str, ExpectedCell> {
                 Action::Append(value) => {
                     *cells.entry(&step.cell).or_default().1.entry(value).or_default() += times;
                 }
-                // A read changes nothing, but the store writes the cell, even if it did not exist.
+                // A read changes no value. The store creates the cell if it is missing, so `check` accepts empty cells without effects.
                 Action::Read { .. } => {}
             }
         }

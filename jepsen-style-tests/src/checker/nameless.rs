@@ -1,8 +1,8 @@
-//! Matches effects under ids that the history does not contain with the requests that caused them.
+//! Finds the request behind each effect whose transaction id is not in the history.
 //!
-//! A client that submits under an idempotency key learns the transaction's id with its outcome. So the effects of a key without
-//! an answer have an id that the history does not contain. One key is one transaction: it explains at most one such id, none if
-//! it was answered with an id, and a refused request explains nothing.
+//! A client that submits under an idempotency key learns the transaction's id with its outcome. If no answer arrives, the transaction's
+//! effects therefore carry an id that the history does not contain. Within its retention a key stands for one transaction, so it explains
+//! at most one such id, and none if an answer reported the key's id. A refused request explains no id.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use crate::history::{Call, Kind, Step, Tx};
 /// Upper limit of a run's length. A longer retention cannot expire within a run.
 const MAX_RUN_MS: u64 = 12 * 3_600_000;
 
-/// The ids with effects that the history does not contain.
+/// The transaction ids that have effects but are not in the history.
 pub(super) struct UnnamedEffects<'a> {
     /// Ids that no request explains, with the participants that have their effects.
     pub(super) unexplained: BTreeMap<Tx, BTreeSet<&'a str>>,
@@ -22,14 +22,14 @@ pub(super) struct UnnamedEffects<'a> {
     pub(super) matching_keys: BTreeMap<Tx, BTreeSet<&'a str>>,
     /// Number of explained ids.
     pub(super) accounted: u64,
-    /// Number of ids that only an expired key could explain, if the retention is unknown.
+    /// Number of ids that cannot be judged: only an expired key could explain them, and the retention is unknown.
     pub(super) undetermined: u64,
 }
 
 /// The requests under one key.
 #[derive(Default)]
 struct Key<'a> {
-    /// The transactions in its answers.
+    /// The transaction ids that answers reported for this key.
     reported: BTreeSet<Tx>,
     /// Requests without an answer.
     unanswered: Vec<&'a [Step]>,
@@ -63,7 +63,7 @@ impl<'a> UnnamedEffects<'a> {
             accounted,
             undetermined: 0,
         };
-        // The ids that remain even if every key expired immediately.
+        // The ids that are certainly unexplained. If the retention is unknown, assumes that every key expires immediately.
         let never_explained = match window {
             Some(_) => left.clone(),
             None => account(&unknown, &keys, 0).0,
@@ -93,7 +93,7 @@ impl<'a> UnnamedEffects<'a> {
     }
 }
 
-/// Groups requests by key. Requests without key and id are groups of their own.
+/// Groups requests by key. A request with neither a key nor an id forms a group of its own.
 fn keys<'a>(transactions: &Transactions<'a>) -> Vec<(Option<&'a str>, Key<'a>)> {
     let mut keys: BTreeMap<&str, Key<'a>> = BTreeMap::new();
     let mut alone = Vec::new();
@@ -129,7 +129,7 @@ fn key<'a>(attempt: &Attempt<'a>) -> Option<&'a str> {
     }
 }
 
-/// Matches as many ids as possible with a key each. Returns the ids that remain, and the number of matched ones.
+/// Computes a maximum matching of ids to keys that can explain them. Returns the unmatched ids, and the number of matched ones.
 fn account(
     unknown: &BTreeMap<Tx, Effects<'_>>,
     keys: &[(Option<&str>, Key<'_>)],
@@ -181,7 +181,7 @@ pub(super) fn apart_ms(one: Tx, other: Tx) -> u64 {
 
 /// A bipartite matching of ids and keys.
 struct Matching {
-    /// Candidate slots of each id.
+    /// For each id, the slots that can explain it. A slot is one use of a key.
     candidates: Vec<Vec<usize>>,
     taken_by: Vec<Option<usize>>,
 }
@@ -227,7 +227,7 @@ fn covers_effects(request: &[Step], effects: &Effects<'_>) -> bool {
         .all(|(name, effect)| is_part(name, request, &effect.steps))
 }
 
-/// Whether an effect of a participant is its part of a request.
+/// Whether the steps that participant `name` applied equal its share of the request, ignoring reads.
 pub(super) fn is_part(name: &str, request: &[Step], applied: &[Step]) -> bool {
     let own: Vec<Step> = request
         .iter()

@@ -6,7 +6,7 @@ use crate::evidence::ParticipantEvidence;
 
 /// The number of nodes and participants.
 pub(super) fn layout(case: &Case<'_>, findings: &mut Findings) -> Option<Layout> {
-    // A damaged file may contain billions of nodes, whose iteration would not end.
+    // A damaged evidence file may claim billions of nodes, and iterating over them would hang the checker.
     let known = case
         .evidence
         .layout

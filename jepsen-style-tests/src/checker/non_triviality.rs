@@ -1,4 +1,4 @@
-//! V4: transactions without a disturbance commit. A system that aborts everything violates no other rule.
+//! V4: transactions without a disturbance commit. Without this check, a system that aborts everything would pass as safe.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,8 +9,8 @@ use crate::history::{Call, Kind, Step};
 use crate::store::{LOCKED, TOO_LITTLE};
 
 /// Covers operations that started and completed without a fault. Excluded are refusals by a store's own rules, requested
-/// aborts, retries, and operations cancelled by their client, whose error contains `went away`. All retries under an
-/// idempotency key receive the same outcome, so they count, unless the key was used for two requests, during a fault, or by a
+/// aborts, retries, and operations cancelled by their client, whose error contains `went away`. Retries under an idempotency key do count,
+/// because they all receive the same outcome. A key is excluded only if it was used for two different requests, during a fault, or by a
 /// cancelled operation.
 pub(super) struct NonTriviality;
 
@@ -18,7 +18,7 @@ pub(super) struct NonTriviality;
 const SETTLE_MS: u64 = 2_000;
 /// At most one operation in this many may fail.
 const ONE_IN: u64 = 1000;
-/// At least one of this many operations has to commit, even if stores had a reason to refuse the others.
+/// Given at least this many undisturbed operations, one has to commit, even if the stores had valid reasons for every refusal.
 const MIN_SAMPLE: u64 = 20;
 
 enum AttemptResult {

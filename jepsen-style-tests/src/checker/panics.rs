@@ -8,7 +8,7 @@ use crate::cluster::Layout;
 use crate::evidence::LogLine;
 use crate::nemesis::{EXPECTED_PANIC, InjectedFault};
 
-/// Time after a fault in which its delayed messages may still be refused, because their senders retry.
+/// How long after a message fault refusals are still expected, because the senders of delayed messages retry.
 const LATE_MS: u64 = 5_000;
 
 pub(super) struct PanicFreedom;
@@ -55,7 +55,7 @@ impl Checker for PanicFreedom {
                 false => findings.violate("alarm", format!("{}: {}", alarm.member, alarm.line), None),
             }
         }
-        // The time of the refusals is unknown.
+        // The counter of refused messages has no timestamps, so any delay or replay in the run excuses all of them.
         if !case.faults.iter().any(delays_messages) {
             for (name, participant) in &evidence.participants {
                 if participant.refused_messages > 0 {
@@ -92,7 +92,7 @@ fn while_restored(case: &Case<'_>, line: &str) -> bool {
     restored.any(|fault| is_during(fault, began, at, 1))
 }
 
-/// Whether a line may have been written while messages were late or replayed, so that some had to be refused.
+/// Whether an alarm may have been logged during a fault that delayed or replayed messages, when refusals are expected.
 fn while_delayed(case: &Case<'_>, alarm: &LogLine) -> bool {
     let mut delays = case.faults.iter().filter(|fault| delays_messages(fault));
     let untrue = |fault: &InjectedFault| {
@@ -137,7 +137,7 @@ fn unix_ms(line: &str) -> Option<u64> {
         _ => (year - 1, month + 9),
     };
     let days = year * 365 + year / 4 - year / 100 + year / 400 + (month * 153 + 2) / 5 + day - 1;
-    // The first of January 1970 in the same calendar.
+    // 719,468 is the day number of 1 January 1970 by the formula above.
     let days = days.checked_sub(719_468)?;
     Some((((days * 24 + hour) * 60 + minute) * 60 + second) * 1000 + ms)
 }

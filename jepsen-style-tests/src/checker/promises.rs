@@ -1,5 +1,5 @@
-//! V7: the final journal of a participant has the prepare of every Yes that it sent, and the end of every acknowledged Commit, despite
-//! all crashes and disk faults.
+//! V7: despite all crashes and disk faults, a participant's final journal has a prepare record for every Yes that it sent, and a terminal
+//! record for every Commit that it acknowledged.
 
 use super::{Case, Checker, Findings, needs};
 

@@ -2,8 +2,8 @@
 
 use super::{Case, Checker, Findings, needs};
 
-/// Every node stored a vote of each term before that term's entries, and voted once in each term. Entries of the same index and term are
-/// equal in all logs. Committed entries are the same everywhere, and were not truncated as far as the logs show it.
+/// Checks that every node stored a term's vote before that term's entries, and voted at most once in each term. Entries of the same index
+/// and term are equal in all logs. Committed entries are the same everywhere, and were not truncated as far as the logs show it.
 pub(super) struct RaftLog;
 
 impl Checker for RaftLog {

@@ -4,9 +4,9 @@ use super::transactions::{Attempt, DecisionKind, Transaction, Transactions};
 use super::{Case, Checker, Findings, expired, needs};
 use crate::history::{Answer, Call, Tx};
 
-/// A write-once register can be checked in linear time. Its value is the first one that was read, at the earliest completion of
-/// an operation that read it. Every other value is a violation, and so is a query that started later and found none. Operations
-/// with an unknown outcome may take effect at any time, or never.
+/// A write-once register can be checked in linear time. The first operation to complete with a decision fixes the register's value. Any
+/// other decision is a violation, and so is a query that starts after that completion and finds no decision. Operations with an unknown
+/// outcome may take effect at any time, or never.
 pub(super) struct Register;
 
 impl Checker for Register {
@@ -36,7 +36,7 @@ impl Checker for Register {
     }
 }
 
-/// Checks one transaction. `named`: the history has the transaction's id for every request.
+/// Checks one transaction. `named` is true if every request in the history has a known transaction id.
 fn judge(tx: Tx, transaction: &Transaction<'_>, named: bool, case: &Case<'_>, findings: &mut Findings) {
     let operations: Vec<Attempt<'_>> = transaction.operations();
     let mut read: Vec<(u64, DecisionKind)> = operations

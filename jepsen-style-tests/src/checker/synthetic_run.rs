@@ -77,7 +77,7 @@ pub(super) fn answers(
     }
 }
 
-/// Moves this amount from a at p1 to b at p2.
+/// Moves this amount from cell `a` at p1 to cell `b` at p2.
 pub(super) fn transfer(cents: i64) -> Vec<Step> {
     vec![add("p1", "a", -cents), add("p2", "b", cents)]
 }

@@ -21,7 +21,7 @@ pub(super) struct Transaction<'a> {
     pub(super) attempts: Vec<Attempt<'a>>,
     /// Queries and abort requests.
     pub(super) questions: Vec<Attempt<'a>>,
-    /// All observations of its decision, first those in the history in its order.
+    /// All observations of its decision: first the answers to clients, in history order, then those from the evidence.
     pub(super) observations: Vec<Observation<'a>>,
 }
 
@@ -81,7 +81,7 @@ impl<'a> Attempt<'a> {
         aborted || event.error.as_deref().is_some_and(|error| error.contains(LOCKED))
     }
 
-    /// Whether the cluster refused it at a second node, after the first had not answered. The outcome of the first call is
+    /// Whether a second node refused the operation after the first node had not answered. The outcome of the first call is
     /// unknown, but the cluster was reachable.
     pub(super) fn refused_later(&self) -> bool {
         let error = self.completed.and_then(|event| event.error.as_deref());
@@ -102,7 +102,7 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// The answer, and its line.
+    /// The answer, and the history event that contains it.
     pub(super) fn answer(&self) -> Option<(&'a Answer, &'a Event)> {
         let event = self
             .completed
@@ -110,20 +110,20 @@ impl<'a> Attempt<'a> {
         Some((event.answer.as_ref()?, event))
     }
 
-    /// The reported decision, and its line.
+    /// The reported decision, and the history event that contains it.
     pub(super) fn decision(&self) -> Option<(DecisionKind, &'a Event)> {
         let (answer, event) = self.answer()?;
         Some((decision_of(answer)?, event))
     }
 
-    /// The line that a violation names.
+    /// The history line that a violation report cites: the completion, or the invocation if there is none.
     pub(super) fn line(&self) -> u64 {
         self.completed.unwrap_or(self.invoked).index
     }
 }
 
 impl<'a> Transactions<'a> {
-    /// Collects history and evidence.
+    /// Groups the history by transaction, and adds the decisions that the evidence shows.
     pub(super) fn of(case: &Case<'a>) -> Self {
         let mut found = Self {
             known: BTreeMap::new(),
@@ -180,7 +180,7 @@ impl<'a> Transactions<'a> {
 }
 
 impl<'a> Transaction<'a> {
-    /// Adds the answers to clients.
+    /// Records the decisions that clients received as observations.
     fn observe_answers(&mut self) {
         let mut observations: Vec<Observation<'a>> = self
             .operations()
@@ -241,8 +241,8 @@ impl<'a> Transaction<'a> {
 
     /// The operations whose answers are about this transaction.
     ///
-    /// A client that reuses an id for another request receives the answer that the other request can never commit. That answer
-    /// does not apply to the request that owns the id. The owner is the request that was reported as committed.
+    /// If a client reuses an id for a different request, the answer says only that this second request can never commit. It says nothing
+    /// about the request that owns the id. The owner is the request that was reported as committed.
     pub(super) fn operations(&self) -> Vec<Attempt<'a>> {
         let won = match self.requests() {
             one if one.len() <= 1 => one,
@@ -267,7 +267,8 @@ impl<'a> Transaction<'a> {
         self.requests().into_iter().filter(committed).collect()
     }
 
-    /// The members of the only request, or of the only one that was reported as committed.
+    /// The members of the transaction's request. If several requests share the id, uses the one reported as committed. None unless that
+    /// leaves exactly one request.
     pub(super) fn members(&self) -> Option<BTreeSet<&'a str>> {
         let requests = match self.requests() {
             one if one.len() <= 1 => one,

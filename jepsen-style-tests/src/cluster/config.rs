@@ -13,9 +13,9 @@ use super::{Addresses, CLUSTER, Member, Product};
 pub struct Settings {
     /// The retention of transactions, in whole seconds.
     pub retention: Option<Duration>,
-    /// The databases of the first participants. The others keep their cells themselves.
+    /// The database product of p1, p2 and so on. The remaining participants keep their cells in their data folders.
     pub databases: Vec<Product>,
-    /// Whether participants with a database have no data folders, and two processes each.
+    /// Whether each participant with a database runs as two processes, without a data folder.
     pub without_folders: bool,
     /// Whether all connections are in plain text, not with TLS.
     pub plain_text: bool,
@@ -33,8 +33,8 @@ impl Settings {
 
 /// The configuration of a node that forms a new cluster or joins one.
 ///
-/// Snapshots are frequent and few log entries are kept, so that in every run faults can damage a snapshot, and a node that
-/// was down needs one.
+/// Snapshots are frequent and few log entries are kept, so that every run has snapshots for faults to damage, and a node that was down has
+/// to catch up from a snapshot.
 pub(super) fn coordinator_config<'a>(
     node: u64,
     join: bool,
@@ -64,7 +64,7 @@ pub(super) fn coordinator_config<'a>(
     }
 }
 
-/// The arguments of a process of a participant. The advertised address may differ from the listen address, which comes first.
+/// The command-line arguments of a participant process. `address` is the advertised address, which may differ from `listen`.
 pub(super) fn participant_arguments(
     member: Member,
     (listen, address): (&str, &str),

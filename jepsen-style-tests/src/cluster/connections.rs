@@ -91,7 +91,7 @@ impl Connections {
     pub fn channel(&self, caller: &Caller, member: Member, address: &str) -> Result<Channel, BadAddress> {
         let connector = self.connector(caller, address)?;
         match member {
-            // With TLS a channel accepts the certificates of nodes, or that of one participant.
+            // With TLS, `channel` accepts only node certificates, so a participant needs a channel that expects its name.
             Member::Participant(_) if self.certified.is_some() => {
                 let name = member.to_string().parse::<ParticipantId>();
                 let name = name.map_err(|error| BadAddress::unusable(address, error))?;

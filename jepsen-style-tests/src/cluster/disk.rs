@@ -8,9 +8,9 @@ use std::sync::OnceLock;
 
 /// Nominal size of a disk. The image is sparse.
 const SIZE: u64 = 256 << 20;
-/// Prefix of an image's name, followed by the id of the process that created it.
+/// Prefix of an image's file name. The id of the process that created the image follows it.
 const PREFIX: &str = "jepsen-";
-/// The attribute of a loop device with its image file.
+/// The sysfs attribute that holds the path of a loop device's image file.
 const BACKING_FILE: &str = "loop/backing_file";
 
 /// A file system of its own: an ext4 image, mounted through a loop device. Dropping it unmounts it; the image remains.
@@ -32,7 +32,7 @@ pub fn unavailable() -> Option<String> {
     tried.clone()
 }
 
-/// Unmounts disks of processes that have exited.
+/// Unmounts disks left behind by harness processes that have exited.
 pub fn sweep() {
     let Ok(devices) = fs::read_dir("/sys/block") else {
         return;
@@ -79,7 +79,7 @@ impl Disk {
         fs::remove_file(&self.image)
     }
 
-    /// The image file, with all data written to the disk.
+    /// The image file, which holds everything that was written to the disk.
     pub fn image(&self) -> &Path {
         &self.image
     }
@@ -98,9 +98,9 @@ impl Disk {
             .map(|(device, _)| device))
     }
 
-    /// Mounts it, which replays the journal of a file system that was not unmounted.
+    /// Mounts the disk. If it was not unmounted cleanly, ext4 replays its journal.
     pub fn mount(&self) -> io::Result<()> {
-        // The loop device is released with the mount.
+        // Unmounting also releases the loop device.
         run(Command::new("mount")
             .args(["-t", "ext4", "-o", "loop,discard"])
             .arg(&self.image)

@@ -1,4 +1,4 @@
-//! Waits for a healthy cluster, so that each fault starts from one.
+//! Waits until the cluster is healthy, which is the precondition of each fault.
 
 use std::process::ExitStatus;
 use std::time::Duration;

@@ -12,7 +12,8 @@ use super::{Caller, Cluster, ClusterError, ConnectionsError, Member};
 
 /// Timeout of a node's start.
 const START: Duration = Duration::from_secs(180);
-/// Timeout of a graceful shutdown. A node waits a few seconds for voting transactions, for its successor and for its tasks.
+/// Timeout of a graceful shutdown. A node waits a few seconds for transactions that are still collecting votes, for a new leader to take
+/// over, and for its tasks.
 const END: Duration = Duration::from_secs(180);
 /// Timeout of a membership change. The last attempt may additionally take an operator's full timeout.
 const MEMBERSHIP: Duration = Duration::from_secs(180);
@@ -72,8 +73,8 @@ impl Cluster {
         Operator::over(connector.as_ref(), address)
     }
 
-    /// Retries a membership change at the leader until the leader reports it. An operator retries, too, after a change of the
-    /// leader, or while the new node has to catch up.
+    /// Retries a membership change until the leader's status shows it. A real operator also has to retry after a leader change, or
+    /// while the new node catches up.
     async fn retry_membership_change<F>(
         &self,
         node: u64,
@@ -145,7 +146,7 @@ impl Cluster {
         self.restart_with(member, &StartOptions::default()).await
     }
 
-    /// As [`restart`](Self::restart), with options for the next run only.
+    /// As [`restart`](Self::restart), with options that apply to this start only.
     pub async fn restart_with(
         &mut self,
         member: Member,
@@ -157,7 +158,8 @@ impl Cluster {
         Ok(ended)
     }
 
-    /// Waits until a started node knows that it is new. A node that is added before then concludes that it has lost its disk, and exits.
+    /// Waits until a newly started node reports `waiting_to_form`. If it were added to the cluster earlier, it would conclude that it has
+    /// lost its disk, and exit.
     async fn wait_until_new(&self, node: u64, within: Duration) -> Result<(), ClusterError> {
         let deadline = Instant::now() + within;
         while !self

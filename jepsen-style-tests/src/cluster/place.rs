@@ -58,7 +58,7 @@ impl Place {
         Ok((place, Addresses::new(addresses)))
     }
 
-    /// The advertised address of an additional process.
+    /// Creates the proxy or network namespace for another process, and returns its advertised address.
     pub(super) fn add(&mut self, member: Member) -> io::Result<String> {
         match self {
             Self::Loopback(network) => {

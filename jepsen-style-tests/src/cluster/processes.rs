@@ -36,7 +36,7 @@ pub struct Cluster {
     pub(super) former: Vec<Member>,
     /// When the cause of the latest fault was removed.
     healed: Option<std::time::Instant>,
-    /// Processes whose exit a fault excuses: until the next fault, or (true) for the rest of the run.
+    /// Processes whose exit a fault excuses. The excuse lasts for the rest of the run if the value is true, else until the next fault.
     excused_exits: BTreeMap<Member, bool>,
     pub(super) executable: PathBuf,
     pub(super) settings: Settings,
@@ -119,7 +119,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts a new process. A node joins an existing cluster, or forms one.
+    /// Starts a new process. A node joins the existing cluster if `join` is set, and otherwise forms one.
     pub(super) fn start_new(&mut self, member: Member, join: bool) -> Result<(), ClusterError> {
         self.set_program(member, join)?;
         self.start_again(member)
@@ -192,7 +192,7 @@ impl Cluster {
         &self.addresses
     }
 
-    /// The listen addresses of the nodes, for processes that are not part of the cluster: the proxies refuse their connections.
+    /// The listen addresses of the nodes. Processes outside the cluster need these, because the proxies refuse their connections.
     pub fn listen_addresses(&self) -> Vec<String> {
         let addresses = self.addresses.coordinators();
         addresses
@@ -248,7 +248,7 @@ impl Cluster {
         self.disks.get(&member)
     }
 
-    /// Deletes the disk images, which would otherwise accumulate over runs: their space is released when the cluster is
+    /// Deletes the disk images, which would otherwise accumulate over runs. Their space is released when the cluster is
     /// dropped. Data in ordinary folders remains.
     pub fn discard_disks(&mut self) -> Result<(), ClusterError> {
         let of_databases = self.databases.values().filter_map(Database::disk);
@@ -306,7 +306,7 @@ impl Cluster {
         self.excused_exits.entry(member).or_insert(false);
     }
 
-    /// Excuses one exit of this process at any time: it exits when it reads the damage.
+    /// Excuses one exit of this process for the rest of the run, because it may read a damaged file long after the fault.
     pub fn excuse_exit_at_any_time(&mut self, member: Member) {
         self.excused_exits.insert(member, true);
     }
@@ -361,7 +361,7 @@ impl Cluster {
         self.start_with_options(member, &StartOptions::default())
     }
 
-    /// Starts a process with options for this run only.
+    /// Starts a process with options that apply to this start only.
     pub fn start_with_options(&mut self, member: Member, options: &StartOptions) -> Result<(), ClusterError> {
         let Self { place, processes, .. } = self;
         let started = place.at(member, || Ok(processes.start_with(member, options)));

@@ -46,8 +46,8 @@ impl Cluster {
         self.ask(Member::Participant(participant), ask).await
     }
 
-    /// The range of a process's clock offset from ours in milliseconds, if it answers. It read its clock between our request
-    /// and its reply.
+    /// The offset of a process's clock from the harness's, in milliseconds, if the process answers. The result is a range, because the
+    /// process reads its clock at some point between the request and the reply.
     pub async fn clock_offset_ms(&self, member: Member) -> Option<RangeInclusive<i64>> {
         let asked = now_unix_ms()?;
         let said = match member {
@@ -59,7 +59,7 @@ impl Cluster {
         Some(said.saturating_sub(answered).saturating_sub(1)..=said.saturating_sub(asked).saturating_add(1))
     }
 
-    /// Queries over a new connection, so that a process that accepts no connections does not answer.
+    /// Opens a new connection for each query, because a reused one would hide that the process has stopped accepting connections.
     async fn ask<A, F>(&self, member: Member, ask: impl FnOnce(Channel) -> F) -> Option<A>
     where
         F: Future<Output = Result<tonic::Response<A>, tonic::Status>>,

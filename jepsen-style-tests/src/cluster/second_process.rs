@@ -30,7 +30,8 @@ impl Cluster {
         members.filter(|member| self.is_without_folder(*member)).collect()
     }
 
-    /// Starts the second process of a participant, if it has one, with its current arguments. Kills a running one first.
+    /// Starts the second process of a participant, if it has one, with its current arguments. If that process is still running, kills it
+    /// first.
     pub fn start_second(&mut self, member: Member) -> Result<(), ClusterError> {
         if !self.is_without_folder(member) {
             return Ok(());

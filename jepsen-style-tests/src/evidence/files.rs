@@ -20,7 +20,7 @@ const PAGE: usize = 1000;
 pub fn add_files(evidence: &mut Evidence, cluster: &mut Cluster) {
     for member in cluster.layout().members() {
         if let Err(error) = cluster.kill(member) {
-            // Files may be incomplete while a process writes them.
+            // The process may still be writing, so the files cannot be trusted to be complete.
             evidence.missing.push(error.to_string());
             return;
         }
@@ -50,7 +50,7 @@ pub fn add_files(evidence: &mut Evidence, cluster: &mut Cluster) {
         if let Member::Coordinator(node) = member {
             match NodeLog::read(&data.join("log")) {
                 Ok(log) => drop(raft_logs.insert(node, log)),
-                // The files of a replaced node may be damaged: that may be the reason for its exit.
+                // Not an error for a removed node, which may have exited because its files are damaged.
                 Err(_) if former.contains(&member) => {}
                 Err(error) => evidence.missing.push(format!("{member}: {error}")),
             }

@@ -53,8 +53,8 @@ pub(crate) fn read(folder: &Path, found: &mut ParticipantEvidence) -> Result<(),
     Ok(())
 }
 
-/// Adds the journal records that the processes of a participant without a data folder have logged. Only the first record of a
-/// prepare counts: other processes may log the same prepare after the end of the branch.
+/// Adds the journal records of a participant without a data folder, which its processes copy to the reply log. Only a transaction's first
+/// prepare record counts, because another process may log the same prepare after the branch has ended.
 pub(super) fn take_noted(records: Vec<Record>, found: &mut ParticipantEvidence) {
     found.journal_whole = true;
     for record in records {

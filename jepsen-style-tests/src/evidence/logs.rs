@@ -9,14 +9,14 @@ use crate::cluster::Member;
 
 /// The text that the standard library prints for a panic.
 const PANIC: &str = "panicked at";
-/// The log messages of coordinators and participants on a protocol violation.
+/// The messages that coordinators and participants log when they detect a protocol violation.
 const ALARMS: [&str; 3] = [
     "a rule of the protocol was broken",
     "message refused: it violates the protocol",
     // Logged by earlier versions.
     "a message was refused",
 ];
-/// The messages of participants on a database that has lost a promise.
+/// The messages that a participant logs when its database has lost a promise.
 const LOST: [&str; 2] = ["has neither the prepared", "the server has lost a promise"];
 /// Maximum number of reported lines of each kind and process. A single unexpected line fails the run, and a log may have millions.
 const MAX_LINES: usize = 100;

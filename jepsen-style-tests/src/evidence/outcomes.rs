@@ -16,14 +16,15 @@ use crate::history::{Answer, Tx};
 
 /// Concurrent queries to each node.
 const CONCURRENT: usize = 32;
-/// Timeout for a follower to apply the leader's log, and for all nodes to answer all queries.
+/// Timeout of each of two phases: first all nodes answer all queries, then lagging followers catch up with the leader's log.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Marks a forwarded call. A node answers such a call itself, instead of forwarding it to the leader.
 const FORWARDED: &str = "unanimo-forwarded";
-/// Names the client of a forwarded call, with its certificate's URI.
+/// The metadata entry that names the original client of a forwarded call by the URI in its certificate.
 const CALLER: (&str, &str) = ("unanimo-caller", "spiffe://jepsen/client/clients");
 
-/// Queries every node for its own outcomes, without the leader. Returns them, and the errors of nodes that could not be queried.
+/// Queries every node for the outcomes that it knows locally, without forwarding to the leader. Returns the outcomes, and the errors of
+/// nodes that could not be queried.
 ///
 /// Followers learn decisions slightly later than the leader, so a decision that only some nodes have is polled until the
 /// timeout.
@@ -56,7 +57,7 @@ pub(super) async fn of_nodes(
             return (known, missing);
         }
         for (node, lacks) in open {
-            // A node that stops answering has not shown that it has the decision.
+            // If the query fails, the node's earlier `Undecided` answers stand.
             if let Ok(answers) = of_node(cluster, node, &lacks, deadline).await {
                 known.entry(node).or_default().extend(answers);
             }
@@ -65,7 +66,7 @@ pub(super) async fn of_nodes(
     }
 }
 
-/// The outcomes of one node. After one query without an answer before the deadline, the others are skipped.
+/// The outcomes of one node. If any query is still unanswered at the deadline, fails and skips the remaining queries.
 async fn of_node(
     cluster: &Cluster,
     node: u64,

@@ -24,7 +24,7 @@ pub(super) struct NodeLog {
     entries: BTreeMap<u64, (u64, u64)>,
     vote: Option<Vote>,
     committed: u64,
-    /// The highest committed index whose entry this log has had.
+    /// The highest index that was recorded as committed while this log contained its entry.
     present: u64,
     /// The candidates it voted for, by term.
     granted: BTreeMap<u64, BTreeSet<u64>>,
@@ -135,9 +135,9 @@ impl NodeLog {
         }
     }
 
-    /// Checks a record that repeats the vote and committed position of the records it replaces.
+    /// Checks the vote and committed position that a truncation or purge record carries over from the records it removes.
     ///
-    /// Truncation also removes later votes, so the repeated vote may be newer than the last one in the log.
+    /// Truncation also removes later votes, so the carried vote may be newer than the last one that remains in the log.
     fn carry(&mut self, vote: Option<Vote>, committed: Option<LogId>) {
         let terms = [&self.vote, &vote].map(|vote| vote.as_ref().map_or(0, |vote| vote.term));
         if terms[1] < terms[0] {
@@ -398,7 +398,7 @@ mod tests {
         let right = log(before().into_iter().chain([committed(2), cut(3, 2)]));
         assert_eq!(right.found.repeated, Vec::<String>::new());
         assert_eq!(right.found.committed_cut, Vec::<String>::new());
-        // A snapshot up to entry 9 was about to follow.
+        // Entry 9 is recorded as committed ahead of the snapshot that covers it, so this truncation is legitimate.
         let snapshot = log(before().into_iter().chain([committed(9), cut(2, 1)]));
         assert_eq!(snapshot.found.committed_cut, Vec::<String>::new());
         let older = log(before().into_iter().chain([cut(1, 2)]));

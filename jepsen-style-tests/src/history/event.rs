@@ -12,7 +12,7 @@ pub struct Tx(pub TransactionId);
 
 /// Part of the error of an operation that its client cancelled on purpose. Stored histories contain this text.
 pub(crate) const CLIENT_GONE: &str = "the client went away";
-/// In an error, separates an unknown outcome from the refusal of a retry. Stored histories contain this text.
+/// In an error text, separates the first call's unknown outcome from the refusal of its retry. Stored histories contain this text.
 pub(crate) const REFUSED_LATER: &str = "; then it was refused: ";
 
 /// One line of a history.
@@ -22,7 +22,7 @@ pub struct Event {
     pub index: u64,
     /// Nanoseconds since the start of the run, by the harness's monotonic clock.
     pub time_ns: u64,
-    /// The process. It has at most one operation at a time.
+    /// The logical client process, as in Jepsen. It runs at most one operation at a time.
     pub process: Process,
     /// Invocation, or kind of completion.
     #[serde(rename = "type")]

@@ -1,4 +1,4 @@
-//! The operations of clients and their answers: the only source for the outcomes that clients received.
+//! The history: the clients' operations and their answers. It is the only record of which outcomes clients received.
 //!
 //! Each operation has one line for its invocation and one for its completion. `ok`: it took effect, with this answer. `fail`:
 //! it had no effect and never will. `info`: the outcome is unknown, as for an operation without a completion. Times are from the harness's

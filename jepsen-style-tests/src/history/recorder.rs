@@ -84,7 +84,7 @@ impl Recorder {
         })
     }
 
-    /// The start of the history. Times of faults refer to it, too.
+    /// The start of the history. The times of faults are also measured from this instant.
     pub fn started(&self) -> Instant {
         self.started
     }
@@ -101,7 +101,7 @@ impl Recorder {
         Process(state.next_process - 1)
     }
 
-    /// Records an invocation. Has to precede the request.
+    /// Records an invocation. Call this before sending the request.
     pub fn invoke(&self, process: Process, call: Call) -> PendingCall {
         self.push(process, Kind::Invoke, call.clone(), None, None);
         PendingCall { process, call }

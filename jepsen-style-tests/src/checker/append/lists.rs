@@ -11,11 +11,11 @@ use crate::history::{Action, Kind, Step, Tx};
 pub(super) struct Txn<'a> {
     tx: Option<Tx>,
     pub(super) fate: LikelyOutcome,
-    /// The line of its first request.
+    /// The history line of its first request.
     pub(super) asked: u64,
     /// The line that reported its commit to a client.
     pub(super) reported: Option<u64>,
-    /// The line that a violation names.
+    /// The history line that a violation report cites for this transaction.
     pub(super) line: u64,
     /// Appended values by list, in order.
     appends: BTreeMap<u32, Vec<u64>>,
@@ -27,7 +27,7 @@ pub(super) struct Read<'a> {
     pub(super) values: &'a [u64],
     /// Length of the prefix before the transaction's own appends.
     pub(super) others: usize,
-    /// Number of its own appends that the read has to include.
+    /// Number of values that the transaction appended to this list before the read. The read has to include them.
     own_before: usize,
 }
 
@@ -44,12 +44,12 @@ pub(super) struct Lists<'a> {
     pub(super) orders: Vec<&'a [u64]>,
     /// The transaction and list of each appended value.
     writers: BTreeMap<u64, (u32, u32)>,
-    /// Values that were appended more than once. They prove nothing.
+    /// Values that were appended more than once. Their writer is ambiguous, so no dependency is derived from them.
     ambiguous: BTreeSet<u64>,
 }
 
 impl<'a> Lists<'a> {
-    /// Collects history and evidence.
+    /// Builds the transactions and lists from the history and the evidence.
     pub(super) fn of(case: &Case<'a>, findings: &mut Findings) -> Self {
         let mut numbers = BTreeMap::new();
         let mut lists = Self {
@@ -246,7 +246,7 @@ impl<'a> Lists<'a> {
                 read.values
             );
             findings.violate("incompatible_order", what, line);
-            // This read differs from the order that was checked above.
+            // `judge_order` checked only the list's order for aborted values. This read diverges from it, so it needs its own check.
             for value in read.values {
                 if let Some(writer) = self.writer(read.list, *value)
                     && self.txns[writer as usize].fate == LikelyOutcome::Aborted
@@ -345,7 +345,7 @@ fn of_known<'a>(
     let first: &Attempt<'a> = transaction.attempts.first()?;
     let committed = |attempt: &&Attempt<'_>| matches!(attempt.decision(), Some((DecisionKind::Commit, _)));
     let answered = transaction.attempts.iter().find(committed);
-    // Retries are the same request. Another request under the same id may have been the one that ran.
+    // If a request was reported as committed, only its steps count. Otherwise any distinct request under this id may have run.
     let requests = match answered {
         Some(attempt) => vec![attempt.call().steps()],
         None => transaction.requests(),

@@ -3,9 +3,9 @@
 //!
 //! The order of each list implies dependencies between transactions: ww (appended next), wr (read an append), rw (did not see
 //! an append). A transaction that completed before another started precedes it, too (real time). The stores promise strict
-//! serializability, so the graph must have no cycle. A cycle is named after its kinds of edges: G0 has ww only, G1c has wr,
-//! G-single has one rw and G2 more of them, each with the suffix `-realtime` if it needs real time.
-//! The checker reports one cycle of the worst kind for each strongly connected component, and describes its edges.
+//! serializability, so the graph must have no cycle. A cycle is named after its kinds of edges: G0 has only ww, G1c also has wr, G-single
+//! has one rw, and G2 has several. A name gets the suffix `-realtime` if the cycle needs a real-time edge. The checker reports one cycle of
+//! the worst kind for each strongly connected component, and describes its edges.
 
 mod graph;
 mod lists;
@@ -139,7 +139,7 @@ fn edges(lists: &Lists<'_>) -> Vec<Edge> {
     edges
 }
 
-/// Adds real-time dependencies through one node for each completion, in sequence, so that the number of edges is linear.
+/// Adds real-time dependencies. To keep the number of edges linear, they run through a chain of extra nodes, one for each completion.
 /// Returns the number of added nodes.
 fn time(lists: &Lists<'_>, edges: &mut Vec<Edge>) -> usize {
     let mut lines: Vec<(u64, bool, u32)> = Vec::new();
@@ -185,13 +185,13 @@ fn time(lists: &Lists<'_>, edges: &mut Vec<Edge>) -> usize {
     moments
 }
 
-/// Reports cycles by name, worst first. Others in the same strongly connected component are omitted.
+/// Reports one cycle for each strongly connected component, worst kind of anomaly first.
 fn search(graph: &mut Graph, lists: &Lists<'_>, findings: &mut Findings) {
     let all = NAMES[NAMES.len() - 1].1;
     if graph.components(all).is_empty() {
         return;
     }
-    // The budget of all searches for a more specific name.
+    // The step budget that all calls of `find_single_rw_cycle` share.
     let budget = 4 * graph.len() as u64;
     let enough = graph.steps + budget;
     let mut named = vec![false; lists.txns.len()];
@@ -229,7 +229,7 @@ fn search(graph: &mut Graph, lists: &Lists<'_>, findings: &mut Findings) {
     }
 }
 
-/// A cycle with exactly one rw edge, which distinguishes G-single from G2, if the budget suffices.
+/// Searches for a cycle with exactly one rw edge, which distinguishes G-single from G2. Gives up when `graph.steps` reaches `enough`.
 fn find_single_rw_cycle(
     graph: &mut Graph,
     component: &[u32],

@@ -96,7 +96,7 @@ fn g1a_aborted_reads_are_found() {
     made.fail(Some(tx(1)), vec![append("p1/x", 1)], None);
     made.ok(Some(tx(2)), vec![read("p1/x", &[1])], Answer::Committed);
     made.assert(&Append, &["G1a_aborted_read"]);
-    // The anomaly is also reported if other readers saw another content.
+    // The aborted read is still reported if the list's final content lacks the aborted value.
     made.ok(Some(tx(3)), vec![append("p1/x", 3)], Answer::Committed);
     made.ok(Some(tx(4)), vec![append("p1/x", 4)], Answer::Committed);
     end(&mut made, "p1/x", &[3, 4]);
@@ -316,7 +316,7 @@ fn long(transactions: u64, wrong: bool) -> SyntheticRun {
     made
 }
 
-/// Bounds the number of steps, because time depends on the machine. A step takes a few nanoseconds.
+/// Counts search steps instead of measuring time, which depends on the machine. A step takes a few nanoseconds.
 #[test]
 fn the_search_takes_linear_time() {
     for wrong in [false, true] {

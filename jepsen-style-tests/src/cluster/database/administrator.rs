@@ -13,7 +13,7 @@ use crate::cluster::error::QueryError;
 
 /// Timeout of a statement.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Time in which MariaDB detaches a prepared transaction from its connection, after the connection has left the process list.
+/// How long MariaDB may take to detach a prepared transaction from a connection that has already left the process list.
 const FREED_AFTER: Duration = Duration::from_millis(200);
 
 /// MariaDB's code for too many connections.
@@ -24,7 +24,7 @@ const RETRY_EVERY: Duration = Duration::from_millis(5);
 pub type Row = Vec<Option<String>>;
 
 impl Database {
-    /// Removes an earlier user of the participant.
+    /// Drops a database user that the participant logged in as earlier.
     pub fn drop_user(&self, user: &str) -> Result<(), DatabaseError> {
         let statement = match self.product() {
             Product::Postgres => format!("drop role {user}"),
@@ -33,7 +33,7 @@ impl Database {
         self.query(&statement).map(drop)
     }
 
-    /// The number of connections that the participant has as its user.
+    /// The number of connections of the participant's current database user.
     pub fn count_connections(&self) -> Result<usize, DatabaseError> {
         let user = self.user();
         let list = match self.product() {
@@ -63,7 +63,7 @@ impl Database {
         }
     }
 
-    /// Occupies all connections that the server grants to other users, until the result is closed.
+    /// Occupies all free connections that the server grants to ordinary users, until the returned value is closed.
     pub fn take_connections(&self) -> Result<ForeignConnections, DatabaseError> {
         let url = match &self.server {
             DatabaseServer::Postgres(server) => server.url("postgres").replacen("postgres@", "guest@", 1),
@@ -72,7 +72,7 @@ impl Database {
         Ok(ForeignConnections::open(self.product(), url)?)
     }
 
-    /// Rolls back a prepared transaction by hand. False if the server has none.
+    /// Rolls back a prepared transaction by hand. False if the server does not have it prepared.
     pub fn roll_back(&self, transaction: TransactionId) -> Result<bool, DatabaseError> {
         let deadline = Instant::now() + TIMEOUT;
         match self.product() {
@@ -159,7 +159,8 @@ fn first_text(rows: &[Row], column: usize) -> Option<String> {
     rows.first()?.get(column)?.clone()
 }
 
-/// Runs a query on a thread of its own, because the caller's may belong to a runtime. The thread inherits the network namespace.
+/// Runs a query on a thread of its own, because the calling thread may already be inside a tokio runtime. The thread inherits the network
+/// namespace.
 fn blocking(
     query: impl Future<Output = Result<Vec<Row>, QueryError>> + Send,
 ) -> Result<Vec<Row>, DatabaseError> {
@@ -178,7 +179,7 @@ fn blocking(
 
 async fn query_postgres(url: &str, sql: &str) -> Result<Vec<Row>, QueryError> {
     let (client, connection) = tokio_postgres::connect(url, NoTls).await?;
-    // The task ends with the client, which reports its errors.
+    // The connection task ends when the client is dropped. Its errors surface in the client's calls.
     tokio::spawn(connection);
     let messages = client.simple_query(sql).await?.into_iter();
     let rows = messages.filter_map(|message| match message {
@@ -194,7 +195,7 @@ async fn query_postgres(url: &str, sql: &str) -> Result<Vec<Row>, QueryError> {
 async fn query_mariadb(url: &str, sql: &str) -> Result<Vec<Row>, QueryError> {
     let mut connection = loop {
         match Conn::from_url(url).await {
-            // A client occupies the administrator's reserved connection until the server has refused it.
+            // Any other client can occupy the connection reserved for administrators, until the server has refused that client.
             Err(mysql_async::Error::Server(refused)) if refused.code == TOO_MANY => {
                 tokio::time::sleep(RETRY_EVERY).await;
             }

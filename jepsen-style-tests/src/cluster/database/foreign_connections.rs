@@ -24,7 +24,8 @@ pub struct ForeignConnections {
 }
 
 impl ForeignConnections {
-    /// Opens connections until it is closed, on a thread that inherits the network namespace. Returns after the first refusal.
+    /// Starts a thread that keeps opening connections until `close` is called. The thread inherits the network namespace. Returns once the
+    /// server has refused a connection.
     pub(super) fn open(product: Product, url: String) -> std::io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()

@@ -16,7 +16,7 @@ use crate::store::database::{IN_FLIGHT, MARIADB, OWNER, POSTGRES};
 pub use administrator::Row;
 pub use foreign_connections::ForeignConnections;
 
-/// Maximum connections of a server: each of two processes of a participant has up to 25, and one for each status query.
+/// A server's connection limit. A participant may have two processes, each with up to 25 connections plus one for each status query.
 const CONNECTIONS: &str = "60";
 
 /// A database product.
@@ -33,7 +33,7 @@ pub enum Product {
 #[derive(Debug)]
 pub struct Database {
     server: DatabaseServer,
-    /// Number of the user as which the participant logs in.
+    /// The number in the name of the participant's current database user, `store_N`.
     user: u32,
     log: PathBuf,
     disk: Option<Disk>,
@@ -106,7 +106,7 @@ impl Database {
         }
     }
 
-    /// Its disk, if the machine supports that.
+    /// The server's own disk; `None` if the run has no test disks.
     pub fn disk(&self) -> Option<&Disk> {
         self.disk.as_ref()
     }
@@ -129,7 +129,7 @@ impl Database {
         Ok(())
     }
 
-    /// Starts the server with its data, and waits until it accepts connections. Kills a server that still runs first.
+    /// Starts the server with its data, and waits until it accepts connections. If the server is still running, kills it first.
     pub fn start_again(&mut self) -> Result<(), DatabaseError> {
         match &mut self.server {
             DatabaseServer::Postgres(server) => server.start_again()?,
@@ -186,7 +186,7 @@ impl Drop for Database {
     }
 }
 
-/// Starts the servers of the first participants, each in the network of its participant.
+/// Starts one server for each of `products`, for p1, p2 and so on, each in the network of its participant.
 pub(super) fn start_databases(
     products: &[Product],
     place: &Place,
