@@ -26,8 +26,8 @@
 //! # Guarantees
 //!
 //! - **A Yes is durable**: the server itself keeps the promise through crashes of the service and of the server.
-//! - **A commit happens once.** A mark is committed with the effects. If a promise is missing, the mark shows that it was committed.
-//!   Without a mark it was rolled back by hand, and the participant reports it as lost.
+//! - **A commit happens once.** A marker row, the *mark*, is committed with the effects. If the prepared transaction is missing, the mark
+//!   shows that it was committed. Without a mark it was rolled back by hand, and the participant reports a lost promise.
 //! - **No orphaned prepared transactions.** The participant finds them within seconds, and applies their decision. With a data folder it
 //!   ends the connections of earlier runs before it accepts requests.
 //! - **Any process may crash** if the participant has no data folder: the other processes commit or abort its promises.

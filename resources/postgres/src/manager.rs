@@ -102,7 +102,7 @@ impl<D: Driver> PostgresManager<D> {
         let connections = options.connections + options.finishing_connections;
         let demand = ProcessDemand::new(options.in_flight, connections);
         let checked = with_setup_timeout(check(&first.connection, demand, options.shares_journal)).await??;
-        // Creates the driver here, so that a connection string that it does not support is reported before the first operation.
+        // Creates the service's driver here, so that an unsupported connection string is reported before the first operation.
         let driver = D::new(trust.as_ref())?;
         let checks_client = target.enable_dead_client_detection(&first).await?;
         let for_operations = target.connect(&driver).await?;
@@ -130,9 +130,9 @@ impl<D: Driver> PostgresManager<D> {
 
     /// Sets the function that executes an operation, which is JSON. Use an enum if there are several kinds of operations.
     ///
-    /// The function runs in an SQL transaction. Its changes are committed if it votes Yes, and all other participants do so as well. A
-    /// Yes without changes counts as `ReadOnly`. An error is a No. It is final for a violated constraint. If another transaction has a
-    /// lock, the reason says that a retry may succeed.
+    /// The function runs in an SQL transaction. Its changes are committed if it votes Yes, and all other participants do so as well. A Yes
+    /// without changes counts as `ReadOnly`. An error is a No. A constraint violation is a final No; after a lock conflict, the No's reason
+    /// says that a retry may succeed.
     ///
     /// The function is cloned for each operation, with its captured values.
     #[must_use]
@@ -185,7 +185,7 @@ impl<D: Driver> PostgresManager<D> {
             })
         }));
         enlistment.join(ticket.operation.clone()).await?;
-        // There is no value if the ticket has reached another resource manager.
+        // The channel is empty if the join went to another resource manager, which cannot run these queries.
         read.try_recv().map_err(|_| JoinError::Refused {
             reason: "the enlistment belongs to a participant with another resource manager".to_owned(),
         })

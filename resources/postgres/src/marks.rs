@@ -25,14 +25,14 @@ pub(crate) const CREATE: &str = "create table if not exists unanimo_marks (
 /// A setting that lasts until the end of the branch's SQL transaction, and so shows whether this transaction is still open.
 pub(crate) const SETTING: &str = "unanimo.transaction";
 
-/// The transaction's id, or null, which the table of marks refuses. It is null if the operation has ended its SQL transaction, and with
-/// it the setting. It is also null if the operation has changed `application_name`, because after a failure the session could then not be
-/// found and ended.
+/// An SQL expression for the transaction's id. A null result makes the insert of a mark fail. It is null if the operation has ended its SQL
+/// transaction, which clears the setting. It is also null if the operation has changed `application_name`, because after a failure the
+/// session could then not be found and ended.
 pub(crate) const OPEN_TRANSACTION_ID: &str = "case when starts_with(current_setting('application_name'), 'unanimo/') \
      then nullif(current_setting('unanimo.transaction', true), '')::uuid end";
 
 /// Replaces `synchronous_commit = off`, which the service or a changed configuration may have set, so that a promise or a commit waits for
-/// the disk and the synchronous standbys. Keeps any other value: with `local` they wait for the disk only.
+/// the disk and the synchronous standbys. Keeps any other value, including `local`, which waits for the disk only.
 pub(crate) const FORCE_SYNCHRONOUS_COMMIT: &str = "set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true)";
 
 /// Inserts the mark. Disables the statement timeout: if it interrupted a `PREPARE TRANSACTION` that waits for a synchronous standby, the
@@ -79,7 +79,7 @@ pub(crate) fn find(names: &Names, transaction: TransactionId) -> String {
 }
 
 /// Like [`find`], but also writes the mark again. The first commit may have been interrupted while it waited for the synchronous standbys.
-/// This commit waits for them again, which also covers the first commit.
+/// Committing the new write waits for them again, which also makes the first commit durable.
 pub(crate) fn keep(names: &Names, transaction: TransactionId) -> String {
     let participant = literal(&names.owner());
     writing(&format!(
@@ -111,8 +111,8 @@ pub(crate) fn find_missing(
     )
 }
 
-/// Deletes a batch of marks of earlier runs. Keeps the marks of transactions that were unfinished when this run started, because only these
-/// can be committed again.
+/// Deletes a batch of marks of earlier runs. Keeps the marks of transactions that were unfinished when this run started, because only those
+/// transactions can still get a repeated Commit.
 pub(crate) fn delete_old_marks(names: &Names, unfinished: &[TransactionId], limit: u32) -> String {
     let (participant, incarnation): (_, Incarnation) = (literal(&names.owner()), names.incarnation);
     let unfinished = array(unfinished);
@@ -128,10 +128,12 @@ pub(crate) fn delete(names: &Names, transactions: &[TransactionId]) -> String {
     writing(&delete_by_key(names, TABLE, transactions))
 }
 
-/// Deletes from a table the rows of these transactions, with an asynchronous commit. Ends with the `where` clause.
+/// Deletes from a table the rows of these transactions, with an asynchronous commit. The SQL ends with the `where` clause, so a caller can
+/// append conditions.
 ///
-/// If the table has few live rows, the planner may apply the list as a filter. The range then keeps the scan off the dead rows that an old
-/// or prepared transaction retains. A subquery for each key would, too, but takes up to twice as long on a table without dead rows.
+/// If the table has few live rows, the planner may scan it and apply the list of ids as a filter. The `between` condition then keeps the
+/// scan away from the dead rows that an old or prepared transaction retains. A subquery for each key would also avoid them, but takes up to
+/// twice as long on a table without dead rows.
 pub(crate) fn delete_by_key(names: &Names, table: &str, transactions: &[TransactionId]) -> String {
     let [first, last] = [transactions.iter().min(), transactions.iter().max()]
         .map(|bound| bound.map_or("null".to_owned(), |bound| format!("'{bound}'")));

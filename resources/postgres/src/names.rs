@@ -10,7 +10,7 @@ const APPLICATION_NAME_BYTES: usize = 63;
 /// First byte of every redo.
 const REDO_FORMAT: u8 = 1;
 
-/// Identifies one run of a participant, as a part of the names.
+/// Identifies one run of a participant in the names of its connections and prepared transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Incarnation(u32);
 

@@ -30,8 +30,8 @@ pub struct PostgresOptions {
     /// 16.
     pub connections: usize,
     /// Maximum connections for commits, aborts and recovery, which operations never use. The server's group commit combines the forced
-    /// writes of several connections. A service with reservations has the same number of additional connections, to confirm and cancel
-    /// them. Default 8.
+    /// writes of several connections. A service with reservations has a second pool of this size, to confirm and cancel reservations.
+    /// Default 8.
     pub finishing_connections: usize,
     /// Lock timeout of an operation's statements. After it the vote is No, and a retry may succeed. Default 500 ms. It should be short,
     /// because no database detects a deadlock between two services. The server applies it to each wait, and a statement on a hot row

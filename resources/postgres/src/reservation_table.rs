@@ -106,7 +106,7 @@ fn leave_mark(names: &Names, transaction: TransactionId) -> String {
 }
 
 /// Returns a row if the reservation waits for its decision, and writes the reservation again. The first commit may have been interrupted
-/// while it waited for the synchronous standbys. This commit waits for them again, which also covers the first commit.
+/// while it waited for the synchronous standbys. Committing the new write waits for them again, which also makes the first commit durable.
 pub(crate) fn keep(names: &Names, transaction: TransactionId) -> String {
     format!(
         "update {TABLE} set reserved_by = reserved_by where {} and operation is not null and {FORCE_SYNCHRONOUS_COMMIT} is not null \
@@ -137,8 +137,8 @@ fn select_undecided(names: &Names) -> String {
     )
 }
 
-/// Deletes a batch of marks of earlier runs. Keeps the marks of transactions that were unfinished when this run started, because only these
-/// can be committed again.
+/// Deletes a batch of marks of earlier runs. Keeps the marks of transactions that were unfinished when this run started, because only those
+/// transactions can still get a repeated Commit.
 pub(crate) fn delete_old_marks(names: &Names, unfinished: &[TransactionId], limit: usize) -> String {
     let (participant, start, unfinished) = (literal(&names.owner()), names.incarnation, array(unfinished));
     format!(
@@ -154,7 +154,7 @@ pub(crate) fn delete_marks(names: &Names, transactions: &[TransactionId]) -> Str
     format!("begin; {delete} and operation is null; commit")
 }
 
-/// Deletes the records of ended promises that a crashed process has not deleted.
+/// Deletes the records that a crashed process has left behind for ended promises.
 pub(crate) fn delete_applied(names: &Names) -> String {
     delete_ended(names, TABLE, "operation is null")
 }

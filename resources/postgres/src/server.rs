@@ -147,8 +147,8 @@ impl Server {
             "starts_with(application_name, {all}) and not starts_with(application_name, {own}){}",
             match self.pool.is_pooled() {
                 false => String::new(),
-                // Behind a pooler, an idle session keeps the name of its last client, but may already serve another client. So this matches
-                // only the names of open branches, which alone have this length.
+                // Behind a pooler, an idle session keeps the name of its last client, but may already serve another client. The length
+                // restricts the match to sessions with an open branch, because only their names include a session number.
                 true => format!(" and length(application_name) = {}", self.names.session(0).len()),
             }
         ))
@@ -163,7 +163,7 @@ impl Server {
 
     async fn end_connections(&self, which: &str) -> Result<(), ResourceError> {
         let from = format!("from pg_stat_activity where datname = current_database() and {which}");
-        // Resets the role, because the configured role has no privilege to end sessions of the login user.
+        // Resets the role, because the configured role is not allowed to terminate the login user's sessions.
         let end = format!("begin; set local role none; select pg_terminate_backend(pid) {from}; commit");
         if self.rows(&end).await?.is_empty() {
             return Ok(());
@@ -208,10 +208,11 @@ impl Server {
         answer.map_err(ResourceError::unavailable)
     }
 
-    /// Runs a statement with autocommit, which is prepared once for each connection. Each parameter has its type.
+    /// Runs a statement in autocommit mode on the connection for promise records. Without a pooler, the statement is prepared once for each
+    /// connection.
     ///
-    /// Records of promises have this separate connection. If they had to wait for commits, their branches would hold their locks for
-    /// longer.
+    /// Promise records have their own connection, because branches would hold their locks for longer if their records queued behind
+    /// commits.
     pub(crate) async fn query(
         &self,
         sql: &str,
@@ -259,7 +260,7 @@ impl Server {
             Err(NoConnection::Busy) => return Err(unavailable("timed out waiting for a free connection")),
             Err(NoConnection::Failed(error)) => return Err(unavailable(error)),
         };
-        // Behind a pooler these settings are not changed: the start has checked the statement timeout.
+        // Leaves the settings alone behind a pooler, where `check_pooler` has verified that there is no statement timeout.
         if lease.is_new && !lease.is_pooled {
             // If the statement timeout interrupted a commit that waits for a synchronous standby, the server would report success. The
             // database user's default isolation level is meant for operations, so it is overridden: above `read committed`, two processes

@@ -162,7 +162,7 @@ impl<D: Driver> Branches<D> {
 }
 
 impl<D: Driver> Call<'_, D> {
-    /// Ends the call with the new state of the branch. None if the branch has neither locks nor changes.
+    /// Ends the call, and stores the branch's new state. `branch` is None if the branch has neither locks nor changes.
     pub(crate) fn finish(mut self, branch: Option<Branch<D>>) {
         self.is_finished = true;
         match branch {

@@ -65,8 +65,9 @@ fn describe_session(process: &str, name: &str, state: &str) -> String {
 /// Selects a row for each blocking prepared transaction, with its global identifier, and for each blocking session, with its name,
 /// process id and state.
 ///
-/// `pg_blocking_pids` reports a prepared transaction as 0, and its rows in `pg_locks` have no process id. So they are joined by
-/// the virtual transaction that holds the lock on its own transaction id.
+/// `pg_blocking_pids` reports a prepared transaction as 0, and its rows in `pg_locks` have no process id. The query therefore identifies
+/// the blocker through `virtualtransaction`: the same virtual transaction also holds a lock on its own transaction id, which
+/// `pg_prepared_xacts` lists.
 fn holders_for(application: &str) -> String {
     let columns = |table: &str| LOCK.map(|column| format!("{table}.{column}")).join(", ");
     let (held, wanted) = (columns("held"), columns("wanted"));

@@ -61,13 +61,13 @@ where
 /// The result of an operation.
 pub(crate) type VoteResult = Result<Vote, BoxError>;
 
-/// The service's function for operations, which it gets as bytes.
+/// The service's function that executes an operation, given as bytes.
 pub(crate) type Run<C> = Arc<dyn for<'a> Fn(&'a mut C, Bytes) -> BoxFuture<'a, VoteResult> + Send + Sync>;
 
 /// The queries of one call in an interactive transaction.
 pub(crate) type BoxedQueries<C> = Box<dyn for<'a> FnOnce(&'a mut C) -> BoxFuture<'a, VoteResult> + Send>;
 
-/// Operations that are JSON.
+/// Wraps a function whose operations are JSON.
 pub(crate) fn json<C, O, F>(run: F) -> Run<C>
 where
     C: Send + 'static,
@@ -80,7 +80,7 @@ where
     })
 }
 
-/// Operations in any other format.
+/// Wraps a function that takes its operations as raw bytes.
 pub(crate) fn bytes<C, F>(run: F) -> Run<C>
 where
     C: Send + 'static,

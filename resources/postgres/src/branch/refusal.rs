@@ -39,8 +39,8 @@ pub(crate) async fn refuse_promise<D: Driver>(
     }
 }
 
-/// Rolls back a promise whose record was not written, and closes its connection. If the server has no free connection for records, idle
-/// connections of operations would otherwise keep it full forever.
+/// Rolls back a branch whose promise record was not written, and closes its connection. The write may have failed because the server is at
+/// its connection limit, and idle connections in the operation pool would keep it there forever.
 pub(crate) async fn refuse_unrecorded<D: Driver>(
     reason: String,
     mut session: Session<D>,

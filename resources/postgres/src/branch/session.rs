@@ -20,8 +20,8 @@ const SWALLOWED: &str = "a statement of the operation failed, but the operation 
 const FOREIGN: &str =
     "the operation has changed or locked rows of a foreign table, which PostgreSQL cannot prepare";
 
-/// Rolls back a transaction without an id, and returns a row if it has written to a foreign table, which assigns none. `is true` prevents
-/// a join, so that the server reads `pg_locks` only if the database has foreign tables.
+/// Rolls back an SQL transaction to which the server has assigned no id. Returns a row if it has written to a foreign table, because such a
+/// write assigns no id. `is true` prevents a join, so that the server reads `pg_locks` only if the database has foreign tables.
 const END_UNCHANGED: &str = "select 1 from pg_foreign_table where (ftrelid in (select relation from pg_locks \
                              where pid = pg_backend_pid() and mode <> 'AccessShareLock')) is true; rollback";
 
@@ -31,7 +31,7 @@ pub(crate) struct Session<D: Driver> {
     transaction: TransactionId,
     /// The connection's `application_name`, which identifies its session at the server.
     pub(crate) application: String,
-    /// Whether the connection has cached statements that a migration has outdated. sqlx 0.8 never evicts them.
+    /// Whether the connection has cached statements that a schema migration has invalidated. sqlx 0.8 never evicts them.
     is_stale: bool,
 }
 
@@ -72,7 +72,7 @@ impl<D: Driver> Session<D> {
         Ok(Some(session))
     }
 
-    /// Like [`begin`](Self::begin), but does not wait for the server's reply. The caller passes it to [`begun`](Self::begun).
+    /// Like [`begin`](Self::begin), but does not wait for the server's reply. The caller passes the reply to [`begun`](Self::begun).
     pub(crate) async fn send_begin(
         mut lease: Lease<D::Connection>,
         transaction: TransactionId,
@@ -82,8 +82,8 @@ impl<D: Driver> Session<D> {
     ) -> Result<(Self, Answer), Failure> {
         let mut begin = "begin".to_owned();
         if lease.is_pooled {
-            // Drivers number the names of their prepared statements, and the session may have statements with the same names from the
-            // pooler's other clients.
+            // Drivers name their prepared statements by a counter, so the names may collide with statements that the pooler's other clients
+            // have left in this session.
             begin += &format!(
                 "; deallocate all; {}",
                 settings.to_sql(Scope::Transaction, &application)
@@ -141,7 +141,8 @@ impl<D: Driver> Session<D> {
         Failure::of::<D>(error)
     }
 
-    /// Resets the role and the `search_path`, because an operation may have set those of a tenant. Returns no rows.
+    /// The SQL that resets the role and the `search_path`, because an operation may have switched them to a tenant's. The statements return
+    /// no rows.
     pub(crate) fn reset(&self) -> String {
         let role = self.lease.role.as_deref().map(identifier);
         let role = role.as_deref().unwrap_or("default");
@@ -153,7 +154,8 @@ impl<D: Driver> Session<D> {
         }
     }
 
-    /// Like [`reset`](Self::reset), after the service's last statement. First fires its deferred triggers, which need its role and path.
+    /// Like [`reset`](Self::reset), for use after the service's last statement. First fires deferred triggers, because they need the
+    /// service's role and `search_path`.
     pub(crate) fn final_reset(&self) -> String {
         format!("set constraints all immediate; {}", self.reset())
     }
@@ -208,11 +210,11 @@ impl<D: Driver> Session<D> {
         let (participant, incarnation) = (names.owner(), incarnation.to_string());
         let request = request.map_or_else(String::new, |request| hex::encode(request.as_bytes()));
         let parameters = [participant.as_str(), &incarnation, &request];
-        // Only the role that prepares a transaction can commit it.
+        // Resets the role, because only the role that prepares a transaction can commit it.
         let reset = self.final_reset();
         if !self.lease.is_pooled && !self.lease.statements.contains(&marks::INSERT.name) {
-            // Resets before the statement is prepared, because the server then looks up the table, which the operation's role or path may
-            // hide.
+            // Resets before the mark's insert is prepared in this session, because preparing it looks up the table, which the operation's
+            // role or `search_path` may hide.
             let taken = D::run(&mut self.lease.connection, &reset).await;
             taken.map_err(explain_error::<D>)?;
         }
@@ -263,7 +265,7 @@ impl<D: Driver> Session<D> {
         Ok(())
     }
 
-    /// Returns the connection after the end of the SQL transaction.
+    /// Returns the connection to the pool. The SQL transaction must have ended.
     pub(crate) fn end(self) {
         self.lease.give_back();
     }

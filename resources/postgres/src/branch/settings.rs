@@ -12,8 +12,8 @@ pub(crate) struct SessionSettings {
     pub(crate) lock_timeout: Duration,
     /// Timeout of an idle SQL transaction.
     pub(crate) idle_timeout: Duration,
-    /// Whether the server checks during a statement that its client is still connected. Otherwise, if a process crashes while its
-    /// statement waits for a lock, the statement would keep the lock of its own branch.
+    /// Whether the server checks during a statement that its client is still connected. Without this check, if a process crashes while its
+    /// statement waits for a lock, the session keeps holding the branch's advisory lock.
     pub(crate) checks_client: bool,
 }
 

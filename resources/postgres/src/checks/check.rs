@@ -32,7 +32,7 @@ pub enum ServerError {
         role: String,
         /// Why the table cannot be created or used.
         reason: String,
-        /// The missing statements.
+        /// The SQL that creates the table and grants the privileges.
         sql: String,
     },
     /// A table of the participant is partitioned, or has child tables.
@@ -49,9 +49,9 @@ pub enum ServerError {
     Query(#[from] tokio_postgres::Error),
 }
 
-/// A server that can keep promises.
+/// What the checks found on a server that can keep promises.
 pub(crate) struct CheckedServer {
-    /// Set if the server has too few slots for prepared transactions. A service that reserves needs none.
+    /// Set if the server has too few slots for prepared transactions. A service with reservations needs no slots.
     pub(crate) too_few_slots: Option<WrongSetting>,
     pub(crate) limits: Limits,
 }
@@ -124,7 +124,7 @@ pub(crate) async fn check(
     })
 }
 
-/// Reads the limits of the login role and the database. They apply neither to a superuser nor to the clients of a pooler.
+/// Reads the connection limits of the login role and the database. They apply neither to a superuser nor to the clients of a pooler.
 async fn connection_limits(connection: &Connection) -> Result<Vec<ConnectionLimit>, tokio_postgres::Error> {
     if connection.is_pooled {
         return Ok(Vec::new());

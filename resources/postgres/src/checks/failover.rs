@@ -1,6 +1,7 @@
 //! Detects that a promoted standby or a restored backup lacks a recent commit of this run, or that a promoted standby lacks a promise.
 //!
-//! Only for a participant with a data folder. Without a data folder the cluster compares the journal's position.
+//! Only a participant with a data folder needs this check. Without a data folder, the journal is in the database, and the cluster detects
+//! lost data by comparing the journal's position with the witness.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,8 +16,8 @@ use crate::connections::pool::Lease;
 use crate::server::Server;
 use crate::{marks, reservation_table as table};
 
-/// Maximum number of stored commits. Each is kept until its mark is deleted. The newest commits suffice, because an asynchronous standby
-/// can lack only the tail of the log.
+/// Maximum number of commits remembered for this check. Each is kept until its mark is deleted. The newest commits suffice, because an
+/// asynchronous standby can lack only the tail of the log.
 const MAX_COMMITS: usize = 65_536;
 
 /// Reads the WAL timeline, whether the server is a standby, and [`Source::copy`]. A standby has the timeline of its primary.
@@ -27,12 +28,12 @@ fn read_source(table: &str) -> String {
     )
 }
 
-/// The data that a connection leads to.
+/// Identifies the copy of the database that a connection reaches.
 #[derive(PartialEq, Eq)]
 struct Source {
     /// Changes when a standby is promoted, but not at a restart.
     timeline: String,
-    /// The server's start time and the file of the marks. Changes when a backup is restored, and at a restart.
+    /// The server's start time and the file path of the table of marks. Changes when a backup is restored, and at a restart.
     copy: String,
 }
 
@@ -57,7 +58,7 @@ impl<D: Driver> FailoverCheck<D> {
         }
     }
 
-    /// Stores a commit. After a failover its mark shows whether the new primary has it.
+    /// Remembers a commit. After a failover, the commit's mark shows whether the new primary has the commit.
     pub(crate) fn expect_commit(&self, transaction: TransactionId) {
         let mut commits = self.commits();
         commits.insert(transaction);
@@ -111,7 +112,8 @@ impl<D: Driver> FailoverCheck<D> {
         let source = Source { timeline, copy };
         let mut compared = self.source.lock().await;
         if let Some(earlier) = compared.as_ref().filter(|earlier| **earlier != source) {
-            // Without a promotion a promise may have been rolled back by hand, which the sweep reports without ending the process.
+            // Counts lost promises only after a promotion. Otherwise a missing promise may have been rolled back by hand, which the sweep
+            // reports without stopping the process.
             let promises = match earlier.timeline == source.timeline {
                 true => 0,
                 false => self.sweep.count_lost_promises().await?,
@@ -122,7 +124,7 @@ impl<D: Driver> FailoverCheck<D> {
         Ok(())
     }
 
-    /// The table of the marks, and the condition that makes its row a mark.
+    /// The table that stores the marks, and the SQL condition that selects them among its rows.
     fn marks(&self) -> (&'static str, &'static str) {
         match self.start.reserves() {
             true => (table::TABLE, " and operation is null"),
@@ -133,7 +135,7 @@ impl<D: Driver> FailoverCheck<D> {
     /// Returns an error if commits are missing, or if the number of lost `promises` is not zero.
     async fn compare(&self, promises: usize) -> Result<(), ResourceError> {
         let committed: Vec<TransactionId> = self.commits().iter().copied().collect();
-        // A hold may precede the participant's start, which creates the table of the marks.
+        // Skips the query, because the table may not exist yet: the participant's start creates it, and a hold may be taken before that.
         if promises == 0 && committed.is_empty() {
             return Ok(());
         }

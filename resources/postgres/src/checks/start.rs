@@ -1,5 +1,5 @@
-//! Checks at the start of the participant that the server supports its kind of promises, and has none of the other kind. Checks the
-//! server's limits again when more processes serve the participant.
+//! Checks at the participant's start that the server supports the chosen kind of promises (prepared transactions or reservations), and
+//! holds no promises of the other kind. Checks the server's limits again when more processes serve the participant.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -26,7 +26,7 @@ pub(crate) enum Promises {
 }
 
 impl Promises {
-    /// The method that selects this kind. The shared journal stores this text, so it must not change.
+    /// The name of the API method that selects this kind. The shared journal stores this text, so it must not change.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Prepared => "Postgres::operation",
@@ -39,7 +39,7 @@ pub(crate) struct StartCheck {
     server: Arc<Server>,
     checked: CheckedServer,
     demand: ProcessDemand,
-    /// The size of the pool for the decisions of reservations.
+    /// The size of the pool that confirms and cancels reservations.
     decision_connections: usize,
     /// The size of the pool for holds. Zero until holds are enabled.
     hold_connections: AtomicUsize,
@@ -106,7 +106,8 @@ impl StartCheck {
                      a switch also needs a new participant name",
                 ));
             }
-            // Otherwise this process could promise at a server that takes no more connections, and be unable to confirm.
+            // Opens a connection for decisions in advance. Otherwise this process could vote Yes, and then be unable to confirm because the
+            // server has reached its connection limit.
             let opened = decisions.open().await;
             opened.map_err(ResourceError::unavailable)?;
             Ok(Promises::Reserved)
@@ -114,7 +115,7 @@ impl StartCheck {
         started.await.map(drop)
     }
 
-    /// Adds the pool for holds to the demand of this process.
+    /// Counts the pool for holds towards the connections that this process may need.
     pub(crate) fn count_hold_connections(&self, connections: usize) {
         self.hold_connections.store(connections, Ordering::Relaxed);
     }

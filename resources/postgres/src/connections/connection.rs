@@ -16,8 +16,8 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 /// server's memory.
 const MAX_STATEMENTS: usize = 256;
 
-/// How long a dropped connection may take to end its session in order. The driver would keep the socket open until a pending statement
-/// returns, so abandoned sessions would keep their locks, and fill the server.
+/// How long a dropped connection may take to end its session gracefully. Without this limit the driver would keep the socket open until a
+/// pending statement returns, so abandoned sessions would keep their locks, and use up the server's connections.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A connection with its prepared statements. Dropping it closes its socket.
@@ -25,7 +25,7 @@ pub(crate) struct Connection {
     pub(crate) client: Client,
     /// Whether a pooler may run the next transaction in another session of the server, which lacks these statements.
     pub(crate) is_pooled: bool,
-    /// Whether the client itself may have prepared statements, to look up types.
+    /// Whether `tokio-postgres` may have prepared statements of its own to look up types.
     has_looked_up_types: AtomicBool,
     statements: Mutex<HashMap<String, Statement>>,
     /// Signals the drop of this connection to its task.
@@ -107,7 +107,7 @@ impl Connection {
         self.statements().remove(sql);
     }
 
-    /// Records that the client may look up types, because an operation has used it, or a statement has an uncommon type.
+    /// Records that the client may look up types, because an operation has used the client directly, or a statement has an uncommon type.
     pub(crate) fn expect_lookup_of_types(&self) {
         self.has_looked_up_types.store(true, Ordering::Relaxed);
     }

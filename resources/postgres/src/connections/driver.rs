@@ -26,7 +26,7 @@ pub trait Driver: Sized + Send + Sync + 'static {
     /// Whether [`send`](Self::send) returns before the server has replied.
     const PIPELINES: bool = false;
 
-    /// A driver that checks servers according to `trust`. Without `trust`, connections are not encrypted.
+    /// Creates a driver that verifies server certificates according to `trust`. Without `trust`, connections are not encrypted.
     ///
     /// # Errors
     ///
@@ -73,8 +73,9 @@ pub trait Driver: Sized + Send + Sync + 'static {
     /// What an error means. None if neither the server nor the connection has caused it, or if it is not from this driver.
     fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<Cause<'a>>;
 
-    /// The server's routine that has reported an error. It identifies a cached statement that a migration has outdated, whose `SQLSTATE`
-    /// is also that of final errors. With the default such a statement is refused for good.
+    /// The name of the server routine that reported an error. The library uses it to recognise a cached statement that a migration has
+    /// invalidated, because this error shares its `SQLSTATE` with permanent errors. With the default implementation, such a statement
+    /// causes a final No instead of a retryable one.
     fn routine<'a>(_error: &'a (dyn Error + 'static)) -> Option<&'a str> {
         None
     }

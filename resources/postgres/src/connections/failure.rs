@@ -28,7 +28,7 @@ impl Failure {
             match D::cause(one) {
                 Some(Cause::Connection) => return Self::Unavailable(error),
                 Some(Cause::Server { code, message, .. }) => {
-                    // Without the details, which may contain data of other customers.
+                    // Omits the error's details, which may contain data of other customers.
                     let text = format!("{message} ({code})");
                     return match classify(&code) {
                         ErrorClass::Unavailable => Self::Unavailable(error),
@@ -46,7 +46,7 @@ impl Failure {
 impl From<Failure> for ResourceError {
     fn from(failure: Failure) -> Self {
         match failure {
-            // A commit or an abort cannot be refused, so the participant retries it.
+            // A refusal is not a valid result of a commit or an abort, so it is reported as unavailable, and the participant retries.
             Failure::Refused(reason) => Self::unavailable(reason),
             Failure::Lost(reason) => Self::promise_lost(reason),
             Failure::Unavailable(error) => Self::unavailable(error),

@@ -14,7 +14,7 @@ use super::driver::{BoxError, Driver};
 use super::target::{ConnectionError, Target};
 
 /// Finds a session of this run that has waited for a synchronous standby for most of a statement's timeout. Resets the role, because the
-/// configured role has no privilege to see what sessions of the login user wait for.
+/// configured role is not allowed to see the wait events of the login user's sessions.
 const FIND_STALLED: &str = "begin; set local role none; select 'stalled' from pg_stat_activity \
                             where wait_event = 'SyncRep' and query_start < now() - interval '20 seconds' \
                             and starts_with(application_name, current_setting('application_name')) limit 1; commit";
@@ -29,7 +29,7 @@ pub(crate) struct Pool<D: Driver> {
     pub(crate) size: usize,
     /// Whether its commits may wait for a synchronous standby.
     waits_for_standbys: bool,
-    /// The number of connections that it has ever had.
+    /// The total number of connections opened, including closed ones.
     opened: AtomicUsize,
     permits: Arc<Semaphore>,
     idle: Arc<Mutex<Vec<IdleConnection<D::Connection>>>>,
@@ -116,7 +116,7 @@ impl<D: Driver> Pool<D> {
         }
     }
 
-    /// Makes the pool replace lost connections even while a synchronous standby is down. Its commits must be asynchronous.
+    /// Makes the pool replace lost connections even while a synchronous standby is down. All commits on this pool must be asynchronous.
     pub(crate) fn ignoring_standbys(mut self) -> Self {
         self.waits_for_standbys = false;
         self
@@ -166,12 +166,13 @@ impl<D: Driver> Pool<D> {
         })
     }
 
-    /// Opens a connection, but replaces none while a synchronous standby is down. A session that waits for a standby outlives its
-    /// connection, so retries after timeouts would fill the server. A new primary has no such sessions, so a failover is not delayed.
+    /// Opens a connection, but refuses to replace a lost one while a synchronous standby is down. A session that waits for a standby
+    /// outlives its connection, so retries after timeouts would use up the server's connections. A new primary has no such sessions, so a
+    /// failover is not delayed.
     async fn connect(&self) -> Result<D::Connection, ConnectionError> {
         let mut connection = self.target.connect(&*self.driver).await?;
         let may_exceed_size = self.opened.fetch_add(1, Ordering::Relaxed) >= self.size;
-        // Not behind a pooler, where operations that succeed discard connections, too.
+        // Skips the check behind a pooler, where replacing a connection is routine: even successful operations discard connections.
         if may_exceed_size && self.waits_for_standbys && !self.is_pooled() {
             let stalled = D::run(&mut connection, FIND_STALLED).await?;
             if !stalled.is_empty() {

@@ -18,8 +18,8 @@ use super::tls::{Tls, TlsError};
 
 /// The SQL transaction in which an operation runs. Its changes are committed with the Unanimo transaction, or not at all.
 ///
-/// Statements are prepared once for each connection, or for each use behind a pooler. The operation must not end the transaction
-/// (`COMMIT`, `ROLLBACK`), or else the vote is No. To continue after an error it needs a savepoint.
+/// Statements are prepared once for each connection, or for each use behind a pooler. If the operation ends the transaction (`COMMIT`,
+/// `ROLLBACK`), the vote is No. To continue after an error it needs a savepoint.
 pub struct Sql {
     pub(crate) connection: Connection,
     transaction: TransactionId,

@@ -20,8 +20,8 @@ use crate::names::identifier;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The time for each host, in multiples of `connect_timeout`. `tokio-postgres` applies that timeout to each address of a host, and not to
-/// the login, which a frozen server never answers.
+/// The overall timeout for each host, in multiples of `connect_timeout`. `tokio-postgres` applies `connect_timeout` to each address of a
+/// host, but not to the login, so a frozen server would block it forever.
 const TIMEOUTS_PER_HOST: u32 = 4;
 
 /// Timeout of each step that sets up a session or checks the server. It is long, because creating a table waits for the disk.
@@ -85,7 +85,7 @@ pub(crate) struct Target {
     password_file: Option<PathBuf>,
     /// Whether connections lead through a pooler, which may run each transaction in another session of the server.
     pub(crate) is_pooled: bool,
-    /// The `search_path` behind a pooler, which may have set another one than the session's default.
+    /// The `search_path` behind a pooler. The pooler may have set one that differs from the session's default.
     pub(crate) search_path: Option<String>,
 }
 
@@ -270,7 +270,7 @@ fn has_several_hosts(config: &Config) -> bool {
     count_hosts(config) > 1
 }
 
-/// Whether the server has the startup option of this connection.
+/// Whether the startup option `REACHES_SERVER` has arrived at the server, which shows that the connection is direct.
 async fn reaches_server<D: Driver>(connection: &mut D::Connection) -> Result<bool, ConnectionError> {
     let read = format!("select current_setting('{REACHES_SERVER}', true)");
     Ok(with_setup_timeout(D::run(connection, &read)).await?? == ["yes"])

@@ -55,7 +55,7 @@ fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
-/// TLS to servers that are checked according to `trust`.
+/// The TLS client configuration, which verifies servers according to `trust`.
 pub(crate) struct Tls {
     trust: Trust,
     connector: MakeRustlsConnect,
@@ -84,7 +84,7 @@ impl Tls {
     }
 }
 
-/// Connects with TLS, and checks servers according to `trust`.
+/// Builds a TLS connector that verifies servers according to `trust`.
 fn connector(trust: &Trust) -> Result<MakeRustlsConnect, TlsError> {
     let provider = Arc::new(provider());
     let check = match trust {

@@ -162,7 +162,8 @@ impl<D: Driver> Database<D> {
         else {
             return Ok(no(format!("{BUSY} all database connections are in use")));
         };
-        // Polls both futures, because the connection returns the replies to the operation only after the reply to the `begin` was read.
+        // Polls both futures together, because the connection delivers the operation's replies only after the `begin`'s reply has been
+        // read.
         let both = join(OptionFuture::from(answer), operation(session.connection()));
         let (answer, voted) = timeout_at(deadline, both)
             .await
@@ -367,7 +368,7 @@ impl<D: Driver> Database<D> {
 
     async fn sweep(&self) -> Result<(), ResourceError> {
         if self.start.reserves() {
-            // Does not end interrupted calls, because the participant cancels their reservations.
+            // Does not abort interrupted branches, because the participant cancels their reservations.
             return self.sweep.sweep_reservations().await;
         }
         for transaction in self.branches.all_interrupted() {

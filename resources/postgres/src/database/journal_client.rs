@@ -1,5 +1,5 @@
-//! Reads and writes the journal that several processes of a participant share: what prepared transactions and reservations have in
-//! common.
+//! Reads and writes the journal that several processes of a participant share. Contains the code that is common to prepared transactions
+//! and reservations.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -88,7 +88,7 @@ impl<D: Driver> JournalClient<D> {
         self.journal.is_clean_up_due()
     }
 
-    /// Binds the participant's name to one kind of promises, and fails if it has the other kind.
+    /// Binds the participant's name to one kind of promises, and fails if the name is already bound to the other kind.
     ///
     /// Each kind has its own table of marks, so a process of the other kind would run a repeated Prepare again. The binding is permanent,
     /// because a suspended process looks like a dead one, and a Prepare may be repeated for a whole retention window.
@@ -115,7 +115,7 @@ impl<D: Driver> JournalClient<D> {
         kind: Promises,
     ) -> Result<SharedState, ResourceError> {
         let names = &self.server.names;
-        // Precedes the first heartbeat, so that coordinators never get the address of a refused process.
+        // Claims the kind before the first heartbeat, so that coordinators never get the address of a process whose claim is refused.
         if self.claimed.get() != Some(&kind) {
             self.claim_kind(kind).await?;
         }
@@ -132,7 +132,8 @@ impl<D: Driver> JournalClient<D> {
                 continue;
             }
             let generation = Generation(known.unwrap_or_default());
-            // A standby or a restored copy may lack the claim. This process can record promises only in the generation that is set here.
+            // Claims the kind again in a new generation, because a promoted standby or a restored copy may lack the claim. This process
+            // cannot record promises in that generation until `set_generation` below has run.
             if generation != self.journal.generation() {
                 self.claim_kind(kind).await?;
             }
@@ -190,8 +191,8 @@ impl<D: Driver> JournalClient<D> {
         self.look_up(transaction, &format!("{find}; {also}")).await
     }
 
-    /// Like [`find`](Self::find), but finds a prepared transaction without the table of marks. Maintenance may have queued for that table,
-    /// and wait for this very transaction.
+    /// Like [`find`](Self::find), but does not read the table of marks if the transaction is prepared. Maintenance such as `VACUUM FULL`
+    /// may be queued for a lock on that table, blocked by this very transaction.
     pub(super) async fn find_prepared(&self, transaction: TransactionId) -> Result<Lookup, ResourceError> {
         let find = tables::find_promise(&self.server.names, transaction);
         match self.look_up(transaction, &find).await? {
@@ -223,7 +224,7 @@ impl<D: Driver> JournalClient<D> {
             (witness, Bytes::from(record))
         });
         if let (Some(_), Some((witness, record))) = (row("prepared"), &promise) {
-            // Waits, because a synchronous standby may not have the promise yet.
+            // Waits until the promise is durable, because a synchronous standby may not have it yet.
             self.server.rows(tables::WAIT_FOR_DISK).await?;
             return Ok(Lookup::Promised {
                 witness: *witness,

@@ -148,8 +148,8 @@ impl<D: Driver> PreparedJournal<D> {
             // and the record is kept.
             Err(refused) => refuse_promise(refused, session, call).await?,
         };
-        // The replaced record may belong to a Yes whose prepared transaction was rolled back by hand. Without a record, its Commit would be
-        // refused as a violation, and not reported as a lost promise.
+        // The replaced record may belong to a Yes whose prepared transaction was rolled back by hand. If the record were deleted, the
+        // Commit for that Yes would be refused as a violation instead of being reported as a lost promise.
         if !has_replaced {
             self.0
                 .journal()

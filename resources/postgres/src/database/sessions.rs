@@ -17,7 +17,7 @@ use crate::connections::pool::{Lease, NoConnection, Pool};
 use crate::options::PostgresOptions;
 use crate::server::{Server, TIMEOUT};
 
-/// The settings for decisions and holds. After the lock timeout a decision is retried.
+/// The session settings for applying decisions and for holds. After the lock timeout a decision is retried.
 const SETTINGS: SessionSettings = SessionSettings {
     lock_timeout: Duration::from_secs(10),
     idle_timeout: TIMEOUT,
@@ -30,10 +30,10 @@ pub(crate) struct Sessions<D: Driver> {
     /// None with a shared journal.
     failover: Option<Arc<FailoverCheck<D>>>,
     operations: Pool<D>,
-    /// Connections for the decisions of a service with reservations. With a common pool there would be a deadlock: all operations may
-    /// wait for rows that only a decision releases.
+    /// Connections that confirm and cancel reservations. Sharing the operations' pool could deadlock: all operations may wait for rows that
+    /// only a decision releases.
     decisions: Pool<D>,
-    /// Connections for holds. A separate pool, so that customers cannot starve transactions of connections.
+    /// Connections for holds. A separate pool, so that customers' holds cannot take all connections away from transactions.
     holds: Pool<D>,
     /// Settings of the connections for operations.
     settings: SessionSettings,
@@ -176,7 +176,7 @@ impl<D: Driver> Sessions<D> {
         }
     }
 
-    /// Begins the SQL transaction of a decision.
+    /// Begins the SQL transaction that confirms or cancels a reservation.
     pub(crate) async fn begin_decision(
         &self,
         transaction: TransactionId,
@@ -216,7 +216,7 @@ impl<D: Driver> Sessions<D> {
             let sets_timeout = lease.is_new && !lease.is_pooled;
             let beginning = async {
                 if sets_timeout {
-                    // If this timeout interrupted a commit that waits for a synchronous standby, the server would report success.
+                    // If the statement timeout interrupted a commit that waits for a synchronous standby, the server would report success.
                     let set = D::run(&mut lease.connection, "set statement_timeout = 0").await;
                     set.map_err(Failure::of::<D>)?;
                 }

@@ -17,8 +17,8 @@ use crate::server::Server;
 pub(crate) use records::RecordResult;
 use records::Records;
 
-/// Interval at which a process deletes records of ended promises that crashed processes have left. Long, because the statement reads the
-/// whole table.
+/// Interval at which a process deletes the leftover records of ended promises, which crashed processes did not delete. It is long, because
+/// the statement reads the whole table.
 const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The state of the journal in this process.

@@ -50,7 +50,7 @@ pub(crate) enum RecordResult {
     At(Witness),
     /// The record was written at this position, and has replaced an earlier record of the transaction.
     Replaced(Witness),
-    /// The record's transaction is closed.
+    /// The record's transaction is closed: its id is below the watermark.
     Closed,
     /// The server has restarted, and the cluster has not confirmed its data yet.
     Unconfirmed,
@@ -76,8 +76,8 @@ impl Records {
             since: Instant::now(),
             others,
         });
-        // The call that has the lock writes batches until its own record is written. It must not release the lock before that, because
-        // calls that already wait would get it first.
+        // The call that has the lock writes batches until its own record is written. It must not release the lock before that, because it
+        // would then have to queue for the lock again behind all waiting calls.
         let _lock = tokio::select! {
             biased;
             recorded = &mut result => return recorded.unwrap_or_else(|_| interrupted()),
@@ -111,8 +111,8 @@ impl Records {
         }
     }
 
-    /// The end of the next batch's linger. None if the batch need not wait: too few running branches lacked a record when its oldest record
-    /// was queued, or that many records have been queued since then.
+    /// The end of the next batch's linger. None if the batch need not wait: its oldest record had too few other branches to wait for
+    /// (`others`), or at least `others` more records have been queued since.
     fn lingers_until(&self) -> Option<Instant> {
         let queue = self.queue();
         let oldest = queue.first()?;
@@ -192,7 +192,7 @@ impl WrittenBatch {
 }
 
 impl RecordResult {
-    /// The position of the record, or the reason of a No.
+    /// The position of the record, or the reason for a No vote.
     pub(crate) fn position(self) -> Result<Witness, String> {
         match self {
             Self::At(witness) | Self::Replaced(witness) => Ok(witness),

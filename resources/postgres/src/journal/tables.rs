@@ -14,8 +14,8 @@ use crate::names::{Incarnation, Names, literal};
 /// system identifier and the timeline, which a copy has in common with the original.
 const RUN: &str = "(extract(epoch from pg_postmaster_start_time()) * 1000000)::bigint";
 
-/// The low half of a generation that begins here: a hash of the run and of the table's file. A dump is restored without a restart, but
-/// into another file.
+/// The SQL for the low 32 bits of a new generation: a hash of the server's run and the table's file path. The path reveals a restored dump,
+/// which needs no server restart but gives the table a new file.
 fn generation_tag() -> String {
     format!(
         "(hashtextextended(pg_relation_filepath('unanimo_participants'), {RUN}) & {})",
@@ -79,8 +79,9 @@ const LIVENESS_TIMEOUT: &str = "interval '5 seconds'";
 pub(crate) const WAIT_FOR_DISK: &str = "insert into unanimo_participants values ('', 0, 0, 0, false) on conflict do nothing; \
      select 'on disk' from unanimo_participants where participant = '' for key share";
 
-/// Stores the participant's kind of promises unless it has one, and reads the stored kind. The row never changes, and its key is no
-/// participant's name. The `select` has its own snapshot, so it sees the row of a concurrent claim that the `insert` has waited for.
+/// Stores the participant's kind of promises unless it has one, and reads the stored kind. The row never changes, and its key cannot
+/// collide with a participant's name. The `select` has its own snapshot, so it sees the row of a concurrent claim that the `insert` has
+/// waited for.
 pub(crate) fn claim_kind(names: &Names, kind: &str) -> String {
     let (key, kind) = (literal(&format!("{}/kind", names.owner())), literal(kind));
     format!(
@@ -106,7 +107,7 @@ pub(crate) fn heartbeat(names: &Names, address: &str) -> String {
     )
 }
 
-/// Begins a generation after `known`, unless another process has begun one. `known` is None before the first one.
+/// Begins a generation after `known`, unless another process has begun one. `known` is None before the first generation.
 pub(crate) fn begin_generation(names: &Names, known: Option<u64>) -> String {
     let participant = literal(&names.owner());
     let next = Generation(known.unwrap_or_default()).next(0);
@@ -150,8 +151,8 @@ fn is_current(participant: &str, generation: &str) -> String {
 /// Parameters: the participant, the generation, the transactions and their records. The commit is asynchronous.
 pub(super) static RECORD_PROMISES: LazyLock<String> = LazyLock::new(|| {
     let is_current = is_current("$1", "$2");
-    // An upsert, because a crash may leave the record of a promise that was never prepared. Only a replaced row has a nonzero `xmax`: the
-    // server locks it first.
+    // An upsert, because a crash may leave the record of a promise that was never prepared. Only a replaced row has a nonzero `xmax`,
+    // because the server locks it before the update.
     format!(
         "with journal as (update unanimo_participants set position = position + cardinality($3::text[]) where {is_current} \
          returning position, closed_below, set_config('synchronous_commit', 'off', true)), \
@@ -190,13 +191,14 @@ pub(crate) static LOCK: Statement = Statement {
     }),
 };
 
-/// Reads the state of a transaction. The first query looks for a prepared transaction: if that has already ended, the later queries see
-/// its effects.
+/// Reads the state of a transaction. Looks for a prepared transaction first, so that the later queries see its effects if it has already
+/// ended.
 pub(crate) fn find(names: &Names, transaction: TransactionId) -> String {
     let participant = literal(&names.owner());
     let key = names.lock_key(transaction);
     let (high, low) = ((key >> 32) as u32, key as u32);
-    // Read again after the lock, because a transaction that is prepared between the queries has no session.
+    // Runs a second time after the query for the lock's holder. That query finds only sessions, so it misses a transaction that has been
+    // prepared in the meantime.
     let is_prepared = select_prepared(names, transaction);
     let (promise, journal) = (select_promise(names, transaction), select_journal(names));
     marks::reading(&format!(
@@ -249,8 +251,8 @@ pub(crate) fn address_of(names: &Names, process: &str) -> String {
     )
 }
 
-/// Reads which of these promises have a record. The `limit` makes the server look up each by its key, instead of scanning dead rows. These
-/// also inflate the estimated cost, which would trigger JIT compilation.
+/// Reads which of these promises have a record. The `limit` makes the server look up each record by its key instead of scanning dead rows.
+/// JIT compilation is disabled, because dead rows inflate the estimated cost enough to trigger it.
 pub(crate) fn select_recorded(names: &Names, transactions: &[TransactionId]) -> String {
     let (participant, transactions) = (literal(&names.owner()), array(transactions));
     format!(
@@ -276,7 +278,7 @@ pub(crate) fn unrecorded(names: &Names) -> String {
     )
 }
 
-/// Deletes the records of committed transactions that a crashed process has not deleted.
+/// Deletes the records that a crashed process has left behind for committed transactions.
 pub(crate) fn delete_committed(names: &Names) -> String {
     marks::reading(&delete_ended(names, marks::TABLE, "true"))
 }

@@ -48,11 +48,11 @@ pub enum LogEvent {
 
 impl Replication {
     /// Runs a command. Returns when the command has ended, or when the server begins to send its log. The result is the value of the last
-    /// row, which has one column.
+    /// row, which must have a single column.
     ///
     /// # Errors
     ///
-    /// The server refuses the command, and the session stays usable. Or the connection is lost.
+    /// The connection is lost, or the server refuses the command. After a refusal the session stays usable.
     pub async fn run(&mut self, command: &str) -> Result<String, BoxError> {
         self.send(|message| frontend::query(command, message)).await?;
         let (mut value, mut refused) = (String::new(), None);

@@ -1,4 +1,4 @@
-//! The SQL before and after a service's `confirm` and `cancel`: reads the reservation, and stores the mark of its end.
+//! The SQL before and after a service's `confirm` and `cancel`: reads the reservation, and afterwards turns it into a mark or deletes it.
 
 use tokio::time::timeout;
 use tokio_postgres::error::SqlState;
@@ -24,7 +24,8 @@ pub(super) enum End {
 }
 
 impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
-    /// Stores a reservation with its operation in the SQL transaction that made it. Commits, unless the journal is shared.
+    /// Inserts the reservation's row, which holds the operation, in the SQL transaction in which the service has reserved. Commits, unless
+    /// the journal is shared.
     pub(super) async fn add_reservation(
         &self,
         session: &mut Session<D>,
@@ -76,7 +77,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
                 // server rolls back.
                 let _ = session.rollback().await;
                 return Err(match failure {
-                    // A retry would commit the first part of the method again.
+                    // The service's method has ended the SQL transaction itself, so a retry would repeat whatever it has committed.
                     Failure::Refused(reason) if self.has_committed(xid).await? => {
                         ResourceError::promise_lost(format!("{ENDED}, and then failed: {reason}"))
                     }
@@ -99,7 +100,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
                 session.end();
                 Ok(true)
             }
-            // A retry would commit the first part of the method again.
+            // The service's method has ended the SQL transaction itself, so a retry would repeat whatever it has committed.
             Err(Failure::Refused(reason)) if reason == ENDED => Err(ResourceError::promise_lost(ENDED)),
             Err(failure) => Err(failure.into()),
         }
@@ -141,7 +142,7 @@ pub(super) async fn run<D: Driver>(
     session: &mut Session<D>,
     statements: &str,
 ) -> Result<Vec<String>, Failure> {
-    // Resets first, because the service may have set a role or a path that hides these tables.
+    // Resets first, because the service may have set a role or a `search_path` that hides these tables.
     let statements = format!("{}; {statements}", session.reset());
     execute(session, &statements).await
 }

@@ -12,8 +12,8 @@ use crate::reservation_table::commit;
 
 pub(super) const TABLE: &str = "unanimo_holds";
 
-/// Creates the table. The predicate of the index is always true: it keeps the planner from using the index to look up one hold of a
-/// participant that the statistics lack.
+/// Creates the table. The index's predicate is always true. Without it, the planner might use this index instead of the primary key to look
+/// up a single hold, if the participant is missing from the table's statistics.
 pub(super) const CREATE: &str = "create table if not exists unanimo_holds (
     participant text collate \"C\" not null,
     hold text collate \"C\" not null,
@@ -33,7 +33,7 @@ pub(super) fn insert(names: &Names, hold: &HoldId, operation: &[u8], time: Durat
     )
 }
 
-/// Extends a hold. Returns whether it has this operation; no row if there is no hold.
+/// Extends a hold. Returns whether its stored operation equals `operation`, or no row if the hold does not exist.
 pub(super) fn renew(names: &Names, hold: &HoldId, operation: &[u8], time: Duration) -> String {
     let (operation, expires) = (hex::encode(operation), after(time));
     format!(
@@ -60,7 +60,7 @@ pub(super) fn delete(names: &Names, hold: &HoldId) -> String {
     format!("delete from {TABLE} where {}", is(names, hold))
 }
 
-/// Reads the operation, the transaction that has promised the hold, and whether it has expired, and locks the row.
+/// Locks the hold's row. Reads its operation, the transaction that has promised it, and whether the hold has expired.
 pub(super) fn lock(names: &Names, hold: &HoldId) -> String {
     format!(
         "select encode(operation, 'hex'), transaction, expires <= clock_timestamp() from {TABLE} where {} for update",

@@ -158,7 +158,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         })
     }
 
-    /// Promises a customer's holds.
+    /// Takes over a customer's holds for a transaction, by storing its id in their rows.
     pub(super) async fn promise_holds(
         &self,
         connection: &mut D::Connection,
@@ -234,7 +234,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         self.database.hold_expiry().search(find, release).await
     }
 
-    /// Releases a hold in a separate SQL transaction, if `may_end` allows it. Returns false if it does not.
+    /// Releases a hold in a separate SQL transaction, if `may_end` allows it. Returns false if `may_end` forbids it.
     async fn release_hold(
         &self,
         hold: &HoldId,

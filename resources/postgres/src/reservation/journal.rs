@@ -127,7 +127,7 @@ impl<D: Driver> ReservationJournal<D> {
                 session.end();
                 Ok(Promise::Yes(witness))
             }
-            // Keeps the record. Without a reservation it has no effect, and it is deleted when the transaction is closed.
+            // Keeps the record. Without a reservation it has no effect, and it is deleted once the watermark passes the transaction.
             Err(refused) => refuse_promise(refused, session, call).await,
         }
     }

@@ -27,8 +27,8 @@ use decision::End;
 pub use holds::Holds;
 use journal::ReservationJournal;
 
-/// The redo of every reservation, because all other data is stored in the server. The redo of a prepared transaction begins with another
-/// byte.
+/// The redo of a reservation. It is a constant, because the server stores all of the reservation's data. The redo of a prepared transaction
+/// begins with another byte.
 const REDO: &[u8] = &[2];
 
 /// Maximum rows that one statement deletes or returns.
@@ -38,9 +38,9 @@ const BATCH: usize = 10_000;
 /// decision.
 ///
 /// Each method runs in a separate SQL transaction, which also records that it has run: a committed method is never repeated, and an
-/// uncommitted one leaves no changes. Use an enum if there are several kinds of operations. If `reserve` makes a choice, such as a seat,
-/// it has to store the choice in a table of the service, with [`Sql::transaction`] as the key, or a field of the operation if the service
-/// uses [`Holds`].
+/// uncommitted one leaves no changes. Use an enum if there are several kinds of operations. If `reserve` makes a choice, such as a seat, it
+/// has to store the choice in a table of the service. The key is [`Sql::transaction`] or, if the service uses [`Holds`], a field of the
+/// operation.
 ///
 /// ```no_run
 /// use serde::Deserialize;
@@ -92,7 +92,7 @@ pub trait Reservation<C = Sql>: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// An error is a No. It is final for a violated constraint. After a lock timeout or a deadlock the reason says that a retry may
+    /// An error is a No. A constraint violation is a final No; after a lock timeout or a deadlock, the No's reason says that a retry may
     /// succeed.
     fn reserve(
         &self,
@@ -104,9 +104,9 @@ pub trait Reservation<C = Sql>: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// The method is retried until it succeeds, because the transaction is committed. It must not end its SQL transaction: the
-    /// participant then sets the branch aside. It repeats the committed part in the cases that the library cannot detect: statements
-    /// autocommit after a rollback and the method then fails, the connection is lost, or the method times out.
+    /// The method is retried until it succeeds, because the transaction is committed. It must not end its SQL transaction; if it does, the
+    /// participant sets the branch aside. In three cases the library cannot detect this, and the retry repeats what the method has
+    /// committed: the method rolls back, autocommits further statements, and then fails; the connection is lost; or the method times out.
     fn confirm(
         &self,
         sql: &mut C,
@@ -140,7 +140,7 @@ impl<R, D: Driver> Clone for Reservations<R, D> {
     }
 }
 
-/// The request in an operation.
+/// What an operation asks for.
 enum Request<O> {
     /// A new reservation.
     Operation(O),
@@ -312,7 +312,7 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
             database.take_over().await?;
         }
         database.start_reserving().await?;
-        // Interrupted branches of a participant that was stopped in this process.
+        // Releases the interrupted branches that a stopped participant has left in this process.
         for transaction in database.branches().all_interrupted() {
             database.release(transaction).await?;
         }

@@ -10,7 +10,7 @@ use unanimo_testkit::{OpenError, Operations, Service, Storage};
 use crate::driver::Postgres;
 use crate::support::{Script, World, run};
 
-/// The only seat of a vehicle. Each run has its own vehicle and participant.
+/// A vehicle with a single seat, for which transactions compete. Each run has its own vehicle and participant.
 pub(crate) struct Vehicle {
     number: u32,
     world: Arc<World>,
@@ -30,7 +30,7 @@ impl Vehicle {
         format!("{} on the seat", row.get::<_, i64>(0))
     }
 
-    /// A statement about the vehicle.
+    /// A script of one statement, with `VEHICLE` replaced by this vehicle's number.
     pub(crate) fn script(&self, statement: &str) -> Script {
         Script::new(&[&statement.replace("VEHICLE", &self.number.to_string())])
     }

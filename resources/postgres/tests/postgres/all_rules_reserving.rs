@@ -7,7 +7,7 @@ use unanimo_testkit::{OpenError, Operations, Service, Storage};
 use crate::all_rules::{Vehicle, test};
 use crate::support::{Plan, Plans};
 
-/// One table has the reserved seats, another one the occupied seats.
+/// A service that keeps reserved seats in the table `taken`, and occupied seats in `vehicles`.
 struct ReservationService(Vehicle);
 
 impl ReservationService {

@@ -5,7 +5,7 @@ use unanimo_postgres::{BoxError, Sql};
 
 pub(crate) use unanimo_postgres::{Postgres, Sql as Connection, TokioPostgres as Driver};
 
-/// Whether `sslmode=verify-ca` accepts a certificate of another name, as it does in libpq.
+/// Whether `sslmode=verify-ca` accepts a certificate for another host name, as it does in libpq.
 pub(crate) const ACCEPTS_OTHER_NAMES: bool = true;
 
 /// Runs a statement without parameters.

@@ -146,7 +146,7 @@ async fn a_stale_promoted_standby_is_refused() {
     servers.wait_for_commits().await;
     servers.stop_replication().await;
     take_seats(&shop, &both, 5..9).await;
-    // The last commit is acknowledged, so the cluster knows the journal's position.
+    // Waits until the last commit is acknowledged, so that the cluster knows the journal's position.
     servers.wait_for_commits().await;
     let lock = "select pg_advisory_lock(86)";
     elsewhere.client.batch_execute(lock).await.unwrap();

@@ -56,7 +56,7 @@ async fn an_operation_that_commits_and_claims_read_only_is_a_no() {
     assert_eq!(world.taken().await, [1]);
 }
 
-/// The session's name is needed to find a `PREPARE TRANSACTION` that the server still executes for a lost connection.
+/// After a lost connection, the library needs the session's name to find a `PREPARE TRANSACTION` that is still running.
 #[tokio::test]
 async fn an_operation_that_renames_its_session_is_a_no() {
     let world = World::new("renames").await;
@@ -178,7 +178,7 @@ async fn an_operation_without_writes_votes_read_only() {
     yes(&postgres, 3, lock).await;
 }
 
-/// Such a write assigns no transaction id at the local server.
+/// A write to a foreign table assigns no transaction id at the local server.
 #[tokio::test]
 async fn a_write_to_a_foreign_table_is_a_no() {
     let world = World::new("foreign_seats").await;

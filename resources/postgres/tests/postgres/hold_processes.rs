@@ -45,7 +45,7 @@ async fn a_hold_and_its_promise_outlive_their_processes() {
     first.kill();
 
     let second = Process::start_reserving(&world.url, options()).await;
-    // Locked, so that the other participant has not voted yet when the process is killed.
+    // This lock delays the other participant's vote until after the process is killed.
     let lock = "select pg_advisory_lock(76)";
     world.client.batch_execute(lock).await.unwrap();
     let slow = Script::new(&["insert into seats values (1, 'a')", &wait_for_lock(76)]).bytes();

@@ -1,4 +1,4 @@
-//! Many concurrent orders for few rows, through fewer connections.
+//! Many concurrent orders compete for a few rows, with fewer connections than orders.
 
 use futures::future::join_all;
 use unanimo_client::{Decision, Operation};
@@ -34,7 +34,7 @@ pub(crate) async fn connect(world: &World, participant: &ParticipantOptions) -> 
     Postgres::connect_with(options).await.unwrap()
 }
 
-/// Submits all orders concurrently, each with one operation for the orders and one for the stock.
+/// Submits all orders concurrently, each with one operation for the order service and one for the stock service.
 async fn sell_out(
     world: &World,
     shop: &Shop,

@@ -14,7 +14,7 @@ use crate::driver::Connection;
 use crate::processes::Process;
 use crate::support::{Plan, Plans, TIMEOUT, World, take_seat};
 
-/// Takes a seat at a process, in a transaction. Fails if the process refuses the call.
+/// Calls a process to take a seat within an interactive transaction. Fails if the process refuses the call.
 async fn call(process: &Process, transaction: &InteractiveTransaction, seat: i32) -> Result<(), Status> {
     call_with(process, transaction, take_seat(seat)).await
 }
@@ -37,7 +37,7 @@ async fn call_with(
     });
     let method = JoinLayer::new(&process.participant).layer(method);
     let mut method = transaction.layer().layer(method);
-    // Called in the runtime of the process, so that the connections end with it.
+    // Called in the runtime of the process, so that killing the process closes the connections.
     let called = process.run(async move {
         method
             .ready()

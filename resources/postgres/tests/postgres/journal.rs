@@ -59,7 +59,7 @@ async fn a_stale_database_backup_is_refused() {
     let position = "select max(position) from unanimo_participants";
     let before: i64 = client.query_one(position, &[]).await.unwrap().get(0);
     assert!(before >= 6, "each promise has a position of its own: {before}");
-    // The last commit is acknowledged, so the cluster knows the journal's position.
+    // Waits until the last commit is acknowledged, so that the cluster knows the journal's position.
     let acknowledged = "select not exists (select from unanimo_promises)";
     let world = World { client, ..world };
     world.wait_until(acknowledged).await;
@@ -85,7 +85,7 @@ async fn an_old_dump_is_refused_without_a_restart_of_the_server() {
     let dump = "create table dump (like unanimo_participants including all); insert into dump table unanimo_participants";
     world.client.batch_execute(dump).await.unwrap();
     take_seats(&shop, "dumped", 2..4).await;
-    // The last commit is acknowledged, so the cluster knows the journal's position.
+    // Waits until the last commit is acknowledged, so that the cluster knows the journal's position.
     world
         .wait_until("select not exists (select from unanimo_promises)")
         .await;
@@ -98,7 +98,7 @@ async fn an_old_dump_is_refused_without_a_restart_of_the_server() {
     let next = Process::start_unregistered(&world.url, shop.without_folder("dumped", 2)).await;
     let reason = why_stopped(&next).await;
     assert!(matches!(reason, StopReason::Outdated { .. }), "{reason}");
-    // Otherwise repeated starts would reach the cluster's position.
+    // A refused start must not advance the position, or repeated starts would catch up with the cluster's witness.
     let position = "select max(position) from unanimo_participants";
     assert_eq!(
         world
@@ -255,7 +255,7 @@ async fn a_promise_costs_one_forced_write() {
     other.kill();
 }
 
-/// A process without a participant, whose journal the cluster has confirmed.
+/// Creates a resource manager and its shared journal without starting a participant, and confirms the generation in place of the cluster.
 pub(crate) async fn registered(
     options: &PostgresOptions,
     address: &str,
@@ -280,7 +280,8 @@ async fn delay_deletions(world: &World, lock: u32) {
     world.client.batch_execute(&delay).await.unwrap();
 }
 
-/// Promises a transaction at a process when its branch is unlocked, and checks that the record remains after `others` have ended.
+/// Makes a process promise a transaction as soon as its branch is unlocked. Checks that the new record survives `others`, the other
+/// process's delayed call.
 async fn assert_later_promise_keeps_record(
     world: &World,
     (postgres, journal): (Postgres, Arc<dyn SharedJournal>),
@@ -481,7 +482,7 @@ async fn a_process_sends_heartbeats_while_all_connections_for_commits_wait() {
     let mut options = world.options();
     options.finishing_connections = 1;
     let (_postgres, journal) = registered(&options, "127.0.0.1:1").await;
-    // Commits wait for a standby that does not exist, as they do for a disk that stalls.
+    // Simulates a stalled disk: commits wait for a standby that does not exist.
     for statement in [
         "alter system set synchronous_standby_names = 'nobody'",
         "select pg_reload_conf()",
@@ -489,7 +490,7 @@ async fn a_process_sends_heartbeats_while_all_connections_for_commits_wait() {
         world.client.batch_execute(statement).await.unwrap();
     }
     let committing = Arc::clone(&journal);
-    // The server reads the setting some time after the request.
+    // Commits in a loop, because the server reloads its configuration asynchronously.
     let committing = tokio::spawn(async move { while committing.sync().await.is_ok() {} });
     let waits = "select exists (select from pg_stat_activity where wait_event = 'SyncRep')";
     world.wait_until(waits).await;
@@ -537,7 +538,7 @@ async fn assert_kind_is_refused(journal: &dyn SharedJournal) {
     assert!(error.to_string().contains("new participant name"), "{error}");
 }
 
-/// Each kind has its own table of marks, so the other kind would run a repeated Prepare again.
+/// Each kind of promises has its own table of marks, so a process of the other kind would run a repeated Prepare again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_name_keeps_its_kind_of_promises() {
     for (name, first) in [("kind_prepared", 0), ("kind_reserved", 1)] {

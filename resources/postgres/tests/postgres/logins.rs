@@ -37,7 +37,7 @@ async fn another_user_ends_a_promise_if_both_take_the_same_role() {
     assert_eq!(world.taken().await, [1]);
 }
 
-/// Services do this if their tables have row-level security policies for each customer.
+/// Services switch roles if their tables have row-level security policies for each customer.
 #[tokio::test]
 async fn an_operation_may_take_another_role() {
     let world = World::new("customers").await;
@@ -86,7 +86,7 @@ async fn a_changed_password_needs_no_restart() {
     assert!(error.contains("cannot read the password"), "{error}");
     set("first").await;
     fs::write(&file, "wrong\n").unwrap();
-    // The server reloads its access rules some time after the request.
+    // Waits, because the server reloads its access rules asynchronously.
     while Postgres::connect_with(options.clone()).await.is_ok() {}
     fs::write(&file, "first\n").unwrap();
     let postgres = world.start_with(options).await;
@@ -124,7 +124,7 @@ async fn deferred_triggers_see_the_role_and_the_path_of_a_tenant() {
         "insert into orders values (1)",
     ];
     let postgres = world.start().await;
-    // The second promise finds the library's statement prepared.
+    // Promises twice, because the second promise reuses the library's cached statement, which is a different code path.
     for number in [1, 2] {
         let redo = yes(&postgres, number, Script::new(order).bytes()).await;
         postgres.commit(transaction(number), redo).await.unwrap();
