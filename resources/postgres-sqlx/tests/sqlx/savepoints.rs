@@ -53,7 +53,7 @@ async fn inner_transactions_are_savepoints_after_a_failed_begin() {
         .start_with(options)
         .await
         .operation_bytes(fail_to_begin_or_take_seats);
-    // sqlx 0.9 then rolls back to the missing savepoint, which fails the library's rollback.
+    // sqlx 0.9 then rolls back to the missing savepoint, which makes the library's own rollback fail.
     let failed = postgres
         .prepare(transaction(1), Bytes::from_static(b"fail"))
         .await;
