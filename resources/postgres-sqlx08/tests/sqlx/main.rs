@@ -32,5 +32,5 @@ mod support;
 #[path = "../../../postgres/tests/postgres/tls.rs"]
 mod tls;
 
-/// Whether `sslmode=verify-ca` accepts a certificate of another name, as it does in libpq.
+/// Whether `sslmode=verify-ca` accepts a certificate for another host name, as it does in libpq.
 const ACCEPTS_OTHER_NAMES: bool = false;
