@@ -59,8 +59,8 @@ impl Message {
         }
         let id = required("id")?;
         let time = match attribute("time") {
-            // Not the time of the delivery, because the inbox looks for the mark under the message's day, which has to be equal in all
-            // deliveries.
+            // The default is a constant, not the delivery time: the inbox looks up the mark under the message's day, so all deliveries must
+            // agree on that day.
             None => SystemTime::UNIX_EPOCH,
             Some(time) => time
                 .parse::<Timestamp>()

@@ -12,7 +12,7 @@ pub(crate) struct Outage {
     consumer: String,
     /// The text of the log line: the failure, and its consequence or remedy.
     event: &'static str,
-    /// Empty without an outage.
+    /// The logged causes of the current outage; empty if there is no outage.
     causes: Mutex<Causes>,
 }
 

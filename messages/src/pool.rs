@@ -40,7 +40,7 @@ type IdleConnections<C> = Arc<Mutex<Vec<C>>>;
 pub struct Lease<C> {
     /// The connection, for the exclusive use of the lease holder.
     pub connection: C,
-    /// Whether the connection was idle in the pool, so that the server may have closed it.
+    /// Whether the connection was idle in the pool, in which case the server may have closed it.
     pub was_idle: bool,
     idle: IdleConnections<C>,
     permit: OwnedSemaphorePermit,
@@ -58,8 +58,8 @@ impl<D: Database> Pool<D> {
         }
     }
 
-    /// A pool for this library's own statements. Its sessions default to read committed, except those of PostgreSQL that a pooler may
-    /// share with the service.
+    /// A pool for this library's own statements. Its sessions default to read committed, except PostgreSQL sessions behind a pooler, which
+    /// may share them with the service.
     pub(crate) fn read_committed(database: D, size: usize) -> Self {
         Self {
             is_read_committed: true,
@@ -117,7 +117,8 @@ impl<D: Database> Pool<D> {
         self.is_read_committed && connection.dialect() == Dialect::Postgres && !connection.owns_session()
     }
 
-    /// Takes a connection for statements that need no common transaction, but read committed. Return it with [`finish`](Self::finish).
+    /// Takes a connection for statements that must run at read committed, but need not share a transaction. Return it with
+    /// [`finish`](Self::finish).
     pub(crate) async fn start(&self) -> Result<Lease<D::Connection>, BoxError> {
         let mut lease = self.take().await?;
         if self.needs_transaction(&lease.connection) {

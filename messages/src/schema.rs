@@ -54,7 +54,8 @@ impl Schema {
         }
     }
 
-    /// Skips a statement for MariaDB that inserts rows if `probe` counts a row. The statement would wait for the locks of existing rows.
+    /// Declares a MariaDB statement that inserts initial rows. It is skipped if `probe` reports an affected row, because it would wait for
+    /// the locks of existing rows.
     pub(crate) const fn with_seed(mut self, statement: &'static str, probe: &'static str) -> Self {
         self.seed = Some((statement, probe));
         self
@@ -66,7 +67,8 @@ impl Schema {
         statements.map(|one| format!("{one};\n")).collect()
     }
 
-    /// Creates the tables that are missing, on PostgreSQL from the whole `search_path`. On MariaDB this commits an open transaction.
+    /// Creates the tables that are missing. On PostgreSQL a table is missing only if no schema in the `search_path` has it. On MariaDB this
+    /// commits an open transaction.
     ///
     /// # Errors
     ///
@@ -95,8 +97,8 @@ impl Schema {
         Ok(())
     }
 
-    /// A query for MariaDB that counts a row if the statement is needless. As on PostgreSQL, `create table` demands the right to create
-    /// a table even if it exists.
+    /// A query for MariaDB that reports an affected row if the statement can be skipped. Skipping matters because, as on PostgreSQL,
+    /// `create table` requires the privilege to create a table even if the table exists.
     fn probe(&self, statement: &str) -> Option<String> {
         if let Some((_, probe)) = self.seed.filter(|(seed, _)| *seed == statement) {
             return Some(probe.to_owned());

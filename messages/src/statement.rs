@@ -20,7 +20,7 @@ pub(crate) struct Statement {
 }
 
 impl Statement {
-    /// The placeholders have to be `$1`, `$2` … in this order, each once, because MariaDB's have no numbers.
+    /// The placeholders have to be `$1`, `$2` … in this order, each once, because MariaDB's placeholders are positional (`?`).
     pub(crate) const fn new(postgres: &'static str) -> Self {
         Self::per_dialect(postgres, postgres)
     }

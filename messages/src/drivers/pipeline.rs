@@ -18,7 +18,7 @@ use crate::sql::Value;
 pub(super) struct Pipeline(Mutex<Option<BoxFuture<'static, Result<u64, Error>>>>);
 
 impl Pipeline {
-    /// Sends a statement without waiting for its reply. Waits for the reply to the previous one.
+    /// Sends a statement without waiting for its reply. First waits for the reply to the previous statement.
     pub(super) async fn push(
         &mut self,
         connection: &Arc<Branch>,
@@ -32,7 +32,7 @@ impl Pipeline {
             let parameters: Vec<_> = values.iter().map(|value| &**value as _).collect();
             connection.client().execute(&statement, &parameters).await
         });
-        // The client queues a prepared statement when its future is first polled, so later statements follow it.
+        // The client queues a prepared statement when its future is first polled, so this poll orders it before later statements.
         match poll!(&mut reply) {
             Poll::Ready(changed) => drop(changed?),
             Poll::Pending => *self.0.get_mut() = Some(reply),
@@ -51,7 +51,7 @@ impl Pipeline {
         changed.map(drop)
     }
 
-    /// Sends the end of the transaction directly after the pending statement, whose error has precedence.
+    /// Sends `end`, which ends the transaction, without waiting for the pending reply. If both fail, returns the pending statement's error.
     pub(super) async fn end_with<T>(&self, end: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         let ((), result) = try_join(self.flush(), async { Ok(end.await) }).await?;
         result

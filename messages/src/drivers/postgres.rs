@@ -28,8 +28,8 @@ impl Sql for Branch {
 pub struct PostgresConnector(Arc<Connector>);
 
 impl PostgresConnector {
-    /// Connects once, to check the settings. The connection string is one of `unanimo-postgres`: `postgres://…`. A password in a file is
-    /// read for each connection, so that a changed one needs no restart.
+    /// Connects once, to check the settings. The connection string has the format of `unanimo-postgres`: `postgres://…`. A password in a
+    /// file is read for each connection, so that a changed one needs no restart.
     ///
     /// # Errors
     ///
@@ -57,14 +57,14 @@ impl Database for PostgresConnector {
 /// A connection of a [`PostgresConnector`], in whose transactions a handler can also store its effects.
 ///
 /// After [`begin`](Connection::begin), a message of an [`Outbox`](crate::Outbox) is pipelined: the commit follows it without a round
-/// trip. The connection's next call returns the error of the message, instead of running. After an error, also of the
-/// commit, call [`rollback`](Connection::rollback), or drop the connection.
+/// trip. If writing the message fails, the connection's next call returns that error instead of running. After any error, including a
+/// failed commit, call [`rollback`](Connection::rollback), or drop the connection.
 pub struct PostgresConnection {
     // `pipeline` and `connection` are declared before `statements`, so that they are dropped first: the end of the session frees all
     // prepared statements without a message for each.
     pipeline: Pipeline,
     connection: Arc<Branch>,
-    /// The prepared statements. None through a pooler, which may run the next transaction in another session.
+    /// The prepared statements. `None` if the connection goes through a pooler, which may run the next transaction in another session.
     statements: Option<StatementCache>,
     /// The statements that scripts call, each prepared under its index in this list.
     named: Vec<&'static str>,
@@ -213,8 +213,8 @@ impl Connection for PostgresConnection {
 
     async fn commit(&mut self) -> Result<(), BoxError> {
         self.has_begun = false;
-        // After a failed statement a commit alone would roll back, and report success. The server refuses a `select` then, and also a
-        // pipelined statement.
+        // After a failed statement, a bare `commit` would roll back but report success. A statement before the commit exposes the failure,
+        // because the server rejects it: the pipelined one, or else `select 1`.
         let commit = match self.pipeline.is_empty() {
             true => "select 1; commit",
             false => "commit",

@@ -1,5 +1,5 @@
 //! Scripts for PostgreSQL: several prepared statements in one message. With the driver's pipelining the server would send a packet for
-//! each statement. Not for secrets: the text contains the values, and the server logs it after an error.
+//! each statement. Never pass secrets: a script's text contains the values, and the server logs that text after an error.
 
 use std::fmt::Write as _;
 
@@ -14,7 +14,7 @@ const MAX_BYTES: usize = 2048;
 #[derive(Default)]
 pub(super) struct Script(String);
 
-/// The statement that prepares another one for the scripts of a session.
+/// The `prepare` command that lets a session's scripts call `statement` by `number`.
 pub(super) fn prepare(number: usize, statement: &str, values: &[Value<'_>]) -> String {
     if values.is_empty() {
         return format!("prepare unanimo_{number} as {statement}");

@@ -30,7 +30,8 @@ macro_rules! raise_count {
     };
 }
 
-/// Fails if sqlx has rolled back the outer transaction. Asks the server, because the count of a service's own connection is zero, too.
+/// Fails if sqlx has rolled back the outer transaction. A transaction count of zero does not prove a rollback, because a service's own
+/// connection also has that count, so this asks the server.
 macro_rules! ensure_open {
     ($sqlx:ident, $connection:expr) => {
         if !$sqlx::Connection::is_in_transaction(&$connection) {

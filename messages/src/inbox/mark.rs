@@ -1,4 +1,4 @@
-//! The mark of a message in an inbox, and the days under which it is stored.
+//! The mark of a message, which is its deduplication record in an inbox, and the days under which the mark is stored.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -69,7 +69,8 @@ impl From<&Message> for Mark {
                 bounded(format!("{}{end}{}", message.source, message.id))
             }
         };
-        // Taken from the id if it is a UUID with a time: other relays and brokers may change the message's time, but never its id.
+        // Prefers the timestamp in the id, if the id is a UUID that has one: other relays and brokers may change the message's time, but
+        // never its id.
         let time = uuid.and_then(|uuid| uuid.get_timestamp()).map(|time| {
             let (seconds, _) = time.to_unix();
             UNIX_EPOCH + Duration::from_secs(seconds)

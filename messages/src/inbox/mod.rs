@@ -55,7 +55,7 @@ pub struct Inbox {
 }
 
 impl Inbox {
-    /// The inbox of a consumer. All of its processes use the same name, and no other consumer of this database does.
+    /// The inbox of a consumer. All processes of the consumer use the same name, which must be unique among the consumers of this database.
     pub fn new(consumer: &str) -> Self {
         Self {
             consumer: bounded(consumer.to_owned()).into(),
@@ -75,13 +75,13 @@ impl Inbox {
     }
 
     /// The offsets of this consumer, for a subscriber that reads a partitioned log. [`once`](Self::once) stores the offset of such a
-    /// message with its effects, so `database` has to be the one of the effects.
+    /// message with its effects, so `database` has to be the database that stores the effects.
     pub fn offsets(&self, database: impl Database) -> OffsetStore {
         OffsetStore::new(Arc::clone(&self.consumer), database)
     }
 
-    /// Marks a message in the SQL transaction of its effects, and returns whether it is new. If not, its effects are committed, and it
-    /// can be acknowledged after the commit of this transaction.
+    /// Marks a message in the SQL transaction of its effects, and returns whether the message is new. If it is not, an earlier delivery has
+    /// committed its effects, and the caller can acknowledge it once this transaction has committed.
     ///
     /// Waits while another delivery of the message is being handled, or is prepared and in doubt. On PostgreSQL it overrides
     /// `synchronous_commit = off` for this transaction, because the broker does not redeliver an acknowledged message after a crash.
@@ -141,7 +141,7 @@ impl Inbox {
         Ok(!is_new)
     }
 
-    /// Stores that this consumer needs its marks from today on. Otherwise a consumer with a shorter window would delete them. Returns the
+    /// Records this consumer's window as of today, so that a consumer with a shorter window does not delete its marks. Returns the
     /// current day, by the server's clock.
     pub(crate) async fn keep_marks(&self, connection: &mut impl Connection) -> Result<i64, BoxError> {
         // The server's clock is the same for all processes.

@@ -55,15 +55,17 @@ static READ_RANGES: Statement = Statement::new(
 static DELETE_ALL: Statement =
     Statement::new("delete from unanimo_inbox_offsets where consumer = $1 and log = $2");
 
-/// A plan that was cached while the table was small would scan the rows of all partitions, until the next `analyze`.
+/// Disables sequential scans: a plan that was cached while the table was small would scan the rows of all partitions, until the next
+/// `analyze`.
 const POSTGRES_WITHOUT_SCAN: &str = "set local enable_seqscan = off";
 
 const POSTGRES_COMPACT: &str =
     "delete from unanimo_inbox_offsets where consumer = $1 and log = $2 and next_offset between 0 and $3";
 
-/// Deletes only one run of adjacent ranges, because a gap may hide the locked row of a dead letter whose branch is in doubt. The limit is
-/// the number of ranges in the run: without it the statement would lock the next row, too. Without the hints, which a plain `delete` does
-/// not accept, MariaDB 11 scans the table for a long run, and fails at the locked row of any handler.
+/// Deletes only one run of adjacent ranges, because a gap between ranges may contain an uncommitted, locked row: that of a dead letter
+/// whose branch is in doubt. The limit is the number of ranges in the run: without it the statement would lock the next row, too. Without
+/// the hints, which a plain `delete` does not accept, MariaDB 11 scans the table for a long run, and fails at the locked row of any
+/// handler.
 const MARIADB_COMPACT: &str = "set statement innodb_lock_wait_timeout = 0, sql_safe_updates = 0 for delete o from \
      (select consumer, log, next_offset from unanimo_inbox_offsets force index (primary) \
      where consumer = ? and log = ? and next_offset between ? and ? limit ? for update) run \

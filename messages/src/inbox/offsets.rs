@@ -37,7 +37,7 @@ impl OffsetStore {
         }
     }
 
-    /// The position of the message at `offset`. The partition has no message in `from..offset`.
+    /// The position of the message at `offset`. `from` is the offset after the previous message, so `from..offset` contains no message.
     pub fn offset(&self, log: &str, from: i64, offset: i64) -> Offset {
         Offset {
             consumer: self.consumer.to_string(),
@@ -57,8 +57,8 @@ impl OffsetStore {
         with_retry(|| self.table.has_checkpoint(self.key(&log))).await
     }
 
-    /// The offset of the first message whose effects may be missing in the database. None if the partition has no checkpoint. Only for
-    /// the partition's current reader, because the result becomes the checkpoint.
+    /// The offset of the first message whose effects may be missing in the database. None if the partition has no checkpoint. Only the
+    /// partition's current reader may call this, because the result becomes the checkpoint.
     ///
     /// # Errors
     ///
@@ -68,7 +68,7 @@ impl OffsetStore {
         with_retry(|| self.table.resume(self.key(&log))).await
     }
 
-    /// Stores that all messages before `next` are acknowledged. Logs a failure, and returns false then.
+    /// Stores that all messages before `next` are acknowledged. On failure, logs the error and returns false.
     pub async fn checkpoint(&self, log: &str, next: i64) -> bool {
         let log = bounded(log.to_owned());
         let written = self.table.checkpoint(self.key(&log), next).await;
@@ -80,7 +80,7 @@ impl OffsetStore {
         is_written
     }
 
-    /// Replaces all offsets of a partition by a checkpoint, which may be an earlier one.
+    /// Replaces all offsets of a partition with a checkpoint at `next`, which may be lower than the current checkpoint.
     ///
     /// # Errors
     ///

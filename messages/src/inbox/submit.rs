@@ -26,8 +26,8 @@ impl Inbox {
     ///
     /// Processes that handle the message at the same time share one transaction, by an idempotency key. If that transaction was aborted
     /// at an earlier attempt, the branches run again. If an earlier delivery has committed, the result is `Commit`, too: this call looks
-    /// for the message's mark in `database`. To commit something after an abort, such as a rejection, mark the message there in the same
-    /// SQL transaction.
+    /// for the message's mark in `database`. To commit a local change after an abort, such as a rejection, mark the message in `database`,
+    /// in the SQL transaction of that change.
     ///
     /// # Errors
     ///
@@ -59,7 +59,7 @@ impl Inbox {
             }) => None,
             Err(error) => return Err(error.into()),
         };
-        // Another branch's No may hide that the message was handled before.
+        // The abort reason may be another branch's No vote even if the message is a duplicate, so this looks for the mark.
         if self.has(database.connect().await?, message).await? {
             return Ok(Decision::Commit);
         }

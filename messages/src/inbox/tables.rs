@@ -9,7 +9,7 @@ use super::mark::PERIOD;
 use crate::sql::Dialect;
 use crate::statement::FORCE_SYNCHRONOUS_COMMIT;
 
-/// Enough for the days of `in_use` with the longest window, and for some spare days in which the oldest table is truncated.
+/// Number of tables: one for each day of `in_use` with the longest window, plus some spare days in which the oldest table is truncated.
 pub(super) const TABLES: i64 = 40;
 
 /// The statements for the table of a day.

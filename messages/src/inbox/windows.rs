@@ -4,7 +4,7 @@ use crate::database::Connection;
 use crate::sql::{BoxError, Dialect, Value};
 use crate::statement::Statement;
 
-/// A row for each window, because the processes of a consumer may have different ones during an upgrade.
+/// The table has a row for each consumer and window length, because a consumer's processes may use different windows during an upgrade.
 const POSTGRES: &str = "create table if not exists unanimo_inbox_windows (
     consumer text collate \"C\" not null,
     days bigint not null,
@@ -25,8 +25,8 @@ const POSTGRES_KEEP: &str = "insert into unanimo_inbox_windows (consumer, days, 
 const MARIADB_KEEP: &str = "insert into unanimo_inbox_windows (consumer, days, last_day) values (?, ?, ?) \
                             on duplicate key update last_day = values(last_day)";
 
-/// Leaves out consumers whose last day is further in the past than their window, because all their marks have expired. The two extra days
-/// are for clocks that differ by a day, and for the current day, which is incomplete.
+/// Reads the longest window. Ignores consumers that last ran (`last_day`) more than their window ago, because all their marks have expired.
+/// The two extra days are for clocks that differ by a day, and for the current day, which is incomplete.
 static LONGEST: Statement =
     Statement::new("select max(days) from unanimo_inbox_windows where last_day + days + 2 >= $1");
 

@@ -30,7 +30,8 @@ const POSTGRES: &str = "insert into unanimo_outbox (id, aggregatetype, aggregate
 const MARIADB: &str = "insert into unanimo_outbox (id, aggregatetype, aggregateid, type, payload, trace_parent, transaction) \
      select ?, ?, ?, ?, ?, ?, ? from unanimo_outbox_turns where slot = crc32(concat(?, ' ', ?)) & 4095 for update";
 
-/// Locks the row by changing it: a prepared XA branch keeps the locks of changed rows, but may lose those of rows that it has only read.
+/// Locks the key's row in an XA branch by updating it: a prepared XA branch keeps the locks of changed rows, but may lose those of rows
+/// that it has only read.
 const MARIADB_BRANCH: &str =
     "update unanimo_outbox_turns set turns = turns + 1 where slot = crc32(concat(?, ' ', ?)) & 4095";
 
@@ -48,9 +49,9 @@ static TABLES: Schema =
 /// the order in which it has sent them. Messages of different keys, or topics, have no order.
 ///
 /// The order needs a lock: the first message with a key locks this key until the end of the transaction, as an update locks a row. So
-/// send messages after the other statements of a transaction. Every transaction should send for its keys in the same order, to avoid
-/// deadlocks. A branch in doubt keeps the lock of each key for which it has sent a message. On MariaDB there are 4,096 locks, so some
-/// keys share one.
+/// send messages after the other statements of a transaction. To avoid deadlocks, all transactions that send messages with several keys
+/// should use these keys in the same order. A branch in doubt keeps the lock of each key for which it has sent a message. On MariaDB there
+/// are 4,096 locks, so some keys share one.
 ///
 /// From MariaDB 11.6.2 on, a transaction with the isolation level repeatable read may fail with error 1020 if another transaction has
 /// sent a message with the key since its first read. Retry it, or use read committed. The server's setting `innodb_snapshot_isolation`
@@ -126,7 +127,8 @@ impl Outbox {
     }
 
     /// Writes a message within an SQL transaction, with one statement, or two in a branch on MariaDB. A connection of a
-    /// `PostgresConnector` pipelines the statement: its next call, at the latest the commit, returns an error of the database.
+    /// `PostgresConnector` pipelines the statement, so a database error is returned by the connection's next call, at the latest by the
+    /// commit.
     ///
     /// # Errors
     ///

@@ -5,7 +5,7 @@ use crate::sql::Dialect;
 /// The messages that the broker has not confirmed.
 ///
 /// Each row is deleted soon after it was written, so autovacuum is triggered by the number of rows, not by a share of the table.
-/// `written_by` finds the rows that were committed since a snapshot.
+/// The relay uses `written_by` to find the rows that were committed since a snapshot.
 const POSTGRES: &str = "create table if not exists unanimo_outbox (
     id uuid not null,
     aggregatetype varchar(255) not null,
@@ -71,8 +71,8 @@ const MARIADB_TURNS: &str = "create table if not exists unanimo_outbox_turns (
 pub(super) const MARIADB_SLOTS: &str =
     "insert ignore into unanimo_outbox_turns select seq, 0 from seq_0_to_4095";
 
-/// Counts a row if all slots exist, and waits for no lock. It has a transaction of its own, because a serializable session without
-/// autocommit locks the rows that it reads.
+/// Probe that reports one affected row if all slots exist, and waits for no lock. It runs in its own read-committed transaction, because a
+/// serializable session without autocommit locks the rows that it reads.
 pub(super) const MARIADB_HAS_SLOTS: &str = "begin not atomic commit and no chain no release; \
      set transaction isolation level read committed; \
      select 1 into @unanimo_found from unanimo_outbox_turns where slot < 4096 having count(*) = 4096; \

@@ -7,20 +7,21 @@ use std::ops::RangeInclusive;
 /// Number of gaps beyond which neighbours are merged, and the positions between them are read again.
 const GAPS: usize = 500;
 
-/// Maximum number of sent rows that are remembered: twice what a relay has in memory. The relay has dropped the others from memory,
-/// and skips them if it reads them again.
+/// Maximum size of `Gaps::undeleted`: twice the number of messages that a relay holds in memory. Any further rows are ones that the relay
+/// has dropped from memory, and it skips them if it reads them again.
 const UNDELETED: usize = 4096;
 
 /// Positions that may still become visible.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Gaps {
-    /// The highest position that was read. All higher ones are open.
+    /// The highest position that was read. All higher ones are open: they may still become visible.
     after: i64,
     /// The gaps below `after`, in order.
     gaps: Vec<Gap>,
     /// Whether a skipped row lies between the last gap and `after`.
     ends_with_skipped: bool,
-    /// Sent rows that are still in the outbox. No merged gap contains one: while the broker is slow, they could fill every page.
+    /// Sent rows that are still in the outbox. Gaps are never merged across such a row: it would be read again, and while the broker is
+    /// slow these rows could fill every page.
     undeleted: BTreeSet<i64>,
 }
 

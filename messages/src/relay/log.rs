@@ -1,7 +1,7 @@
 //! Follows PostgreSQL's write-ahead log by logical replication, which reports messages as soon as they are committed.
 //!
 //! The log only triggers reads of the outbox, so no message is lost when the replication fails. Therefore the replication slot is
-//! temporary, and the server keeps no log files for a relay that does not run.
+//! temporary, and the server retains no log files while the relay is down.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -108,7 +108,8 @@ impl Log {
     }
 }
 
-/// Whether a committed transaction is visible to a snapshot such as `800:810:803,807`. The log has the lower 32 bits of its id.
+/// Whether a committed transaction is visible to a snapshot such as `800:810:803,807`. `transaction` is only the lower 32 bits of the id,
+/// as the log reports it.
 fn is_visible_in(snapshot: &str, transaction: u32) -> bool {
     let mut parts = snapshot.split(':').skip(1);
     let mut numbers = || {
@@ -244,7 +245,7 @@ struct Changes {
 }
 
 impl Changes {
-    /// Takes an event of the plugin. Returns a transaction with messages, once.
+    /// Processes an event of the plugin. Returns the current transaction's id at its first insert into the outbox, and otherwise `None`.
     fn observe(&mut self, change: &[u8]) -> Option<u32> {
         match change.first()? {
             // The transaction id follows a position and a time. Before PostgreSQL 15, transactions without messages are

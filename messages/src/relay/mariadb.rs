@@ -5,8 +5,8 @@
 //! has none, its transaction was rolled back. This requires that `innodb_autoinc_lock_mode` is not 2: otherwise the server could assign
 //! further positions before it has inserted the row of an earlier one.
 //!
-//! A snapshot may contain a commit but not an earlier one, because the server collects the list of open transactions while some of them
-//! end. So before messages are returned, the dirty read also looks for earlier messages of their keys.
+//! A snapshot may contain a commit but not an earlier one, because transactions may end while the server is collecting the snapshot's list
+//! of open transactions. So before messages are returned, the dirty read also looks for earlier messages of their keys.
 
 use std::collections::{HashMap, HashSet};
 use std::mem::replace;
@@ -121,8 +121,8 @@ impl MariaDbDatabase {
             connection: self.connector.connect().await?,
             source: self.source.clone(),
         };
-        // A server may override the character set of the login, and refuse deletions by a join. Its `max_join_size` would refuse
-        // each read of a backlog, because the estimated cost ignores `limit`.
+        // Resets server settings that would break the relay: the server may override the login's character set, `sql_safe_updates` refuses
+        // deletes that use a join, and `max_join_size` refuses each read of a backlog, because the cost estimate ignores `limit`.
         outbox
             .run("set names utf8mb4, sql_safe_updates = 0, sql_big_selects = 1")
             .await?;
@@ -143,7 +143,7 @@ pub(crate) struct MariaDbStore {
     outbox: MariaDbOutbox,
     gaps: Gaps,
     next_check: Instant,
-    /// The positions of the earlier messages that the snapshot of the last read lacked.
+    /// The positions of rows that the last read's snapshot missed, although it contained later messages with the same key.
     missed: HashSet<i64>,
 }
 
@@ -193,7 +193,8 @@ impl Store for MariaDbStore {
                 self.read_again().await?;
             }
         }
-        // The list in the query starts with the empty text, which matches no topic. An `sql_mode` may turn `''` into null.
+        // The list in the query starts with the empty string, which matches no topic. It is written `x''`, because an `sql_mode` may turn
+        // `''` into null.
         let topics: String = except
             .iter()
             .map(|topic| format!(", {}", literal(topic)))
@@ -275,8 +276,8 @@ impl Store for MariaDbStore {
 }
 
 impl MariaDbStore {
-    /// Drops the gaps of rolled back transactions and deleted rows. Returns the rows in the remaining gaps. The gaps from `newest` on are
-    /// those of the last read.
+    /// Drops the gaps of rolled back transactions and deleted rows. Returns the rows in the remaining gaps. The gaps from position `newest`
+    /// on were created by the last read.
     async fn read_gaps(&mut self, newest: i64) -> Result<Vec<GapRow>, BoxError> {
         let mut found = self.read_gaps_from(i64::MIN).await?;
         // A large open transaction would otherwise keep all later gaps from being dropped.
@@ -331,7 +332,7 @@ impl MariaDbOutbox {
         Ok(())
     }
 
-    /// Returns an error if the relay could miss messages on this server, or could not delete them, and would send them repeatedly.
+    /// Returns an error if, on this server, the relay could miss messages, or would send them repeatedly because it cannot delete them.
     async fn check(&mut self) -> Result<(), BoxError> {
         let (may_miss_rows, only_reads, logs_statements, loses_commits): (bool, bool, bool, bool) =
             self.value(CHECK).await?;
@@ -463,7 +464,7 @@ impl MariaDbOutbox {
     /// Converts the rows itself, because the driver would panic on an unexpected value.
     pub(crate) async fn rows<T: FromRow>(&mut self, query: &str) -> Result<Vec<T>, BoxError> {
         let rows: Vec<mysql_async::Row> = with_timeout(TIMEOUT, self.connection.query(query)).await?;
-        // The driver's error is dropped, because it has the row's payload.
+        // The driver's error is discarded, because it would reveal the row's payload.
         let unexpected = |_| "a row has an unexpected type, or text that is not UTF-8".into();
         rows.into_iter()
             .map(|row| T::from_row_opt(row).map_err(unexpected))
@@ -471,8 +472,8 @@ impl MariaDbOutbox {
     }
 }
 
-/// Whether a gap has a row that precedes a message of the same key, and that is not in `missed` yet. Each row causes only one
-/// reread, because a service that writes to the table without this library may leave it uncommitted for a long time.
+/// Whether a gap has a row that precedes a message of the same key, and that is not in `missed` yet. Each such row causes only one reread,
+/// because a service that writes to the table without this library may leave the row uncommitted for a long time.
 fn must_reread(missed: &mut HashSet<i64>, rows: &[OutboxRow], gap_rows: &[GapRow]) -> bool {
     // The highest position of each key.
     let last: HashMap<(&str, &str), i64> = rows

@@ -72,7 +72,7 @@ impl RelayMetrics {
         }
     }
 
-    /// Records that the broker has confirmed a message with this time.
+    /// Records that the broker has confirmed a message that entered the outbox at `written`.
     pub(crate) fn confirm(&self, written: SystemTime) {
         self.confirmed.increment(1);
         self.delay.record(written.elapsed().unwrap_or_default());

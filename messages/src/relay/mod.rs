@@ -48,7 +48,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(10);
 ///
 /// - **The messages of a key keep [their order](crate::Outbox#order).** If the broker refuses a message permanently, the relay records
 ///   the reason, and the key waits for an operator.
-/// - **A backlog costs no memory.** The relay holds at most 2048 messages in memory, with payloads of at most 32 MiB and one page.
+/// - **A backlog costs no memory.** The relay holds at most 2048 messages in memory, with at most 32 MiB of payloads plus one read.
 /// - **The database and the broker may be unreachable.** The relay logs each outage once, and retries until it ends.
 /// - **An unavailable topic, such as a full queue, does not stop the others**, as long as fewer than 512 are unavailable, and
 ///   their first messages take less than 128 MiB together. Beyond that all topics wait until one recovers.

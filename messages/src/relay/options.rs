@@ -20,8 +20,8 @@ pub struct RelayOptions {
     pub source: String,
     /// A file with the database's password, read for each new connection, so that a changed one needs no restart. Default none.
     pub password_file: Option<PathBuf>,
-    /// A file with the trusted CA certificates (PEM), for MariaDB; on PostgreSQL the connection string has
-    /// `sslrootcert`. Default: the system trust store.
+    /// A file with the trusted CA certificates (PEM), for MariaDB. On PostgreSQL, set `sslrootcert` in the connection string instead.
+    /// Default: the system trust store.
     pub issuers: Option<PathBuf>,
     /// Maximum number of unconfirmed messages at the broker, each with a different key. Default 256.
     pub in_flight: usize,

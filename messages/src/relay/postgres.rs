@@ -29,8 +29,8 @@ use crate::relay::store::{OutboxDatabase, Page, Store};
 use crate::schema;
 use crate::sql::{BoxError, Dialect};
 
-/// Timeout of a statement, and of a new connection. The driver's `connect_timeout` ends with the TCP handshake, which the kernel also
-/// completes for a server that is frozen.
+/// Timeout of a statement, and of a new connection. The driver's `connect_timeout` covers only the TCP handshake, which the kernel
+/// completes even for a frozen server.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Interval between a standby relay's attempts to take over.
@@ -54,7 +54,7 @@ const SETTINGS: &str = "set enable_seqscan = off; set enable_bitmapscan = off; s
 const LOCK: &str = "select case when pg_try_advisory_lock(hashtextextended('unanimo_outbox', outbox::bigint)) then outbox end \
                     from (values ('unanimo_outbox'::regclass::oid)) found (outbox)";
 
-/// After a restore from a dump the rows have transaction ids of another server, which may be in the future of this server.
+/// Replaces transaction ids that this server has not reached yet: after a restore from a dump, the rows carry another server's ids.
 const ADOPT: &str = "update unanimo_outbox set written_by = pg_current_xact_id() \
                      where written_by >= pg_snapshot_xmax(pg_current_snapshot())";
 
@@ -101,7 +101,7 @@ const COUNT_STOPPED: &str = "select count(*) from unanimo_outbox_refused";
 
 const DELETE_RELEASED: &str = "delete from unanimo_outbox_refused where is_released";
 
-/// Selects at most `$2` of these rows, without the topics in `$1`, and with at most `$3` bytes before the last one.
+/// Builds a query for at most `$2` of `rows`, without the topics in `$1`. The payloads before the last row total at most `$3` bytes.
 ///
 /// Returns a row even if there is no message, because each row also contains the snapshot, whether an operator has released a stopped
 /// key, the number of messages before the limit of bytes is applied, and the table's OID.

@@ -160,7 +160,7 @@ impl Queues {
         }
     }
 
-    /// The next message to send. None if there is none, or too many calls are in flight. Each call ends with
+    /// The next message to send. None if there is none, or too many calls are in flight. The caller passes the result of each publish to
     /// [`finish`](Self::finish).
     pub(crate) fn next(&mut self, now: Instant) -> Option<OutboxRow> {
         if self.in_flight >= self.most_in_flight {
@@ -299,7 +299,7 @@ impl Queues {
         self.outages.len()
     }
 
-    /// Ends a pass over the outbox, at its end or when no more messages fit.
+    /// Ends a pass over the outbox. Called when a read reaches the end of the outbox, or when no more messages fit in memory.
     pub(crate) fn end_pass(&mut self) {
         self.must_read_again |= !self.recovered.is_empty();
     }

@@ -95,7 +95,8 @@ impl<P: Publisher> RelaySession<P> {
                 self.metrics.set_stopped(stopped);
                 count_at = begun + COUNT_INTERVAL;
             }
-            // Called before the read, because the read also returns messages that were committed while replication reported none.
+            // Checked before the read: a long pause is safe only if replication was already active then, because it does not report earlier
+            // commits.
             let log_pause = store.log_pause();
             let has_more = self.read(store).await?;
             // Calls to the broker continue during the clean-up.
@@ -217,7 +218,7 @@ impl<P: Publisher> RelaySession<P> {
             PublishOutcome::Unavailable { reason } => {
                 let causes = self.causes.get(&topic);
                 let must_log = causes.is_none_or(|causes| causes.needs_logging(&reason));
-                // If the same line was logged recently, a later retry logs it, unless the outage is over by then.
+                // If the same line was logged recently, it is postponed: a later retry logs it, unless the outage is over by then.
                 if must_log && self.is_new(format!("{topic}: {reason}")) {
                     self.causes.entry(topic.clone()).or_default().add(&reason);
                     tracing::warn!(%topic, %reason, "publish failed; messages wait in the outbox, retrying with backoff");
@@ -341,7 +342,7 @@ pub(crate) mod tests {
         assert!((600..1200).contains(&calls), "{calls} in a minute");
     }
 
-    /// An outbox that is read like MariaDB's: skipped topics take time as well.
+    /// An outbox that is read like MariaDB's: rows of skipped topics count towards a page, so skipping them takes time.
     struct SkippingOutbox {
         rows: BTreeMap<i64, OutboxRow>,
         after: i64,

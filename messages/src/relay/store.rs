@@ -27,7 +27,7 @@ pub(crate) trait Store: Send {
     fn read(&mut self, except: &[String], most: usize)
     -> impl Future<Output = Result<Page, BoxError>> + Send;
 
-    /// The interval of reads, if [`committed`](Self::committed) reports new messages without delay.
+    /// The polling interval while [`committed`](Self::committed) reports new messages without delay; otherwise `None`.
     fn log_pause(&self) -> Option<Duration> {
         None
     }

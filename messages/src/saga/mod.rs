@@ -97,9 +97,9 @@ where
         self
     }
 
-    /// Sets the function that adds a message to the state of its saga. A message to a saga is sent to the saga's topic, with the saga's
-    /// id as its key. It may arrive at any time, even before a step waits for it, and after the end of the saga. After each message a
-    /// waiting step is called again.
+    /// Sets the handler that applies an incoming message to its saga's state. A message to a saga is sent to the saga's topic, with the
+    /// saga's id as its key. It may arrive at any time, even before a step waits for it, and after the end of the saga. After each message
+    /// a waiting step is called again.
     ///
     /// If the function returns an error, the message becomes a [dead letter](crate::DeadLetters). Return an error if the message is too
     /// late for any step, such as a payment after the cancellation.
@@ -122,8 +122,8 @@ where
         Self { retention, ..self }
     }
 
-    /// Begins a saga in the SQL transaction of the change that causes it, which may be the branch of a distributed transaction, or the
-    /// `confirm` of a `Reservation`, but not its `reserve`. Returns false, and does nothing, if there is a saga with this id.
+    /// Begins a saga in the SQL transaction of the change that causes it. That transaction may be a branch of a distributed transaction, or
+    /// the `confirm` of a `Reservation`, but not its `reserve`. Returns false, and does nothing, if there is a saga with this id.
     ///
     /// # Errors
     ///

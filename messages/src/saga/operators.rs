@@ -226,7 +226,7 @@ impl Instance {
         self.step == record.step && to_micros(self.since) == record.since
     }
 
-    /// Reads a row that also has the error and the next attempt of the saga's failed command.
+    /// Reads a saga's row, followed by two columns for its failed command: the error and the time of the next attempt.
     fn read(row: &Row) -> Result<Self, BoxError> {
         let record = tables::read(row)?;
         let needs_operator = row.integer(9) == NEVER;
@@ -240,7 +240,7 @@ impl Instance {
             step: record.step,
             since: from_micros(record.since),
             reason: record.reason,
-            // Empty if the message has just become the first of its key.
+            // The stored error is empty if the command has just moved to the head of its blocked key's queue.
             error: row.text(8).filter(|error| !error.is_empty()),
             state: record.state,
         })

@@ -106,7 +106,7 @@ impl<C, S> Plan<C, S> {
         self.compensate_last(record, now);
     }
 
-    /// Moves to the last step with a compensation.
+    /// Moves to the last step in `effects` that has a compensation, or ends the saga if there is none.
     fn compensate_last(&self, record: &mut Record, now: i64) {
         record.since = now;
         while let Some(name) = record.effects.last() {
@@ -238,7 +238,7 @@ mod tests {
                 record.add_effect();
             }
             earlier.fail(&mut record, "cancelled".to_owned(), 0);
-            // As after a compensation that waits.
+            // The worker also calls this when a compensation returns `Waiting`.
             record.add_effect();
             compensations(&later, record)
         };

@@ -14,8 +14,8 @@ use crate::inbox::hash;
 /// whether only messages have changed the saga since an operator's command was sent.
 const COMMAND_STRIDE: i64 = 1 << 24;
 
-/// Prefix of an entry in [`Record::effects`] whose step has effects only if it is a call. No step name has a colon. Only the current step
-/// has such an entry, so versions of this crate that do not know the prefix compensate the step, and remove the entry.
+/// Prefix of an entry in [`Record::effects`] whose step has effects only if it is a call. No step name has a colon. Versions of this crate
+/// that do not know the prefix still work: only the current step has such an entry, so they compensate that step and remove the entry.
 const IF_CALL: &str = "if call:";
 
 /// The status of a saga.
@@ -82,7 +82,7 @@ impl Record {
 
     /// Whether a command for this revision is still valid.
     pub(super) fn accepts(&self, command: Command, revision: i64) -> bool {
-        // A message sends a new `Run`, but does not repeat an operator's command.
+        // After a service's message the saga sends a new `Run`, but does not resend an operator's command, so that must stay valid.
         let survives_messages = command != Command::Run && revision == self.command_revision();
         !self.is_over() && (revision == self.revision || survives_messages)
     }
@@ -92,7 +92,7 @@ impl Record {
         self.command_revision() + COMMAND_STRIDE
     }
 
-    /// The revision without the messages since the last command.
+    /// The revision that the last command set, without the increments from later messages.
     fn command_revision(&self) -> i64 {
         self.revision - self.revision % COMMAND_STRIDE
     }

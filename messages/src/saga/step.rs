@@ -147,7 +147,8 @@ impl<C: 'static, S: 'static> Step<C, S> {
         }
     }
 
-    /// Undoes the step in an SQL transaction, if a later one fails. A step that calls an external service may have had no effect.
+    /// Sets the compensation, which undoes the step in an SQL transaction if a later step fails. If the step calls an external service,
+    /// there may be nothing to undo.
     #[must_use]
     pub fn compensate<F>(self, run: F) -> Self
     where

@@ -90,7 +90,7 @@ pub(super) static SET_REVISION: Statement =
     Statement::new("update unanimo_sagas set revision = $1 where saga = $2 and id = $3");
 
 /// Sagas that have not ended, and are due. `is true` keeps PostgreSQL from using the index of statuses, with which it would read all
-/// running sagas of a name that the statistics lack.
+/// running sagas of this name if the name is missing from the planner's statistics.
 pub(super) static DUE: Statement = Statement::new(
     "select id from unanimo_sagas where saga = $1 and due <= $2 and (status in ('running', 'compensating')) is true \
      order by due limit $3",
@@ -107,8 +107,8 @@ pub(super) static LOCK_DUE: Statement = Statement::new(
 pub(super) static SET_DUE: Statement =
     Statement::new("update unanimo_sagas set due = $1 where saga = $2 and id = $3");
 
-/// Deletes by `ctid`: by key it would scan all sagas of a name that the statistics lack. The condition is repeated because a `ctid` is not
-/// unique in a partitioned table, and `is true` keeps the planner from using an index for it.
+/// Deletes by `ctid`, because a delete by key would scan all sagas of this name if the name is missing from the planner's statistics. The
+/// condition is repeated because a `ctid` is not unique in a partitioned table, and `is true` keeps the planner from using an index for it.
 const FORGET_POSTGRES: &str = "delete from unanimo_sagas where ctid = any(array(\
      select ctid from unanimo_sagas where saga = $1 and due <= $2 and status in ('finished', 'compensated') \
      order by due limit 1000 for update skip locked)) \
@@ -194,7 +194,8 @@ pub(super) async fn forget(sql: &mut impl Sql, saga: &str, now: i64) -> Result<(
     Ok(())
 }
 
-/// Makes up to 1000 sagas at a step due at its deadline, if they are due later. Returns whether there may be more.
+/// For up to 1000 sagas at `step` that are due after the step's deadline, moves the due time to that deadline. Returns whether there may be
+/// more.
 pub(super) async fn apply_limit(
     sql: &mut impl Sql,
     saga: &str,

@@ -100,7 +100,8 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
                 Some(record) if command.is_none_or(|(command, of)| record.accepts(command, of)) => {
                     return Ok(Some((sql, record)));
                 }
-                // The database has lost commits, and the broker does not redeliver the command for the stored revision.
+                // The command is ahead of the saga, so the database has lost commits. The broker will not redeliver the command for the
+                // stored revision, so this sends a new one.
                 Some(record) if !record.is_over() && command.is_some_and(|(_, of)| of > record.revision) => {
                     tracing::warn!(
                         %saga, %id, step = %record.step,
@@ -122,8 +123,8 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         } else if let Some((Command::Run, revision)) = command
             && is_retry_requested(&mut sql, saga, &command_ordering_key(id)).await?
         {
-            // The step may have committed the mark itself, so a requested retry needs an unmarked copy of the command. An automatic retry
-            // or a redelivery must not repeat the step, and sends none.
+            // The command is already marked, possibly because the step committed the transaction itself, so a requested retry needs a new
+            // copy of the command. An automatic retry or a redelivery sends no copy, because it must not repeat the step.
             Command::Run.send(&mut sql, saga, id, revision).await?;
         }
         sql.commit().await?;
@@ -179,8 +180,8 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         Ok(is_unchanged.then_some(sql))
     }
 
-    /// Stops a locked saga for an operator, because a retry would repeat the effects that its step has committed. After the deadline,
-    /// gives up the step instead.
+    /// Stops a locked saga until an operator intervenes, because a retry would repeat the effects that its step has committed. After the
+    /// deadline, gives up the step instead.
     async fn stop_committed(
         &self,
         mut sql: D::Connection,
@@ -210,7 +211,7 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         .into())
     }
 
-    /// Applies the result of an attempt to a locked saga, and commits. An error as the result gives up the step.
+    /// Applies the result of an attempt to a locked saga, and commits. If `attempt` is an error, the saga gives up the step.
     async fn conclude(
         &self,
         sql: D::Connection,
@@ -255,7 +256,8 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
             Some(Action::Transaction(run)) => {
                 let running = async {
                     let progress = run(&mut sql, &mut state).await?;
-                    // The wait for a pipelined message, and its error, belong to the step.
+                    // Flushes here, so that the wait for a pipelined message counts towards the step's timeout, and its error fails the
+                    // step.
                     sql.flush().await.map(|()| progress)
                 };
                 let progress = guard("the step", self.step_timeout, running).await;

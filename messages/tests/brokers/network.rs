@@ -29,7 +29,7 @@ impl Network {
                 tokio::spawn(async move {
                     let mut far = TcpStream::connect(server).await.unwrap();
                     tokio::select! {
-                        // The cut comes first, so that no later data passes.
+                        // Checks for a cut first, so that no data passes after it.
                         biased;
                         _ = is_up.changed() => {}
                         _ = copy_bidirectional(&mut near, &mut far) => {}

@@ -31,7 +31,7 @@ pub(crate) fn whole_message(topic: &str) -> Message {
     }
 }
 
-/// If the acknowledgement is too late, the broker redelivers the message.
+/// Receives and acknowledges in a loop, because the broker redelivers the message if the acknowledgement is too late.
 pub(crate) async fn a_message_arrives_as_it_was_sent(sent: &Message, subscriber: &mut impl Subscriber) {
     let arriving = async {
         loop {

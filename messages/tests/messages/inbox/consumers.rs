@@ -44,7 +44,7 @@ pub(crate) fn quick() -> ConsumerOptions {
     }
 }
 
-/// Waits until all messages are acknowledged. The timeout starts again when their number decreases.
+/// Waits until all messages are acknowledged. The timeout restarts whenever the number of unacknowledged messages decreases.
 pub(crate) async fn until_empty(broker: &Broker) {
     while broker.len() > 0 {
         let left = broker.len();
@@ -256,7 +256,7 @@ async fn a_consumer_stops_within_its_stop_timeout_if_the_broker_hangs() {
     assert!(taken < Duration::from_secs(2), "{taken:?}");
 }
 
-/// A subscription whose broker answers the first acknowledgement when all messages have been handled.
+/// A subscription whose broker answers the first acknowledgement only after all messages have been handled.
 struct SlowSubscription {
     subscription: Subscription,
     handled: watch::Receiver<u64>,

@@ -259,7 +259,7 @@ async fn a_handled_message_does_not_wait_behind_a_failed_one() {
     }
 }
 
-/// On MariaDB only the commit of a change waits until earlier commits are durable.
+/// The redelivery must change a row, because on MariaDB a commit waits for earlier commits to become durable only if it has a change.
 #[tokio::test(flavor = "multi_thread")]
 async fn redelivery_of_a_waiting_message_changes_a_row() {
     for world in World::both("waits_again").await {
@@ -350,7 +350,8 @@ async fn a_handler_keeps_running_while_the_renewal_of_its_claim_is_blocked() {
     let world = World::new(Dialect::Postgres, "blocked_renewal").await;
     let (broker, is_repaired) = (Broker::default(), Arc::new(AtomicBool::new(false)));
     broker.send([message(1, 0)]);
-    // The repaired handler waits here three times. The first time shows its start, and the third that it has run after the second.
+    // The repaired handler waits at this barrier three times. The first wait shows that it has started. The other two show that it keeps
+    // running while the renewal is blocked.
     let barrier = Arc::new(Barrier::new(2));
     let (repaired, steps) = (Arc::clone(&is_repaired), Arc::clone(&barrier));
     let handler = async move |_: Message| -> Result<(), BoxError> {
@@ -465,7 +466,7 @@ async fn insert_letters(world: &World, count: u32, key: &str) {
     world.run(&insert).await;
 }
 
-/// At one key per poll, these keys would outlast the timeout.
+/// If the consumer handled only one key per poll, the test would time out.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backlog_of_blocked_keys_drains_between_polls() {
     let world = World::new(Dialect::Postgres, "key_backlog").await;

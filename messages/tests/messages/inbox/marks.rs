@@ -101,7 +101,8 @@ async fn a_commit_that_rolls_back_returns_an_error() {
     }
 }
 
-/// As in a deadlock, the server rolls back and returns an error, which the handler ignores on the driver's connection.
+/// Simulates a deadlock: the server rolls back and returns an error, and the handler, which uses the driver's connection directly, ignores
+/// it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_after_a_rollback_by_the_server_returns_an_error() {
     let world = World::new(Dialect::MariaDb, "ignored_deadlocks").await;
@@ -119,7 +120,7 @@ async fn a_commit_after_a_rollback_by_the_server_returns_an_error() {
     assert!(deliver(&inbox, &mut session, &message(1, 1)).await);
 }
 
-/// Otherwise the retry of the message would repeat them.
+/// If these statements were committed, the retry of the message would repeat their effects.
 #[tokio::test(flavor = "multi_thread")]
 async fn statements_after_a_rollback_by_the_server_are_not_committed() {
     const MOVES: &str = "select count(*), cast(sum(amount) as signed) from moves";

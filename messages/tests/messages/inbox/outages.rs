@@ -145,7 +145,7 @@ async fn a_consumer_does_not_read_blocked_keys_from_a_fenced_primary() {
 /// The answer to the commit is lost, and then the table of marks is missing until the next attempt.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_committed_message_is_not_set_aside_while_its_mark_is_unreadable() {
-    // The last attempt is made in memory, or as a dead letter.
+    // With 1 attempt, the last one runs from memory. With 6, it runs after the message has moved to the table of dead letters.
     for (name, attempts) in [("unread_mark", 1), ("unread_mark_later", 6)] {
         let world = World::new(Dialect::Postgres, name).await;
         world.expect_keys(0..1).await;
@@ -266,7 +266,7 @@ async fn each_cause_of_an_outage_is_logged_once() {
     running.abort();
 }
 
-/// This happens after an upgrade, if an administrator creates the tables and has not added the new one.
+/// The table can be missing after an upgrade, if an administrator manages the tables and has not added this one yet.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_windows_table_is_not_reported_as_an_outage() {
     log::start();
@@ -294,7 +294,7 @@ async fn a_missing_windows_table_is_not_reported_as_an_outage() {
     running.abort();
 }
 
-/// As if the consumer's role lacked the privilege to insert dead letters.
+/// Renaming the table simulates a consumer whose role lacks the privilege to insert dead letters.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_that_cannot_be_set_aside_is_logged_once() {
     log::start();

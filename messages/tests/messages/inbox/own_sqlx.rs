@@ -1,4 +1,4 @@
-//! A service's own sqlx connections, on which sqlx counts no open transaction.
+//! A service's own sqlx connections, on which sqlx's count of open transactions is zero.
 
 use unanimo_messages::{Connection, Dialect};
 
