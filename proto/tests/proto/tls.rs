@@ -40,7 +40,7 @@ use crate::serving::{HOST, LONG_KEEPALIVE, OTHER_HOST, connect_from, is_served};
 /// How long anything may take before a test fails.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Creates an authority, and installs a crypto provider: without its feature `tls` this crate has none.
+/// Creates a certificate authority. Also installs a crypto provider, because this crate has none without its `tls` feature.
 #[allow(deprecated, reason = "the provider that the feature has")]
 fn authority(name: &str) -> Authority {
     let _ = rustls::crypto::ring::default_provider().install_default();
@@ -74,7 +74,7 @@ impl<B> tower::Service<http::Request<B>> for CallerEcho {
     }
 }
 
-/// A server with the certificates of this folder, or else in plain text.
+/// Starts a server that uses the certificates in `folder`, or plain text if `folder` is `None`.
 async fn serve(folder: Option<&Path>) -> (String, Option<Credentials>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -142,7 +142,7 @@ async fn a_refused_handshake_is_a_definite_error_with_a_reason() {
     let stranger = |issuer: &Authority| {
         let folder = issuer.folder("node/2");
         fs::write(folder.join("ca.crt"), authority.pem()).unwrap();
-        // Peers that trust its authority would accept it.
+        // The certificate itself is valid: peers that trust its issuer would accept it.
         assert_eq!(Credentials::open(&folder).unwrap().refusal(), None);
         (
             folder,
@@ -215,7 +215,7 @@ async fn a_server_that_also_accepts_http_1_is_reachable() {
     assert_eq!(caller(&channel).await, "spiffe://test/node/1");
 }
 
-/// Connects with rustls directly, with the certificate of this folder.
+/// Connects with rustls directly, and presents the client certificate in `folder`, if any.
 #[allow(deprecated, reason = "the provider that the library uses")]
 async fn connect(authority: &Authority, address: &str, folder: Option<&Path>) -> TlsStream<TcpStream> {
     let mut roots = RootCertStore::empty();
@@ -241,7 +241,7 @@ async fn connect(authority: &Authority, address: &str, folder: Option<&Path>) ->
     connector.connect(name, stream).await.unwrap()
 }
 
-/// A server that prefers P-384 accepts the client's only key share, and needs no second round trip.
+/// Even a server that prefers P-384 accepts the client's only key share (X25519), so the handshake needs no second round trip.
 #[tokio::test]
 #[allow(deprecated, reason = "the provider that the library uses")]
 async fn a_client_offers_only_fast_key_exchanges() {
@@ -296,7 +296,7 @@ async fn plain_text_is_a_fallback_only_until_the_server_speaks_tls() {
     let connector = connector(&client, PlainText::Allowed);
     assert_eq!(caller(&connector.channel(&plain).unwrap()).await, "plain text");
 
-    // The same port, with TLS and then without it. No other test can get it in between.
+    // Serves one port first with TLS, then without it. The port stays bound, so that no other test can take it in between.
     let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     port.set_nonblocking(true).unwrap();
     let acceptor = || Acceptor::new(TcpListener::from_std(port.try_clone().unwrap()).unwrap());
@@ -397,7 +397,7 @@ async fn certificates_rotate_with_open_connections() {
     let open = channel(&client, &address);
     assert_eq!(caller(&open).await, "spiffe://test/client/a");
 
-    // Broken files change nothing.
+    // A reload of broken files fails, and the server keeps its current certificate.
     let broken = first.folder("node/9");
     fs::write(broken.join("tls.key"), "no key").unwrap();
     switch(&link, &broken);
