@@ -25,7 +25,7 @@ const NO_TABLE: u16 = 1146;
 /// The user lacks a privilege for the table or for its database.
 const DENIED: [u16; 2] = [1142, 1044];
 
-/// The server's version or settings would break promises.
+/// The server's version or settings could make it lose prepared branches.
 #[derive(Debug, Error)]
 pub enum ServerError {
     /// The server is not MariaDB.
@@ -55,7 +55,7 @@ pub enum ServerError {
         user: String,
         /// Why the table cannot be created or used.
         reason: String,
-        /// The missing statements.
+        /// The SQL that an administrator has to run to create the table and grant the privileges.
         sql: String,
     },
     /// The check itself failed.
@@ -86,7 +86,7 @@ pub(crate) async fn check(
     if !version.contains("MariaDB") {
         return Err(ServerError::NotMariaDb { version });
     }
-    // `read_only` is a number before MariaDB 12, and a word since.
+    // `read_only` is a number before MariaDB 12, and a word such as `OFF` from 12 on.
     let query = "select @@innodb_flush_log_at_trx_commit, @@log_bin, @@sync_binlog, @@binlog_format, \
                  concat(@@read_only) not in ('0', 'OFF'), @@max_connections";
     let settings: Option<(u32, bool, u32, String, bool, usize)> = connection.query_first(query).await?;
@@ -207,7 +207,8 @@ async fn try_table(connection: &mut Conn, table: &str) -> Result<(), mysql_async
     tried
 }
 
-/// Only warns, because a primary may replicate too: other databases, or in both directions.
+/// Warns if the server replicates from another server. This is not an error, because a primary may also be a replica: for other databases,
+/// or in bidirectional replication.
 async fn warn_of_replication(connection: &mut Conn) -> Result<(), ServerError> {
     // Unlike `show slave status`, this needs no privilege.
     let query = "show global status like 'Slaves_running'";
@@ -221,9 +222,9 @@ async fn warn_of_replication(connection: &mut Conn) -> Result<(), ServerError> {
     Ok(())
 }
 
-/// Only warns, because a lightly loaded service stays below the limit.
+/// Warns if the database user's connection limit is too low. This is not an error, because a lightly loaded service stays below the limit.
 async fn warn_of_user_limit(connection: &mut Conn, connections: usize) -> Result<(), ServerError> {
-    // The session's value is the account's limit, or else the server's. Only a positive value is a number of connections.
+    // The session's value is the account's limit, or else the server's. Zero and negative values are special, not connection counts.
     let query = "select greatest(@@max_user_connections, 0)";
     let limit: usize = connection.query_first(query).await?.unwrap_or_default();
     if (1..connections).contains(&limit) {

@@ -10,8 +10,8 @@ use crate::connections::deadline::with_timeout;
 use crate::connections::failure::BoxError;
 use crate::manager::{ConnectError, parse};
 
-/// Enables autocommit, whatever the server's default is. Lets the server end the transaction of a client whose machine or network has
-/// failed, which would otherwise keep its locks until a TCP timeout, for hours.
+/// Enables autocommit, whatever the server's default is. Also sets an idle timeout, so that the server ends the transaction of a client
+/// whose machine or network has failed. Otherwise the transaction would keep its locks for hours, until TCP times out.
 const SETTINGS: &str = "set autocommit = 1, \
      idle_transaction_timeout = if(@@idle_transaction_timeout = 0, 300, @@idle_transaction_timeout)";
 
@@ -21,7 +21,8 @@ pub struct Connector {
     target: Target,
 }
 
-/// Identifies a session by a named lock that it holds. After a restart or a failover its connection id would belong to another session.
+/// Identifies a session by a named lock that it holds. A connection id would not do, because after a server restart or a failover it may
+/// belong to another session.
 #[doc(hidden)]
 #[derive(Clone, Copy)]
 pub struct SessionKey(u128);

@@ -40,15 +40,15 @@
 //! # Guarantees
 //!
 //! - **A Yes is durable**: the server keeps the promise through crashes of the service and of the server.
-//! - **A commit happens once.** A mark is committed with the effects. If a promise is missing, the mark shows that it was committed.
-//!   Without a mark it was removed by hand, and the participant reports it as lost.
+//! - **A commit happens once.** A *mark* (a row) is committed with the effects. If a promise is missing, the mark proves its commit.
+//!   If the mark is missing too, the promise was removed by hand, and the participant reports it as lost.
 //! - **No orphaned locks.** Before a participant with a data folder accepts requests, it ends the connections of its earlier runs, and
-//!   aborts the branches that they have prepared without a promise.
+//!   aborts the branches that those runs prepared at the server but did not record in the journal.
 //! - **Any process may crash** if the participant uses reservations and has no data folder: the other processes commit or abort its
 //!   promises.
 //! - **Operations cannot starve commits of connections**, because the two use separate pools.
 
-/// The page's examples compile.
+/// Compiles the examples in `docs/mariadb.md` as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/mariadb.md")]
 struct Page;

@@ -34,11 +34,11 @@ pub enum ConnectError {
     /// The server cannot be reached, or refuses the connection.
     #[error("cannot connect to MariaDB: {0}")]
     Connection(#[from] ConnectionError),
-    /// The server's version or settings would break promises.
+    /// The server's version or settings could make it lose prepared branches.
     #[error(transparent)]
     Server(#[from] ServerError),
-    /// The participant has no data folder, so other processes have to read its journal. With XA they could not, because the changes of a
-    /// prepared branch are invisible until the decision.
+    /// XA was requested for a participant without a data folder. Such a participant shares its journal with other processes through the
+    /// database, but they could not read a record in a prepared XA branch, whose changes are invisible until the decision.
     #[error(
         "MariaDB's XA needs a participant with a data folder: configure one (ParticipantOptions::new), or use MariaDb::reservation"
     )]
@@ -144,7 +144,7 @@ impl MariaDb {
     ///
     /// # Errors
     ///
-    /// The server has no XA: it belongs to a Galera cluster. Or the participant has no data folder.
+    /// The server belongs to a Galera cluster, which does not support XA, or the participant has no data folder.
     pub async fn xa(self) -> Result<Xa, ConnectError> {
         if self.names.shares_journal {
             return Err(ConnectError::XaWithoutFolder);

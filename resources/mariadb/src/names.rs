@@ -7,7 +7,7 @@ use unanimo_participant::{Bytes, ClusterId, ParticipantId, TransactionId};
 /// Maximum length of the name of a lock, and of each part of an XA id.
 const NAME_BYTES: usize = 64;
 
-/// Number of names for the locks of a participant's connections.
+/// Number of lock names available to a participant's connections, each of which holds one named lock.
 pub(crate) const LOCKS: u32 = 1000;
 
 /// A table whose column `number` counts from 1 to [`LOCKS`]. A sequence table would need a privilege for the whole database.
@@ -21,7 +21,7 @@ const RESERVED: u8 = 1;
 /// First byte of the redo of an XA branch.
 const PREPARED: u8 = 2;
 
-/// Identifies one run of a participant, as a part of the names.
+/// Identifies one run of a participant in lock names and XA ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Incarnation(u32);
 
@@ -73,8 +73,8 @@ pub(crate) struct Names {
     /// Part of every name, because participants of two clusters may have the same name and database.
     pub(crate) cluster: ClusterId,
     pub(crate) participant: ParticipantId,
-    /// Part of each lock's name and each XA id, because both are global to the server, and a copy of the database has the same participant
-    /// name.
+    /// Part of each lock's name and each XA id, because both are global to the server, and a copy of the database on the same server would
+    /// use the same participant name.
     pub(crate) database: String,
     pub(crate) incarnation: Incarnation,
     /// Whether several processes serve the participant. If so, a starting process must not end all of the participant's connections.
@@ -131,8 +131,8 @@ impl Names {
         Some((transaction.parse().ok()?, Incarnation(incarnation)))
     }
 
-    /// The participant's name with its database. Statements contain it without escapes, so characters such as quotes are removed. A name
-    /// that is changed or truncated ends with a hash, so that names stay distinct.
+    /// The participant's name with its database, in at most `fits` bytes. Characters such as quotes are removed, because statements embed
+    /// the name unescaped. A name that is changed or truncated ends with a hash, so that names stay distinct.
     fn shortened(&self, fits: usize) -> String {
         let name = format!("{}/{}", self.owner(), self.database);
         let is_plain = |c: &char| c.is_ascii_alphanumeric() || "-_./".contains(*c);

@@ -18,8 +18,8 @@ pub struct MariaDbOptions {
     pub cluster: ClusterId,
     /// The name of the participant.
     pub participant: ParticipantId,
-    /// Whether the participant has no data folder, but a journal in this database, which several processes may share. Requires
-    /// reservations. Default: as in the participant's options.
+    /// Whether the participant keeps its journal in this database instead of a data folder. Several processes may share such a journal.
+    /// Requires reservations. Default: as in the participant's options.
     pub shares_journal: bool,
     /// Maximum connections for operations. With XA, an interactive transaction occupies a connection from its first operation to its vote.
     /// A prepared branch keeps its connection until the decision, unless the pool runs out. Default 16.

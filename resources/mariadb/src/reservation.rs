@@ -52,8 +52,8 @@ pub trait Reservation: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// An error is a No. It is final for a violated constraint. After a lock timeout or a deadlock the reason says that a retry may
-    /// succeed.
+    /// An error becomes a No vote. After a constraint violation the No is final; after a lock timeout or a deadlock its reason says that a
+    /// retry may succeed.
     fn reserve(
         &self,
         sql: &mut Sql,
@@ -178,7 +178,7 @@ impl<R: Reservation> Reservations<R> {
                     Err(failure) => failure,
                 }
             }
-            // Checks the guard, because the operation may have committed its changes.
+            // Releases the guard savepoint, which fails if the operation has committed its changes itself.
             Ok(Vote::ReadOnly) => {
                 match with_timeout(session.run(&format!("{RELEASE_GUARD}; {rollback}"))).await? {
                     Ok(()) => {
@@ -289,7 +289,8 @@ impl<R: Reservation> Reservations<R> {
     }
 }
 
-/// The failure for a stored operation that cannot be parsed. It is not final: a later version of the service may parse the operation.
+/// The failure for a stored operation that cannot be parsed. The failure is retried, because a later version of the service may parse the
+/// operation.
 fn unreadable(error: BoxError) -> Failure {
     Failure::Refused(format!("cannot read the reserved operation: {error}"))
 }

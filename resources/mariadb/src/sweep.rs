@@ -1,4 +1,4 @@
-//! Periodic check of the server: measures the promises, and reports those that were lost.
+//! Periodic check of the server: exports the number and age of the promises, and reports those that were lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub(crate) trait PromiseSource: Send + Sync + 'static {
     fn list(&self) -> impl Future<Output = Result<Vec<TransactionId>, ResourceError>> + Send;
 }
 
-/// The reservations. With XA, the database belongs to [`XaBranches`], which is the source instead.
+/// The source for a participant with reservations. With XA, the source is [`XaBranches`], which owns the `Database`.
 impl PromiseSource for Database {
     fn database(&self) -> &Database {
         self
@@ -41,7 +41,7 @@ impl PromiseSource for XaBranches {
 
     async fn abort_interrupted(&self) -> Result<(), ResourceError> {
         let database = self.database();
-        // They belong to a participant that was stopped in this process, and would keep their locks until the next start.
+        // Interrupted branches belong to a participant that was stopped in this process, and would keep their locks until the next start.
         for transaction in database.branches().all_interrupted() {
             self.abort(transaction, database.names().incarnation).await?;
         }
@@ -87,7 +87,8 @@ async fn sweep(
     Ok(())
 }
 
-/// Counts the promises that the server has lost. `before` was read before `listed`.
+/// Counts the promises that the server has lost. `before` has the promises in memory, and must have been read before the server's list,
+/// `listed`.
 async fn count_lost(
     database: &Database,
     before: Vec<TransactionId>,

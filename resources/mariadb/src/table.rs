@@ -80,7 +80,8 @@ pub(crate) fn find_mark(names: &Names, transaction: TransactionId) -> String {
     )
 }
 
-/// Locks the row of a transaction, if it exists. Fails if another transaction has locked it, such as the branch that inserts it.
+/// Locks the row of a transaction, if it exists. Fails if another SQL transaction has locked the row, such as the XA branch that inserted
+/// it.
 pub(crate) fn lock_mark(names: &Names, transaction: TransactionId) -> String {
     format!(
         "select 1 from {TABLE} where {} for update nowait",
@@ -109,8 +110,8 @@ pub(crate) fn reservations(names: &Names) -> String {
     )
 }
 
-/// Reads a batch of marks of earlier runs. Leaves out the marks of transactions that were unfinished when this run started, because only
-/// these can be committed again.
+/// Reads a batch of marks of earlier runs. Leaves out the marks of transactions that were unfinished when this run started, because their
+/// commits, and no others, may be retried.
 pub(crate) fn old_marks(names: &Names, unfinished: &[TransactionId], limit: u64) -> String {
     let except = match unfinished {
         [] => String::new(),

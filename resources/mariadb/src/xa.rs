@@ -17,7 +17,7 @@ use crate::connections::sql::Sql;
 use crate::names::Redo;
 use crate::xa_branch::XaBranches;
 
-/// The service's function for operations, with any type of operation.
+/// The service's function that executes an operation, with the operation's type erased.
 type Run = Arc<dyn Fn(Sql, Bytes) -> BoxFuture<'static, Result<Vote, BoxError>> + Send + Sync>;
 
 /// The queries of one call in an interactive transaction.
@@ -43,10 +43,11 @@ impl Xa {
     /// Sets the function that executes an operation, which is JSON. Use an enum if there are several kinds of operations.
     ///
     /// The function runs in an SQL transaction. Its changes are committed if it votes Yes, and all other participants do so as well. An
-    /// error is a No. It is final for a violated constraint. After a lock timeout or a deadlock the reason says that a retry may succeed.
+    /// error becomes a No vote. After a constraint violation the No is final; after a lock timeout or a deadlock its reason says that a
+    /// retry may succeed.
     ///
-    /// **A promise must change each row that it depends on.** After a crash of the server, rows that are only locked (`FOR UPDATE`) are
-    /// free.
+    /// **An operation must change each row that its Yes depends on.** A crash of the server releases the locks on rows that were locked
+    /// (`FOR UPDATE`) but not changed.
     #[must_use]
     pub fn operation<O, F, R>(self, run: F) -> Self
     where
@@ -117,7 +118,7 @@ impl Xa {
             })
         }));
         enlistment.join(ticket.operation.clone()).await?;
-        // There is no value if the ticket has reached another resource manager.
+        // There is no result if another resource manager received the ticket, because the queries then never ran.
         read.try_recv().map_err(|_| JoinError::Refused {
             reason: "the enlistment belongs to a participant with another resource manager".to_owned(),
         })

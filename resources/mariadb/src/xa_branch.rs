@@ -1,8 +1,9 @@
 //! XA branches at the server, from `XA START` to their end.
 //!
-//! A prepared branch stays attached to its connection: an `XA COMMIT` from another connection fails with error 1397, although
-//! `XA RECOVER` lists the branch. If the connection is reset, an `XA COMMIT` from another one returns OK, but commits nothing, and the
-//! rows stay locked until the server restarts. So either the same connection ends the branch, or it is closed first.
+//! A prepared branch stays attached to its connection: an `XA COMMIT` from another connection fails with error 1397, although `XA RECOVER`
+//! lists the branch. If the connection is reset, an `XA COMMIT` from another one returns OK, but commits nothing, and the rows stay locked
+//! until the server restarts. So the preparing connection must either end the branch itself, or be closed before another connection ends
+//! the branch.
 
 use std::time::Duration;
 
@@ -109,8 +110,8 @@ impl XaBranches {
             return Ok(Preparation::No { reason });
         }
         call.finish(Some(Branch::Promised(Some(session))));
-        // Called after `finish`, which makes this connection closable. An operation may already be waiting for a connection because it
-        // found no prepared branch's connection to close.
+        // Called after `finish`, which makes this connection closable. An operation may already be waiting for the pool, because no
+        // connection was closable when it tried to free one.
         self.free_a_connection().await;
         let redo = Redo::Prepared(self.database.names().incarnation).to_bytes();
         Ok(Preparation::Yes { redo })
@@ -164,7 +165,7 @@ impl XaBranches {
         if !self.end_where_prepared(transaction, "rollback", &own).await {
             let mut prepared = self.database.recover().await?.into_iter();
             let listed = prepared.find(|(listed, _)| *listed == transaction);
-            // An earlier attempt may have removed the branch from the list without an effect.
+            // The branch may exist although it is not listed: an earlier attempt may have removed its XA id without rolling it back.
             let prepared_by = listed.map_or(prepared_by, |(_, incarnation)| incarnation);
             let branch = self.database.names().branch(transaction, prepared_by);
             self.end_elsewhere(transaction, "rollback", &branch).await?;
@@ -223,7 +224,7 @@ impl XaBranches {
                 Ok(()) | Err(Failure::UnknownBranch) => {}
                 Err(failure) => return Err(failure.into()),
             }
-            // Neither reply proves that the branch has ended. A live branch keeps its mark locked, so this probes that lock.
+            // Neither OK nor `XAER_NOTA` proves that the branch has ended. A live branch keeps its mark locked, so this probes that lock.
             let mark = table::lock_mark(self.database.names(), transaction);
             let is_locked = match with_timeout(session.rows::<u8>(&mark)).await? {
                 Ok(_) => false,
@@ -287,8 +288,8 @@ impl XaBranches {
         let deadline = Instant::now() + CLOSE_TIMEOUT;
         while !self.database.read::<u32>(&list).await?.is_empty() {
             if Instant::now() > deadline {
-                // Stops waiting for these connections, so that other calls do not wait for them, too: after a restart of the server, other
-                // connections may reuse the ids.
+                // Forgets these connections, so that other calls do not wait for them too. Their ids may stay in the process list, because
+                // new connections reuse ids after a restart of the server.
                 self.closing.remove(&closing);
                 return Err(unavailable(format!(
                     "the server has not closed all of the connections {closing:?}"

@@ -33,7 +33,7 @@ pub(crate) enum Branch {
 #[derive(Clone, Default)]
 pub(crate) struct Branches(Arc<Mutex<HashMap<TransactionId, Branch>>>);
 
-/// A running call. If it is dropped before [`finish`](Self::finish), the branch is interrupted.
+/// Drop guard of a running call: marks the branch as interrupted if it is dropped before [`finish`](Self::finish).
 pub(crate) struct Call {
     branches: Branches,
     transaction: TransactionId,
@@ -75,7 +75,7 @@ impl Branches {
         }
     }
 
-    /// Takes the operation of a reservation for its first commit.
+    /// Takes the cached operation of a reservation. Only the first commit attempt gets it.
     pub(crate) fn take_reserved(&self, transaction: TransactionId) -> Option<Bytes> {
         let mut branches = self.lock();
         let branch = branches.get_mut(&transaction)?;
@@ -160,7 +160,7 @@ impl Branches {
 }
 
 impl Call {
-    /// Ends the call with the new state of the branch. None if the branch has neither locks nor changes.
+    /// Ends the call, and stores the new state of the branch. Pass `None` if the branch has neither locks nor changes.
     pub(crate) fn finish(mut self, branch: Option<Branch>) {
         self.connection = None;
         match branch {

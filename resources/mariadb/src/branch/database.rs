@@ -1,4 +1,5 @@
-//! The common part of reservations and XA branches: the pools and their SQL transactions, takeover from earlier runs, and marks.
+//! The common part of reservations and XA branches: the pools and their SQL transactions, takeover from earlier runs, and marks (rows that
+//! prove that a branch was committed).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,13 +43,13 @@ pub(crate) struct Database {
     branches: Branches,
     /// Connections for operations.
     operations: Pool,
-    /// Connections for decisions. With a common pool there would be a deadlock: all operations may wait for locks that only a
-    /// decision releases.
+    /// Connections for decisions. A pool shared with operations could deadlock: operations could occupy every connection while they wait
+    /// for locks that only a decision releases.
     finishing: Pool,
     /// Connections for holds. A separate pool, so that customers cannot starve transactions of connections.
     holds: Pool,
     operation_timeout: Duration,
-    /// Used by a participant without a data folder.
+    /// The journal in the database. Used only by a participant without a data folder.
     journal: Journal,
     earlier_runs: EarlierRuns,
     hold_expiry: HoldExpiry,
@@ -63,7 +64,8 @@ impl Database {
     ) -> Self {
         let [lock, idle] =
             [options.lock_timeout, options.idle_timeout].map(|timeout| timeout.as_secs_f64().ceil());
-        // A deadlock ends the SQL transaction. With autocommit, later statements of the operation would be committed individually.
+        // Autocommit is off because a deadlock ends the SQL transaction, and autocommit would then commit each later statement of the
+        // operation.
         let operations = format!(
             "set autocommit = 0, innodb_lock_wait_timeout = {lock}, lock_wait_timeout = {lock}, idle_transaction_timeout = {idle}"
         );
@@ -274,8 +276,8 @@ impl Database {
         }
     }
 
-    /// Kills the connections of earlier runs: see [`EarlierRuns::take_over`]. Without a data folder, several processes may run, so this
-    /// does nothing.
+    /// Kills the connections of earlier runs: see [`EarlierRuns::take_over`]. Does nothing if the participant has no data folder, because
+    /// its other processes may still be running.
     pub(crate) async fn take_over(&self) -> Result<(), ResourceError> {
         if self.names.shares_journal {
             return Ok(());
@@ -346,7 +348,8 @@ impl Database {
         Ok(!rows.is_empty())
     }
 
-    /// Counts a repeated commit, and returns when the first commit is durable. False if there was no commit.
+    /// Increments the commit count in the transaction's mark. This write returns only once the original commit is durable. Returns false if
+    /// there is no mark.
     pub(crate) async fn keep_mark(&self, transaction: TransactionId) -> Result<bool, ResourceError> {
         let key = table::key(&self.names, transaction);
         Ok(self.change(table::COUNT_COMMIT, key).await? > 0)

@@ -135,8 +135,8 @@ impl Target {
     }
 }
 
-/// Opens a connection. The driver panics if the account needs an authentication plugin that is not compiled in, and has no way to ask
-/// first. The panic's text names the plugin.
+/// Opens a connection. The driver panics if the account needs an authentication plugin that is not compiled in, and offers no way to check
+/// for that in advance. The panic's text names the plugin.
 async fn open(opts: OptsBuilder) -> Result<Conn, mysql_async::Error> {
     let opened = AssertUnwindSafe(Conn::new(opts)).catch_unwind().await;
     opened.unwrap_or_else(|panic| {

@@ -17,7 +17,7 @@ const WRONG_STATE: u16 = 1399;
 /// A null value in a `not null` column. In the `participant` column of a promise it means that this process has lost its liveness lock, or
 /// that the transaction is closed.
 const NO_PARTICIPANT: u16 = 1048;
-/// A statement of [`crate::table`] has found no reservation.
+/// Raised with `SIGNAL` by a statement of [`crate::table`] that finds no reservation.
 const SIGNAL: u16 = 1644;
 /// There is no such savepoint.
 const NO_SAVEPOINT: u16 = 1305;
@@ -63,7 +63,7 @@ impl Failure {
         Self::Refused(error_chain(&*error))
     }
 
-    /// Converts an error of this library's own statements, such as the guard before and after an operation.
+    /// Converts an error of this library's own statements, such as those that set and release the guard savepoint around an operation.
     pub(crate) fn of_guard(error: mysql_async::Error) -> Self {
         match code(&error) {
             Some(NO_SAVEPOINT | WRONG_STATE) => Self::Ended,
@@ -73,7 +73,7 @@ impl Failure {
         }
     }
 
-    /// Converts an error of a statement that commits at its end.
+    /// Converts an error of a compound statement that includes a commit.
     pub(crate) fn of_commit(error: mysql_async::Error) -> Self {
         match code(&error) {
             // The server has interrupted the statement, possibly after the commit.

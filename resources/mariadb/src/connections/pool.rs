@@ -42,7 +42,7 @@ pub(crate) struct Lease {
     pub(crate) version: (u16, u16, u16),
     /// Whether the connection was opened for this lease. The server may have closed a reused connection while it was idle.
     pub(crate) is_new: bool,
-    /// Whether the next SQL transaction was begun in advance, with its guard.
+    /// Whether the next SQL transaction was begun in advance, and its guard savepoint is set.
     pub(crate) has_begun: bool,
     idle: Arc<Mutex<Vec<IdleConnection>>>,
     permit: OwnedSemaphorePermit,
@@ -108,8 +108,8 @@ impl Pool {
 }
 
 impl Lease {
-    /// Returns the connection to the pool. It must not have an open transaction. If an operation has kept a handle, the connection is not
-    /// reused, and closes with the last handle.
+    /// Returns the connection to the pool. The connection must have no open transaction, except one that was begun in advance. If an
+    /// operation has kept a handle, the connection is not reused, and closes with the last handle.
     pub(crate) fn give_back(self) {
         if let Some(connection) = Arc::into_inner(self.connection) {
             let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
@@ -118,7 +118,7 @@ impl Lease {
                 begun: self.has_begun.then(Instant::now),
             });
         }
-        // Released last, so that the next user finds the connection.
+        // The permit is released last, so that the next caller finds the connection in the idle list.
         drop(self.permit);
     }
 

@@ -13,11 +13,12 @@ use super::sql::Sql;
 
 /// Begins an SQL transaction.
 pub(crate) const BEGIN: &str = "start transaction; savepoint unanimo_guard";
-/// A savepoint ends with its SQL transaction, so its release fails if the operation has ended the transaction.
+/// Sets the *guard*: a savepoint that detects an operation that ends its SQL transaction. The savepoint disappears with the transaction, so
+/// releasing it then fails.
 pub(crate) const SET_GUARD: &str = "savepoint unanimo_guard";
 pub(crate) const RELEASE_GUARD: &str = "release savepoint unanimo_guard";
-/// Rolls back an SQL transaction in which a service's method has run. The locks of `LOCK TABLES` survive a plain rollback, and would stay
-/// on the idle connection.
+/// Rolls back an SQL transaction in which a service's method has run. Also unlocks tables, because the locks of `LOCK TABLES` survive a
+/// plain rollback, and would stay on the idle connection.
 pub(crate) const ROLLBACK: &str = "rollback; unlock tables";
 
 /// How an SQL transaction begins.
@@ -86,8 +87,8 @@ impl Session {
         done.map_err(Failure::of_guard)
     }
 
-    /// Executes a last change and commits. Returns an error if the operation has ended the SQL transaction. All of this is one compound
-    /// statement, because the server sends a packet after each statement.
+    /// Executes a last change and commits. Returns an error if the operation has ended the SQL transaction. Uses a single compound
+    /// statement, because the server would send a reply packet for each separate statement.
     ///
     /// Also begins the next SQL transaction: it disables autocommit and sets a savepoint. An idle connection with such a transaction holds
     /// no locks.
@@ -156,7 +157,7 @@ impl Session {
         self.lease.id
     }
 
-    /// Whether an operation has kept its [`Sql`].
+    /// Whether an operation still holds its [`Sql`].
     pub(crate) fn is_shared(&self) -> bool {
         Arc::strong_count(&self.lease.connection) > 1
     }

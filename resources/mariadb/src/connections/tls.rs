@@ -42,7 +42,7 @@ pub(crate) fn tls(opts: &Opts, url: &str, issuers: Option<&Path>) -> Result<Opti
         return Ok(None);
     }
     // The driver uses the process's default cryptographic provider, and panics if several are compiled in and none is the default. This
-    // call fails if a default is set already.
+    // call fails harmlessly if a default is already set.
     let _ = ring().install_default();
     let chosen = chosen.unwrap_or_default();
     let chosen = match issuers {

@@ -14,13 +14,13 @@ use crate::connections::failure::BoxError;
 use crate::names::Names;
 
 /// With read committed each statement sees the latest commits, even after it has waited for a lock. The connection has to outlast the
-/// interval between heartbeats, because its end may end the generation.
+/// interval between heartbeats, because closing it releases the liveness lock, which may end the generation.
 const SETTINGS: &str = "set autocommit = 1, tx_isolation = 'read-committed', innodb_lock_wait_timeout = 10, \
      wait_timeout = greatest(@@wait_timeout, 60)";
 
 pub(super) struct HeartbeatConnection {
     connection: Conn,
-    /// The process, and a random number for this connection.
+    /// The session id: the incarnation of this process, and a random number for this connection.
     session: String,
 }
 
@@ -62,7 +62,7 @@ async fn send_heartbeat(
     address: &str,
 ) -> Result<(HeartbeatConnection, SharedState), BoxError> {
     if let Some(mut heartbeat) = known {
-        // After an error the server may have restarted, so this opens another connection.
+        // On an error, falls through to open a new connection, because the server may have restarted.
         if let Ok(shared_state) = heartbeat.read_shared_state(names, address).await {
             return Ok((heartbeat, shared_state));
         }

@@ -46,7 +46,7 @@ pub(crate) struct Journal {
 struct State {
     liveness: Option<LivenessLock>,
     generation: Generation,
-    /// The highest position of this generation.
+    /// The highest position that this process has seen in this generation.
     position: u64,
 }
 
@@ -123,7 +123,8 @@ impl Journal {
         }
     }
 
-    /// Records a position that was allocated when `before` was the highest known position. Returns an error if it is not higher.
+    /// Records the position that a sync has allocated. Returns an error unless it is higher than `before`, the highest position known
+    /// before the sync.
     pub(crate) fn record_sync(
         &self,
         liveness: &LivenessLock,

@@ -52,7 +52,7 @@ pub(crate) const ALL: [(&str, &str); 3] = [
     ("unanimo_promises", PROMISES),
 ];
 
-/// Timeout in milliseconds after which a process without a heartbeat counts as dead. It sends one every second.
+/// Timeout in milliseconds after which a process without a heartbeat counts as dead. A live process sends a heartbeat every second.
 const LIVENESS_TIMEOUT_MS: u32 = 5000;
 
 /// Reads the participant's row.
@@ -127,7 +127,7 @@ pub(crate) fn confirm(names: &Names, generation: Generation, identity: Option<Cl
 }
 
 /// Locks a branch for this process. Reads whether the lock was free, and whether this process still holds its liveness lock. [`locks`]
-/// returns its parameters.
+/// builds the statement's parameters.
 pub(crate) const LOCK_BRANCH: &str = "select coalesce(get_lock(?, 0), 0), is_used_lock(?) is not null";
 
 /// The parameters of [`LOCK_BRANCH`].
@@ -164,7 +164,7 @@ pub(crate) fn promise(names: &Names, liveness: &LivenessLock, latest_rows: &str)
     )
 }
 
-/// Follows the commit of a [`promise`]: reads its position, and unlocks the branch.
+/// Runs after the commit of a [`promise`]: reads the promise's position, and unlocks the branch.
 pub(crate) const AFTER_PROMISE: &str = "select last_insert_id(), release_lock(?)";
 
 /// The parameters of [`promise`], followed by the parameter of [`AFTER_PROMISE`].
@@ -205,8 +205,8 @@ fn is_current(liveness: &LivenessLock) -> String {
     )
 }
 
-/// Reads the state of a transaction. Reads its lock first: if the lock is free, the next query sees the row that its last holder has
-/// committed.
+/// Reads the state of a transaction. Checks the branch lock first: if the lock is free, the following query sees the row that the lock's
+/// last holder has committed.
 pub(crate) fn find(names: &Names, transaction: TransactionId, liveness: &LivenessLock) -> String {
     format!(
         "set @unanimo_holder = is_used_lock('{}'); \
@@ -224,7 +224,7 @@ pub(crate) fn branch_holder(names: &Names, transaction: TransactionId) -> String
     format!("select is_used_lock('{}')", names.branch_lock(transaction))
 }
 
-/// Reads the session and the address of the living process with this connection.
+/// Reads the session and the address of the live process that owns this connection.
 pub(crate) fn process_of(names: &Names, connection: u32) -> String {
     let (liveness, work) = (
         holder(names, "session"),
@@ -249,8 +249,8 @@ pub(crate) fn select_overdue_promises(names: &Names, seconds: u32) -> String {
     )
 }
 
-/// Reads the operation of a promise, and whether it is committed, and locks its row. No row if it was cancelled. Like the next two
-/// statements it takes the values of [`key`](crate::table::key).
+/// Locks the row of a promise, and reads its operation and whether it is committed. Returns no row if the promise was cancelled. This
+/// statement and the next two take the values of [`key`](crate::table::key).
 pub(crate) const LOCK: &str = "select operation, is_committed from unanimo_promises \
      where participant = ? and transaction = ? and (is_committed or waiting_since is not null) for update";
 
@@ -290,7 +290,8 @@ pub(crate) fn select_closed(names: &Names, below: TransactionId, limit: u64) -> 
     )
 }
 
-/// Deletes the rows that [`select_closed`] has read. A `delete` with its condition would wait for the locked rows of running decisions.
+/// Deletes the rows that [`select_closed`] has read. Deletes by key, because a `delete` with that query's condition would wait for rows
+/// that are locked while a decision is applied.
 pub(crate) fn delete_closed(names: &Names, transactions: Vec<String>) -> String {
     delete_by_key(names, "unanimo_promises", transactions, "waiting_since is null")
 }

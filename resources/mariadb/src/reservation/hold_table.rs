@@ -46,7 +46,7 @@ pub(super) fn is_for(names: &Names, hold: &HoldId, operation: &[u8]) -> String {
     )
 }
 
-/// Reads the operation, the transaction that has promised the hold, and whether it has expired, and locks the row.
+/// Locks the row of a hold. Reads its operation, the transaction that has promised it, and whether the hold has expired.
 pub(super) fn lock(names: &Names, hold: &HoldId) -> String {
     format!(
         "select operation, transaction, expires <= utc_timestamp(6) from {TABLE} where {} for update",

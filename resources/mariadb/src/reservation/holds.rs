@@ -52,14 +52,14 @@ impl<R> Clone for Holds<R> {
 }
 
 impl<R: Reservation> Holds<R> {
-    /// Reserves the resources of an operation for at least `time`, up to a year. After that a request that needs the
-    /// resources, or a periodic sweep, releases the hold, unless a transaction has promised it. A No creates no hold.
+    /// Reserves the resources of an operation for at least `time`, up to a year. After that time, unless a transaction has promised the
+    /// hold, it is released by a periodic sweep or by a request that needs the resources. A No creates no hold.
     ///
     /// The operation has the same format as in a transaction. Idempotent: a retry only renews the hold.
     ///
     /// # Errors
     ///
-    /// It is unknown whether the hold exists. The caller may retry.
+    /// After an error it is unknown whether the hold exists. The caller may retry.
     pub async fn hold(
         &self,
         hold: &HoldId,
@@ -87,7 +87,7 @@ impl<R: Reservation> Holds<R> {
     ///
     /// # Errors
     ///
-    /// The hold may still exist, until it expires.
+    /// After an error the hold may remain until it expires.
     pub async fn release(&self, hold: &HoldId) -> Result<bool, ResourceError> {
         let released = self.reservations.release_hold(hold, Hold::may_be_released);
         Ok(released.await??)
@@ -144,7 +144,7 @@ impl<R: Reservation> Reservations<R> {
     ///
     /// # Errors
     ///
-    /// The table can be neither created nor used: the error has the SQL for an administrator.
+    /// The table cannot be created or used. If privileges are missing, the error contains the SQL that an administrator has to run.
     pub async fn holds(&self) -> Result<Holds<R>, ResourceError> {
         let expiry = self.database.hold_expiry();
         let start = async {
@@ -174,7 +174,7 @@ impl<R: Reservation> Reservations<R> {
         })
     }
 
-    /// Promises a customer's holds.
+    /// Assigns a customer's holds to the transaction, so that they cannot expire before the decision.
     pub(super) async fn promise_holds(
         &self,
         sql: &mut Sql,
@@ -258,7 +258,7 @@ impl<R: Reservation> Reservations<R> {
         database.hold_expiry().search(find, release).await
     }
 
-    /// Releases a hold in a separate SQL transaction, if `may_end` allows it. Returns false if it does not.
+    /// Releases a hold in a separate SQL transaction. Returns false, and keeps the hold, if `may_end` forbids the release.
     async fn release_hold(
         &self,
         hold: &HoldId,

@@ -20,7 +20,7 @@ use crate::connections::failure::Failure;
 use crate::connections::session::{Session, Start};
 use crate::journal::{LivenessLock, tables};
 
-/// Interval at which an operation checks whether the cluster has confirmed the data.
+/// Interval at which a waiting operation checks whether the cluster has confirmed the generation.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Age in seconds at which a promise counts as orphaned: a healthy cluster decides earlier, so the promise's process may be dead.
@@ -28,7 +28,7 @@ const ORPHAN_AGE_SECONDS: u32 = 2;
 
 /// The journal's data about a transaction.
 struct JournalEntry {
-    /// Whether this process is alive in the current generation, and the cluster has confirmed it.
+    /// Whether this process is alive in the current generation, and the cluster has confirmed that generation.
     is_current: bool,
     closed: Option<TransactionId>,
     /// Whether a process works on the transaction.
@@ -186,8 +186,8 @@ impl ReservationJournal {
         unregistered()
     }
 
-    /// Opens the SQL transaction of an operation, and locks the branch for this process. None if all connections are in use.
-    /// After a restart of the server it waits until the cluster has confirmed the data.
+    /// Opens the SQL transaction of an operation, and locks the branch for this process. None if all connections are in use. After a
+    /// restart of the server it waits until the cluster has confirmed the new generation.
     pub(super) async fn begin_locked(
         &self,
         transaction: TransactionId,
@@ -305,7 +305,7 @@ impl ReservationJournal {
         let is_closed = known.is_closed(transaction);
         Ok(match (known.promise, known.closed) {
             (Some(PromiseState::Waiting { position, record }), _) => {
-                // Waits until the promise is durable, because a commit is visible before that.
+                // Waits until the promise is durable, because the server makes a commit visible before it is durable.
                 self.sync().await?;
                 let witness = Witness {
                     generation: liveness.generation,
@@ -364,8 +364,8 @@ impl ReservationJournal {
     /// The address of another process that works on a branch. None if the holder is this process or a dead process. Kills the connection of
     /// a dead process.
     async fn holder(&self, transaction: TransactionId) -> Result<Option<String>, ResourceError> {
-        // Both queries use the same connection, so that a restart of the server between them is an error. Otherwise the connection id could
-        // belong to another connection.
+        // Both queries use the same connection, so that a server restart between them causes an error. After an unnoticed restart, the
+        // holder's connection id could belong to an unrelated connection.
         let session = self.database.begin_finishing("do 0").await?;
         let holder = tables::branch_holder(self.database.names(), transaction);
         let holder: Vec<Option<u32>> = answer(session.rows(&holder)).await?;

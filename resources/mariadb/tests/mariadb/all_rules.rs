@@ -10,7 +10,7 @@ use unanimo_testkit::{OpenError, Operations, Service, Storage};
 
 use crate::support::{Script, Scripts, World, connected, open_xa};
 
-/// The only seat of a vehicle. Each run has its own vehicle and participant.
+/// A vehicle with a single seat. Each testkit run has its own vehicle and participant.
 struct Vehicle {
     number: u32,
     world: Arc<World>,
@@ -24,7 +24,7 @@ impl Vehicle {
         Ok(options)
     }
 
-    /// An operation of these statements about the vehicle.
+    /// Builds an operation from these statements, with `VEHICLE` replaced by this vehicle's number.
     fn script(&self, [reserve, confirm, cancel]: [&str; 3]) -> Script {
         let statement = |text: &str| vec![text.replace("VEHICLE", &self.number.to_string())];
         Script {

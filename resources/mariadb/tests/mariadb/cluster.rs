@@ -97,7 +97,7 @@ impl Shop {
         let (cluster, data) = ("shop".parse().unwrap(), self.folder.path().join(name));
         let (name, address) = (name.parse().unwrap(), self.ports.address(port));
         let mut options = ParticipantOptions::new(cluster, name, address, [self.ports.address(0)], data);
-        // Marks are deleted after thirty times the maximum backoff.
+        // A short maximum backoff, because marks are deleted only after thirty times this duration.
         options.retry_pause_max = Duration::from_millis(10);
         options
     }
@@ -170,8 +170,8 @@ async fn two_services_sell_out_without_overselling() {
     let sold = join_all((0..30).map(sold)).await;
     assert_eq!(sold.iter().filter(|sold| **sold).count(), 20);
     assert!(matches!(buy(99, "chair").await, Decision::Abort(_)));
-    // Waits, because the client learns the outcome before the services have committed, and marks are deleted later. If the server stalls
-    // during a decision, a placeholder mark remains until the next start. Its `transaction` equals its `started_by`.
+    // Waits, because the client learns the outcome before the services have committed and deleted their marks. The query ignores
+    // placeholder marks (`transaction` equals `started_by`): if the server stalls during a decision, one remains until the next start.
     let left =
         "select (select count(*) from orders) = 20 and (select free from stock where item = 'lamp') = 0
                 and (select count(*) from sold) = 20

@@ -61,7 +61,8 @@ async fn a_commit_succeeds_after_its_connection_id_is_reused() {
     assert_eq!(world.lamps().await, (19, 0));
 }
 
-/// After a crash of the server, rows that are only locked are free. So a promise has to change each row that it depends on.
+/// A crash of the server releases the locks on rows that were locked but not changed. So an operation has to change each row that its Yes
+/// depends on.
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_that_are_only_locked_are_free_after_a_crash() {
     let mut server = start_server(&[]);

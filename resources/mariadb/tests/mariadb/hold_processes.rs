@@ -12,7 +12,7 @@ use crate::holds::{HOUR, id, order};
 use crate::processes::{Process, commit, lock_sofas, submit, take_sofa};
 use crate::support::{Scripts, World, take_lamp};
 
-/// The holds of a participant, accessed by another process.
+/// Opens a participant's holds through a new resource manager, as another process would.
 async fn customers(url: &str, participant: &ParticipantOptions) -> Holds<Scripts> {
     let manager = connect(url, participant).await.reservation(Scripts);
     manager.holds().await.unwrap()
@@ -38,7 +38,7 @@ async fn a_hold_and_its_promise_outlive_their_processes() {
     first.kill();
 
     let second = Process::start(&world.url, options()).await;
-    // Locked, so that the other participant has not voted yet when the process is killed.
+    // The lock on the sofas delays the other participant's vote until the process has been killed.
     let sofas = lock_sofas(&world).await;
     let submitted = submit(
         &shop,

@@ -173,7 +173,7 @@ async fn a_promised_hold_does_not_expire_before_the_decision() {
 
     promise(1).await;
     manager.abort(transaction(1), None).await.unwrap();
-    // The abort returns the hold to its customer. It has expired, so the lamp is free.
+    // The abort returns the hold to its customer. The hold has expired, so the lamp is free.
     assert_eq!(holds.hold(&other, take_lamp(), HOUR).await.unwrap(), Vote::Yes);
     assert!(holds.release(&other).await.unwrap());
 

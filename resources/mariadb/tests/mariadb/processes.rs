@@ -1,4 +1,4 @@
-//! Several processes of a service that reserves without a data folder. The journal is in the database, and any process may die.
+//! Several processes of a service that uses reservations and has no data folder. The journal is in the database, and any process may die.
 
 use std::time::Duration;
 
@@ -101,7 +101,7 @@ pub(crate) fn submit(shop: &Shop, branches: &[(&str, Bytes)]) -> JoinHandle<Resu
     })
 }
 
-/// Takes a sofa once the lock of [`lock_sofas`] is released. With `refuses` the operation fails after that.
+/// Takes a sofa once the lock of [`lock_sofas`] is released. If `refuses` is set, the operation then fails.
 pub(crate) fn take_sofa(refuses: bool) -> Bytes {
     let take = "update stock set free = free - 1 where item = 'sofa'";
     let statements = [take, "no sofas"];
@@ -136,7 +136,7 @@ async fn a_restarted_process_recovers_the_promise() {
     let committed = submit(&shop, &[("alone", take_lamp())]).await.unwrap().unwrap();
     assert_eq!(committed, Decision::Commit);
 
-    // Locked, so that the other participant has not voted yet when the first process is killed.
+    // The lock on the sofas delays the other participant's vote until the first process has been killed.
     let sofas = lock_sofas(&world).await;
     let submitted = submit(&shop, &[("alone", take_lamp()), ("other", take_sofa(false))]);
     wait_for_promises(&world, "alone", 1).await;
@@ -257,7 +257,7 @@ async fn an_orphaned_promise_is_resolved_by_an_inquiry() {
         &[("orphaned", take_lamp()), ("other", take_sofa(false))],
     );
     wait_for_promises(world, "orphaned", 1).await;
-    // Simulates the crash of a process and of the leader: no coordinator knows the second transaction.
+    // Copies the promise under a second transaction id that no coordinator knows, as if a process and the leader had crashed.
     let transaction = pair.shop.client().new_transaction();
     let orphan = format!(
         "update stock set free = free - 1 where item = 'lamp'; insert into unanimo_promises \
@@ -267,7 +267,8 @@ async fn an_orphaned_promise_is_resolved_by_an_inquiry() {
     );
     world.run(&orphan).await;
     commit(sofas).await;
-    // After the inquiry the leader requests the votes on the second transaction. It aborts: the other participant never received it.
+    // After the inquiry the leader requests the votes on the second transaction. That transaction aborts, because the other participant
+    // never received its operation.
     assert_eq!(submitted.await.unwrap().unwrap(), Decision::Commit);
     pair.end((19, 1)).await;
 }

@@ -18,7 +18,7 @@ async fn a_reservation_is_confirmed_or_cancelled_once() {
     assert_eq!(world.lamps().await, (18, 0));
     let second = world.reserving().await;
     assert_eq!(second.prepared().await.unwrap(), [transaction(1), transaction(2)]);
-    // The first run may be the last one to commit. It has the operations in memory, and does not know that other runs have ended them.
+    // The first run commits last. It still has the operations in memory, and does not know that later runs have ended the reservations.
     for manager in [&second, &second, &world.reserving().await, &first] {
         commit(manager, 1, redo.clone()).await;
         manager.abort(transaction(2), None).await.unwrap();
@@ -103,7 +103,7 @@ async fn a_service_that_ends_its_transaction_itself_gets_a_no() {
                 only_reads,
                 ..Script::new(statements)
             };
-            // The end of a reservation begins the next SQL transaction on its connection.
+            // Committing this reservation begins the connection's next SQL transaction in advance, which the script then runs in.
             yes(&manager, 2, harmless.clone()).await;
             let reason = no(&manager, 1, script.bytes()).await;
             assert!(reason.contains("ended its SQL transaction itself"), "{reason}");
@@ -124,7 +124,7 @@ async fn a_refusal_releases_table_locks() {
         };
         for last in ["do 0", "signal sqlstate '45000'"] {
             let script = Script::new(&["lock tables sold write", "insert into sold values ('lamp')", last]);
-            // Without a data folder, only the promise that follows would check the guard of a Yes.
+            // Votes ReadOnly, because without a data folder a Yes would not check the guard savepoint until the promise is stored.
             let script = Script {
                 only_reads: true,
                 ..script

@@ -57,7 +57,7 @@ impl ReservingProcess {
         promised.await.unwrap()
     }
 
-    /// The redo of a reservation of this process, which is not promised yet.
+    /// Reserves a lamp in this process without promising it, and returns the redo.
     async fn hold(&self, number: u64) -> Bytes {
         match self
             .manager
@@ -100,7 +100,7 @@ async fn any_process_applies_a_decision_exactly_once() {
     };
     // The vote must not be "sold out", because the other process has reserved the lamp for the same transaction.
     second.assert_owned_elsewhere(1).await;
-    // This redo is older than the promise, so an abort with it does not affect the promise.
+    // This redo dates from before the promise, so an abort that passes it leaves the promise intact.
     first.manager.abort(transaction(1), Some(held)).await.unwrap();
     let record = Bytes::from_static(RECORD);
     assert_eq!(second.find(1).await, Lookup::Promised { witness, record });
@@ -193,7 +193,7 @@ async fn closing_does_not_wait_for_a_running_decision() {
     assert_eq!(world.rows::<String>(left).await, [in_doubt]);
 }
 
-/// With snapshot isolation, the default since MariaDB 11.6.2.
+/// Runs with snapshot isolation, which is the default since MariaDB 11.6.2.
 #[tokio::test]
 async fn a_promise_succeeds_if_the_watermark_advances_after_its_snapshot() {
     let world = World::new("isolated").await;
@@ -271,7 +271,7 @@ async fn a_generation_lasts_as_long_as_a_process_is_alive() {
     let next = second.journal.attend("127.0.0.1:2").await.unwrap();
     assert!(next.witness.generation > begun && !next.is_confirmed, "{next:?}");
     assert_eq!(next.witness.position, promised.position);
-    // Until the cluster has confirmed the data, the journal reports nothing.
+    // Until the cluster has confirmed the new generation, lookups and syncs fail.
     assert!(second.journal.find(transaction(1)).await.is_err());
     assert!(second.journal.sync().await.is_err());
 
@@ -313,7 +313,7 @@ async fn a_promise_costs_one_forced_write() {
         }
         let written = world.rows::<u64>(count).await[0] - before;
         assert!(written >= PROMISES, "{written} forced writes");
-        // The server also forces some writes for other reasons, and their number grows with the duration of the promises.
+        // The server also forces some writes for other reasons, and a slow round sees more of them, so the test retries.
         if written < PROMISES * 2 {
             break;
         }

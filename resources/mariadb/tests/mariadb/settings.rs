@@ -315,7 +315,7 @@ async fn a_writable_replica_starts_with_a_warning() {
     let server = start_server(&[]);
     let world = World::at(&server.url(""), "writable_replica").await;
     assert_eq!(start_warnings(world.options()).await, "");
-    // The SQL thread alone never connects to the primary.
+    // Starts only the replica's SQL thread, which never connects to the primary.
     let replicate = format!(
         "change master to master_host = '127.0.0.1', master_port = {}; start slave sql_thread",
         server.port()
@@ -348,7 +348,7 @@ async fn idle_connections_do_not_starve_commits_at_the_user_limit() {
     options.url = options.url.replace("root@", "limited@");
     let warnings = start_warnings(options.clone()).await;
     let manager = world.reserving_with(options).await;
-    // Ends the connection for decisions, so that only the idle connection of the operation remains.
+    // Kills the existing connection for decisions, so that after the next operation only that operation's idle connection is open.
     let connections = "select id from information_schema.processlist where user = 'limited'";
     let mut killing = world.connect().await;
     for id in world.rows::<i64>(connections).await {

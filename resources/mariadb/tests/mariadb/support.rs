@@ -166,12 +166,12 @@ impl World {
     pub(crate) fn options(&self) -> MariaDbOptions {
         let mut options = MariaDbOptions::new(&self.url, &self.participant());
         (options.operation_timeout, options.lock_timeout) = (TIMEOUT, TIMEOUT);
-        // Disabled, unless a test of sweeps changes it.
+        // The long pause disables sweeps, unless a test shortens it.
         options.sweep_pause = Duration::from_secs(3600);
         options
     }
 
-    /// The resource manager of a newly started service that reserves by scripts.
+    /// The resource manager of a newly started service that runs scripts as reservations.
     pub(crate) async fn reserving(&self) -> Reservations<Scripts> {
         self.reserving_with(self.options()).await
     }
@@ -229,7 +229,7 @@ pub(crate) async fn open_xa(options: MariaDbOptions) -> Xa {
     xa.operation(async |mut sql: Sql, script: Script| script.run(&mut sql, &script.reserve).await)
 }
 
-/// An operation that takes a lamp: a reservation does so in `reserve`, and an XA branch at its commit.
+/// An operation that takes a lamp from the stock. The change is visible after `reserve` with reservations, and after the commit with XA.
 pub(crate) fn take_lamp() -> Bytes {
     let script = |text: &str| vec![text.to_owned()];
     Script {

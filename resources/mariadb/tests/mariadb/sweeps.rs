@@ -41,7 +41,7 @@ async fn a_new_promise_with_an_old_id_is_not_reported_as_old() {
     options.sweep_pause = Duration::from_millis(10);
     let manager = world.reserving_with(options).await;
     let begun = Instant::now();
-    // The ids of these tests are years old.
+    // The transaction ids in these tests have timestamps that are years old.
     yes(&manager, 1, take_lamp()).await;
     wait_for(&metrics, "unanimo_mariadb_oldest_promise_seconds", |age| {
         age > 0.0 && age <= begun.elapsed().as_secs_f64()
@@ -112,7 +112,7 @@ async fn marks_are_deleted_while_an_xa_branch_is_in_doubt() {
     let finished: Vec<_> = (2..=6).map(transaction).collect();
     manager.forget(&finished).await.unwrap();
     commit(&manager, 7, in_doubt).await;
-    // Shorter values are placeholders.
+    // Ignores placeholder marks, whose `transaction` is shorter than a transaction id.
     let left = "select transaction from unanimo_branches where length(transaction) = 36";
     assert_eq!(world.rows::<String>(left).await, [transaction(7).to_string()]);
 }

@@ -1,4 +1,4 @@
-//! Shows how simple code loses commits on MariaDB, and that this library does not.
+//! Shows how naive code loses commits on MariaDB, and that this library does not.
 
 use std::sync::Arc;
 

@@ -87,8 +87,8 @@ async fn a_prepared_branch_can_be_aborted_right_after_its_connection_is_closed()
     join_all((0..6).map(|number| end_many(format!("xa_gives_away_{number}")))).await;
 }
 
-/// An abort finds the interrupted connection by its named lock, but this operation has released that lock. The server detects the lost
-/// client only after up to a second.
+/// An abort normally finds the interrupted connection by its named lock, but this operation has released that lock. So the abort has to
+/// wait until the server notices that the client is gone, which takes up to a second.
 #[tokio::test]
 async fn an_abort_waits_until_an_interrupted_connection_is_closed() {
     let world = World::new("xa_interrupted").await;
