@@ -26,7 +26,7 @@ impl Driver for Sqlx {
 
     async fn connect(&self, config: &Config, _: bool) -> Result<PgConnection, BoxError> {
         let mut failure: BoxError = "the connection string names no host".into();
-        // If sqlx read the file itself, it would skip a certificate after a byte order mark.
+        // Reads the CA file here, because sqlx would skip a certificate that follows a byte order mark.
         let roots = read_root_pem(self.trust.as_ref()).await?;
         for url in urls(config, self.trust.as_ref()) {
             match connect_to(&url, roots.clone(), config).await {
@@ -38,7 +38,8 @@ impl Driver for Sqlx {
     }
 
     fn is_closed(connection: &PgConnection) -> bool {
-        // A `begin` that fails or is dropped lowers the count that `connect_to` has raised. The next one would not be a savepoint.
+        // A failed or dropped `begin` lowers sqlx's transaction depth, which `connect_to` has set to one. The next `begin` on this
+        // connection would then not create a savepoint.
         !connection.is_in_transaction()
     }
 
@@ -100,8 +101,8 @@ async fn connect_to(url: &str, roots: Option<Vec<u8>>, config: &Config) -> Resul
             return Err("the server does not satisfy the connection string's target_session_attrs".into());
         }
     }
-    // sqlx counts open transactions, and uses savepoints for nested ones. Forgetting a transaction keeps this count at one, so that a
-    // transaction that an operation begins is a savepoint. Otherwise its COMMIT would end the branch's transaction.
+    // sqlx counts open transactions, and uses savepoints for nested ones. Leaking one transaction keeps this count at one, so an
+    // operation's `begin` creates a savepoint. Otherwise the operation's COMMIT would end the branch's transaction.
     std::mem::forget(connection.begin().await?);
     Sqlx::run(&mut connection, "rollback").await?;
     Ok(connection)
