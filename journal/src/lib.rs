@@ -78,7 +78,7 @@ pub type Known<'a> = ReplayHint<'a>;
 #[deprecated(note = "use `DeferredCheck`")]
 pub type Unread = DeferredCheck;
 
-// Alias for backward compatibility. A re-export, because a program cannot import variants through a type alias.
+// Alias for backward compatibility. It is a re-export, because a program cannot import variants through a type alias.
 #[doc(hidden)]
 pub use write::running_writer::DiskExecutor as Writing;
 

@@ -1,5 +1,5 @@
-//! Mutation testing: planted bugs, which the tests have to detect. Compiled only with the feature `mutants`. A copy of
-//! the mechanism in `unanimo-core`, because the journal does not depend on that crate.
+//! Mutation testing: planted bugs, which the tests have to detect. Compiled only with the feature `mutants`. This module copies the
+//! mechanism of `unanimo-core`, because the journal does not depend on that crate.
 
 #[cfg(feature = "mutants")]
 use std::sync::OnceLock;

@@ -5,12 +5,12 @@ use std::fmt;
 /// The position of a record in its journal.
 ///
 /// The first record has position 1, and each later one the next position. The position of a durable record is never reused, not even after
-/// a truncation, which also takes a position. Positions are comparable only within one journal.
+/// a truncation, which itself occupies a position. Positions are comparable only within one journal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Sequence(u64);
 
 impl Sequence {
-    /// The position before the first record, up to which an empty journal is durable.
+    /// The position before the first record. It is the durable position of an empty journal.
     pub const BEFORE_FIRST: Sequence = Sequence(0);
 
     /// The position of the first record of a journal.

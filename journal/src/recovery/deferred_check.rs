@@ -1,8 +1,8 @@
 //! Deferred verification: the oldest segments, whose records the owner has stored elsewhere, are verified after the journal is open.
 //!
-//! Recovery reads the first frame of each segment, and the whole segment only if the owner wants one of its records. Damage to a skipped
-//! segment is harmless as long as the owner has its records elsewhere. [`DeferredCheck::check_next`] detects the damage before a full
-//! replay needs the segment.
+//! Recovery reads only the first frame of such a segment, unless the owner wants one of its records replayed. Damage to a skipped segment
+//! is harmless as long as the owner has its records elsewhere. [`DeferredCheck::check_next`] detects the damage before a full replay needs
+//! the segment.
 
 use std::collections::VecDeque;
 
@@ -51,16 +51,17 @@ impl DeferredCheck {
 
     /// Chooses the segments whose reading can be deferred.
     ///
-    /// The record `hint.from` and all earlier ones are durable, so frames of a torn group can only have later positions. Therefore the
-    /// record is in the last segment that begins at or before `hint.from`. Recovery also reads the preceding segment, because its seal
-    /// may be the only proof that the following records were durable.
+    /// The record `hint.from` and all earlier ones are durable, so frames of a torn group can only have later positions. Therefore that
+    /// record is in the last segment that begins at or before `hint.from`. Recovery reads from one segment earlier, because the earlier
+    /// segment's seal may be the only proof that the following records were durable.
     pub(crate) fn plan(
         directory: &SegmentDirectory,
         options: &Options,
         numbers: &[u64],
         hint: &ReplayHint<'_>,
     ) -> Result<DeferredCheck, OpenError> {
-        // Records after the landmark were released. The owner does not have them, and they may still be in the journal.
+        // The hint marks records after the landmark as released. The owner does not have them, and the replay would skip them even if they
+        // are still in the journal.
         if hint.released > hint.landmark.next() {
             return Err(hint.mismatch_error(options));
         }
@@ -68,7 +69,7 @@ impl DeferredCheck {
         for number in numbers {
             heads.push(read_head(directory, options, *number)?);
         }
-        // Returns the error before the scan, which would read every segment, and then not find the landmark.
+        // Fails early if the landmark precedes the oldest segment: the scan would read every segment without finding it.
         let oldest = heads.first().copied().flatten();
         if oldest.is_some_and(|oldest| oldest.start.first > hint.landmark) {
             return Err(hint.mismatch_error(options));
@@ -94,7 +95,7 @@ impl DeferredCheck {
         self.heads.iter().take(count).map(|head| head.start).collect()
     }
 
-    /// Verifies the unread segments with records that the owner wants.
+    /// Verifies those unread segments that contain a record to be replayed.
     pub(crate) fn check_wanted(&self, hint: &ReplayHint<'_>) -> Result<(), OpenError> {
         for (head, next) in self.heads.iter().zip(self.heads.iter().skip(1)) {
             if hint.wants_some_of(head.start.first..next.start.first) {

@@ -44,8 +44,8 @@ impl Journal {
     /// Opens the journal in this directory, or creates it, and replays every live record, oldest first.
     ///
     /// Replayed records are durable. A torn tail is removed first, which loses no acknowledged record. Any other damage is an error that
-    /// names the remedy. The replay begins at or after the last durable release, so records that were released later may be replayed. An
-    /// error from `replay` aborts recovery.
+    /// names the remedy. The replay begins at or after the last durable release, so it may include records whose release was not yet
+    /// durable. An error from `replay` aborts recovery.
     pub fn open(
         disk: Arc<dyn Disk>,
         options: Options,
@@ -58,8 +58,8 @@ impl Journal {
     /// As [`open`](Self::open), with a replay hint: only records that the owner does not have are replayed.
     ///
     /// If the owner has all records of a segment, recovery reads only the header and first frame of the segment. Only
-    /// [`DeferredCheck::check_next`] detects damage to the rest. Recovery verifies all replayed records, and the segments that determine
-    /// where the journal ends.
+    /// [`DeferredCheck::check_next`] detects damage to the rest. Recovery still verifies all replayed records, as well as the segments that
+    /// determine where the journal ends.
     ///
     /// Requires that the option [`reads_back`](Options::reads_back) is false.
     pub fn open_as_known(
@@ -170,8 +170,8 @@ impl RecoveredJournal {
         Ok(())
     }
 
-    /// Replays the wanted records. Reads their segments a second time, because the scan has read them before the repair made them
-    /// durable.
+    /// Replays the wanted records. Reads their segments a second time, because the scan ran before the repair, when they were not yet known
+    /// to be durable.
     fn replay(
         &self,
         directory: &SegmentDirectory,

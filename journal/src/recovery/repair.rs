@@ -38,8 +38,9 @@ impl ScannedJournal {
         Ok(self)
     }
 
-    /// Writes zeros over all bytes after the tail, even if they read as zero. If the sync of an earlier recovery has failed, its zeros may
-    /// be only in the page cache, and marked as clean. After a power loss, torn records could then reappear after acknowledged ones.
+    /// Writes zeros over all bytes after the tail, even if they read as zero. If an earlier recovery failed to sync its zeros, they may
+    /// exist only in the page cache, in pages marked as clean. After a power loss, torn records could then reappear after acknowledged
+    /// ones.
     fn zero_tail(
         &self,
         directory: &SegmentDirectory,
@@ -70,8 +71,8 @@ impl ScannedJournal {
         Ok(true)
     }
 
-    /// Rewrites every record that is not proven to be durable. After a failed sync its bytes may be only in the page cache, and marked as
-    /// clean, so that another sync would not write them.
+    /// Rewrites every record that is not proven to be durable. After a failed sync, the record may exist only in the page cache, in pages
+    /// marked as clean, which another sync would not write.
     fn rewrite_unproven(
         &self,
         directory: &SegmentDirectory,
@@ -99,7 +100,7 @@ impl ScannedJournal {
         Ok(from < until)
     }
 
-    /// The end of the last record that is proven to be durable. `None` if it is before the open segments.
+    /// The end of the last record that is proven to be durable. `None` if no open segment contains such a record.
     fn proven_until(&self) -> Option<Address> {
         let proven = self.scan.proof?.sequence;
         let index = self.segments.iter().map(|scanned| &scanned.index);

@@ -17,13 +17,13 @@ pub struct ReplayHint<'a> {
     pub from: Sequence,
     /// Earlier records that are also replayed, unless they were released since.
     pub also: BTreeSet<Sequence>,
-    /// Records before this one may have been released. Use the result of [`Journal::first`](crate::Journal::first) at the time of the
-    /// hint, or the landmark if that is earlier. Recovery reads later releases from the journal itself. If this position covers
-    /// records after the landmark, recovery returns [`OpenError::Unfamiliar`].
+    /// Records before this one may have been released. Use the result of [`Journal::first`](crate::Journal::first) at the time of the hint,
+    /// or the landmark if that is earlier. Recovery reads later releases from the journal itself. If this value marks a record after the
+    /// landmark as released, recovery returns [`OpenError::Unfamiliar`].
     pub released: Sequence,
-    /// A record that was durable when the hint was taken, at `from` or after it.
+    /// The position of a record that ties the hint to its journal. It must be at or after `from`, and durable when the hint is taken.
     pub landmark: Sequence,
-    /// Returns whether a payload is the landmark's. This detects a hint that belongs to another journal.
+    /// Returns whether the payload found at `landmark` is the expected one. This detects a hint that belongs to another journal.
     pub recognise: &'a dyn Fn(&[u8]) -> bool,
 }
 

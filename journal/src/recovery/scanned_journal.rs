@@ -17,7 +17,7 @@ use crate::write::truncations::Truncations;
 
 /// The result of the scan.
 pub(crate) struct ScannedJournal {
-    /// The oldest segments, whose files are closed again. Only for a journal without `reads_back`.
+    /// The oldest segments, whose files are not kept open. Empty if the option `reads_back` is set.
     pub(crate) closed: Vec<SegmentStart>,
     /// The other segments, whose files are open.
     pub(crate) segments: Vec<ScannedSegment>,
@@ -25,7 +25,7 @@ pub(crate) struct ScannedJournal {
     pub(crate) temporaries: Vec<String>,
     pub(crate) scan: Scan,
     pub(crate) truncated: Truncations,
-    /// Whether the owner has recognised its landmark.
+    /// Whether the hint's `recognise` accepted the payload at the landmark.
     recognised: bool,
     pub(crate) unread: DeferredCheck,
 }
@@ -77,7 +77,7 @@ impl ScannedJournal {
         Ok(scanned)
     }
 
-    /// Returns an error if the hint belongs to another journal, or is older than the release of records that the owner does not have.
+    /// Returns an error if the hint belongs to another journal, or is outdated: records after its landmark have been released.
     fn check_landmark(&self, options: &Options, hint: &ReplayHint<'_>) -> Result<(), OpenError> {
         if self.recognised && self.scan.released <= hint.landmark.next() {
             return Ok(());
@@ -85,8 +85,8 @@ impl ScannedJournal {
         Err(hint.mismatch_error(options))
     }
 
-    /// Closes the segments that a repair cannot change, because a long journal would exceed the process' limit of open files. A repair
-    /// zeroes the bytes after the tail, and rewrites the records after the last one that is proven to be durable.
+    /// Closes the segments that a repair will not change, so that a long journal stays within the open-file limit. A repair only zeroes the
+    /// bytes after the tail, and rewrites the records after the last one that is proven to be durable.
     fn close_proven(&mut self) {
         let (Some(tail), Some(proof)) = (self.scan.tail, self.scan.proof) else {
             return;

@@ -19,7 +19,7 @@ pub(crate) struct Appender {
     last: Sequence,
     /// Every record up to here is durable.
     durable: Sequence,
-    /// The checksum of the last chained frame, which is any frame except a seal.
+    /// The checksum of the last chained frame. All frames except seals are chained.
     chain: u32,
     /// Segments with writes since the last sync.
     unsynced: Vec<Segment>,

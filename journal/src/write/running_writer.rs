@@ -16,10 +16,9 @@ pub enum DiskExecutor {
     /// On separate threads, for real disks.
     #[default]
     Threads,
-    /// In tasks of the runtime, which they block during writes. For simulated disks: the runtime determines the order, so a run can be
-    /// repeated.
+    /// In tokio tasks, whose writes block the runtime. For simulated disks: the runtime alone schedules the work, so a run is reproducible.
     Tasks,
-    /// As `Tasks`, with a simulated disk delay before each group, so that a crash can lose records that were not written.
+    /// As `Tasks`, with a simulated disk delay before each group, so that a crash can lose records that are still queued.
     SlowTasks(Duration),
 }
 

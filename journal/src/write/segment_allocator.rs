@@ -18,7 +18,7 @@ enum Job {
     Remove(u64),
 }
 
-/// Runs its jobs on a separate thread, or step by step for a simulation.
+/// Creates and removes segments, on a separate thread or, in a simulation, inline and step by step.
 pub(crate) struct SegmentAllocator {
     directory: SegmentDirectory,
     /// Segments without records, in order.
@@ -154,7 +154,7 @@ impl SegmentAllocator {
         Ok(segment)
     }
 
-    /// Ends the thread. A segment that it was creating keeps its temporary name, and the next recovery removes it.
+    /// Ends the thread. A partly created segment keeps its temporary name, and the next recovery removes the file.
     pub(crate) fn stop(&mut self) {
         self.directory.closing.store(true, Ordering::Relaxed);
         let inline = Executor::Inline {

@@ -25,13 +25,13 @@ impl SharedState {
         }
     }
 
-    /// Ignores poisoning. Callbacks never run under the lock, so only a failed assertion can poison it. After that the writer still needs
-    /// the state, to mark the journal as failed.
+    /// Locks the state, ignoring poisoning. Callbacks never run under the lock, so only a failed assertion can poison it, and the writer
+    /// then still needs the state to mark the journal as failed.
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Wakes the writer if it waits for queued appends.
+    /// Wakes the writer if it is waiting for the kind of work that is now queued.
     pub(crate) fn wake_writer(&self, mut state: MutexGuard<'_, State>) {
         let waker = state.waker.take();
         let wake = state.wake();
@@ -71,8 +71,8 @@ impl SharedState {
         self.linger_with(state);
     }
 
-    /// Lingers until urgent work is queued, so that more records share the next sync. Also lingers with an empty queue, so that deferrable
-    /// appends during this time do not have to wake the writer.
+    /// Waits until urgent work is queued or the linger time has passed, so that more records share the next sync. Also lingers with an
+    /// empty queue, so that deferrable appends during this time do not have to wake the writer.
     pub(crate) fn linger(&self) {
         self.linger_with(self.lock());
     }
@@ -91,7 +91,7 @@ impl SharedState {
         state.sleep = Sleep::Awake;
     }
 
-    /// The error after the writer has ended without closing the journal.
+    /// The failure to report when the writer has ended without closing the journal.
     pub(crate) fn writer_lost(&self) -> JournalFailure {
         let error = std::io::Error::other("the writer of the journal has ended");
         JournalFailure::new(self.options.name, "write", "its segments", error)

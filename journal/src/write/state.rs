@@ -53,7 +53,8 @@ pub(crate) struct State {
     urgent: usize,
     /// The weight of the queued records and of those being written.
     pub(crate) queued_bytes: usize,
-    /// The payloads up to `next` that are not in the index yet, without a gap. Reads use them.
+    /// The payloads of the newest records, consecutive and ending just before `next`. Reads are served from here until the records are in
+    /// the index.
     pub(crate) pending: VecDeque<Bytes>,
     /// The segments with records, oldest first; the last one is being written.
     pub(crate) segments: VecDeque<SegmentStart>,
@@ -71,7 +72,7 @@ pub(crate) struct State {
     pub(crate) sleep: Sleep,
 }
 
-/// The conditions on which the sleeping writer is woken. There are no other wake-ups, because each costs a system call.
+/// What the writer's thread is waiting for. It is woken for nothing else, because each wake-up costs a system call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sleep {
     Awake,
@@ -120,7 +121,7 @@ impl State {
         Sequence::new(self.next.get() - self.pending.len() as u64)
     }
 
-    /// The number of segments with records only before `before`. The active segment is not counted.
+    /// The number of segments whose records all precede `before`. The active segment is not counted.
     pub(crate) fn segments_before(&self, before: Sequence) -> usize {
         self.segments
             .iter()

@@ -52,8 +52,8 @@ struct Group {
     records: Vec<QueuedRecord>,
     release: Option<Sequence>,
     must_sync: bool,
-    /// Whether the journal was closed when the group was taken. Read under the same lock as the queue, because a record may be appended
-    /// directly before the close.
+    /// Whether the journal was closed when the group was taken. The flag and the queue are read under one lock; otherwise the writer could
+    /// miss a record appended just before the close.
     is_closing: bool,
 }
 
@@ -91,7 +91,7 @@ impl Writer {
         }
     }
 
-    /// Ready when the next step has work. Otherwise it wakes the task when there is work.
+    /// Returns `Ready` if the next step has work. Otherwise registers the task, to be woken when work arrives.
     pub fn poll_work(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let mut state = self.shared.lock();
         if state.wants_writer() {
@@ -103,7 +103,7 @@ impl Writer {
 
     /// Performs one step: writes a group, creates or removes a segment, or seals the tail.
     ///
-    /// The callbacks of durable records run before it returns. It waits only for the disk.
+    /// The callbacks of durable records run before the call returns. The call blocks only on disk IO.
     pub fn step(&mut self) -> Step {
         if self.finished {
             return if self.shared.lock().failed.is_some() {
@@ -166,8 +166,8 @@ impl Writer {
         }
         // If the group has reached its limit, the wake-up stays pending, so that the remaining records do not linger.
         state.wake_requested &= state.front().is_some();
-        // A release frame is written only if the release frees a whole segment, and covers only records before the frame. An earlier
-        // release frame is not enough, because it may be in one of the removed segments.
+        // A release frame is written only if the release frees a whole segment, and covers only records before the frame. Every removal
+        // needs a new frame, because an earlier one may be in a segment that is about to be removed.
         let last = records
             .last()
             .map_or(self.appender.last(), |record| record.sequence);
@@ -269,7 +269,7 @@ impl Writer {
         state.truncated.forget_before(first);
     }
 
-    /// Creates the next segment in advance, because zeroing it would delay a group too much.
+    /// Creates the next segment in advance, because zero-filling it on demand would stall a group.
     fn preallocate(&mut self) {
         if self.appender.is_half_full() {
             self.allocator.preallocate_after(self.appender.segment());

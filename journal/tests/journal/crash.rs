@@ -4,7 +4,7 @@ use crate::driver::oracle::Oracle;
 use crate::driver::{Driver, small};
 use unanimo_journal::{OpenError, SimulatedDisk, Step, UnsyncedLoss};
 
-/// The workload between two power losses. Deterministic, so that operations have the same counts in every run.
+/// The workload between two power losses. It is deterministic, so that each disk operation has the same number in every run.
 fn run_workload(disk: &SimulatedDisk, oracle: &mut Oracle) -> Result<(), OpenError> {
     let mut driver = Driver::try_open(disk, small())?;
     oracle.check(&driver, "start of the workload");
@@ -12,7 +12,7 @@ fn run_workload(disk: &SimulatedDisk, oracle: &mut Oracle) -> Result<(), OpenErr
         let payload = |size: u64| format!("{:x>size$}", oracle.next(), size = size as usize).into_bytes();
         let (short, long) = (payload(20 + round * 3), payload(250 + round % 10 * 97));
         match round % 10 {
-            // A group with a truncation that spans several segments.
+            // A group that spans several segments and contains a truncation.
             3 | 8 => {
                 oracle.append(&driver, long.clone());
                 oracle.append(&driver, long.clone());
@@ -144,7 +144,7 @@ fn a_power_loss_during_recovery_loses_nothing_acknowledged() {
     });
 }
 
-/// Runs the workload once for each operation that `count` counts, and injects a fault into that operation.
+/// Runs the workload once for each of its syncs or writes, as counted by `count`, and makes that operation fail.
 fn for_each_fault(
     count: impl Fn(&SimulatedDisk) -> u64,
     fail: impl Fn(&SimulatedDisk, u64),

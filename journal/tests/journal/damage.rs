@@ -109,7 +109,7 @@ fn every_flipped_bit_is_refused_or_harmless() {
         for file in image.disk.list().unwrap() {
             let protected = protected_bytes(&image.disk, &file);
             for (offset, protected) in protected.into_iter().enumerate() {
-                // Elsewhere one bit of each byte is enough.
+                // For an unprotected byte, flipping one bit is enough.
                 let bits = if protected {
                     0..8
                 } else {

@@ -1,4 +1,4 @@
-//! Tests of the journal's public interface, on simulated disks, and with its threads on a real one.
+//! Tests of the journal's public interface. Most use simulated disks; some run the journal's threads on a real disk.
 
 // A test reports its failure by a panic.
 #![allow(clippy::unwrap_used)]

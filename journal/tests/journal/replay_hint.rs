@@ -76,8 +76,8 @@ impl Owner {
         }
     }
 
-    /// Takes a replay hint that covers the durable records, and asks for the replay of a few earlier records. If the landmark was released
-    /// already, `released` is either the journal's first position, or the landmark.
+    /// Takes a replay hint that covers the durable records, and asks for the replay of a few earlier records. If the landmark is already
+    /// released, `released` alternates by round between the journal's first position and the landmark.
     fn take_hint(&mut self, driver: &Driver, round: u64) {
         let (durable, first) = (driver.journal.durable(), driver.journal.first());
         let landmark = Sequence::new(durable.get().saturating_sub(round % 3));

@@ -88,7 +88,7 @@ fn a_release_keeps_the_segment_with_its_own_frame() {
     driver.journal.release_before(at(5));
     driver.settle();
     assert_eq!(disk.contents(crate::driver::FIRST_SEGMENT), None);
-    // The next record begins the third segment. Except for released records, the second one has only the release frame.
+    // The next record begins the third segment. The second segment holds only released records and the release frame.
     driver.append(&"x".repeat(1000));
     driver.settle();
     drop(driver);
