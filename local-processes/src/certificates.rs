@@ -18,7 +18,7 @@ struct Cert {
 /// Making a certificate failed.
 #[derive(Debug, Error)]
 pub enum CertificatesError {
-    /// A name cannot be used in a command.
+    /// A name is not a valid argument of `unanimo cert`.
     #[error("cannot make certificates: {0}")]
     Arguments(#[from] clap::Error),
     /// The command failed.
@@ -80,7 +80,7 @@ impl Certificates {
         self.folder.join("authority/ca.crt")
     }
 
-    /// The settings of a node that uses its certificate, for [`NodeConfig`](crate::NodeConfig).
+    /// The settings that make a node use its certificate, for [`NodeConfig`](crate::NodeConfig).
     pub fn settings(&self, node: u64) -> Table {
         let folder = self.of_node(node).display().to_string();
         Table::from_iter([("certificates".to_owned(), folder.into())])

@@ -9,7 +9,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// Maximum lines of a log in an error.
+/// Maximum number of log lines that an error report quotes.
 const TAIL_LINES: usize = 20;
 const TAIL_BYTES: u64 = 8 * 1024;
 
@@ -70,7 +70,7 @@ impl ChildProcess {
             .args(words)
             .args(&self.program.arguments)
             .envs(options.environment.iter().cloned())
-            // The kernel closes the pipe when the parent exits, and the child exits then: `end_with_parent`.
+            // The kernel closes this pipe when the parent exits, which makes the child exit (see `end_with_parent`).
             .stdin(Stdio::piped())
             .stdout(log.try_clone()?)
             .stderr(log)
@@ -90,8 +90,8 @@ impl ChildProcess {
         Ok(())
     }
 
-    /// Like [`kill`](Self::kill), but the process must be running, or have received SIGKILL already. Returns the status of a process that
-    /// had exited before.
+    /// Like [`kill`](Self::kill), but the process must be running, or have received SIGKILL already. Returns the exit status if the process
+    /// had already exited for another reason.
     pub(crate) fn kill_running(&mut self) -> io::Result<Option<ExitStatus>> {
         let status = match std::mem::replace(&mut self.state, State::Stopped) {
             State::Stopped => return Err(not_running()),
@@ -192,7 +192,7 @@ mod tests {
         }
     }
 
-    /// Waits for the exit without reaping the process, as `exit_status` would.
+    /// Waits for the exit but, unlike `exit_status`, does not reap the process.
     fn wait_for_zombie(child: &ChildProcess) {
         let stat = format!("/proc/{}/stat", child.id().unwrap());
         wait_until("the child did not exit", || {

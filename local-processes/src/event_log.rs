@@ -9,8 +9,8 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;
 
-/// Starts a record. The released `bank-transfer` writes no marker, and parses this one as the sign of a timestamp. A
-/// fragment directly before one of its lines is not detected.
+/// The start marker of a record. The released version of `bank-transfer` writes no marker, and reads this `+` as the sign of a timestamp. A
+/// fragment directly before a line without a marker is not detected.
 const START: char = '+';
 const END: char = '\n';
 
@@ -39,7 +39,7 @@ impl EventLog {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, error));
         }
         let line = format!("{START}{record}{END}");
-        // A short write is repeated whole: `write_all` could put its remainder after the record of another writer.
+        // After a short write the whole record is written again, because `write_all` could put the remainder after another writer's record.
         loop {
             match (&self.0).write(line.as_bytes())? {
                 0 => return Err(io::ErrorKind::WriteZero.into()),

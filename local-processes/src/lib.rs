@@ -1,10 +1,10 @@
 //! Coordinators and participants as processes of this machine, for the examples, the benchmark and the fault tests.
 //!
-//! [`Processes`] starts programs by role, each with a log and a data folder, signals them, waits for them, and kills the remaining ones
+//! [`Processes`] starts programs by role, each with a log and a data folder, signals them, waits for them, and kills those still running
 //! when it is dropped. [`PortBlock`] reserves their ports, and [`NodeConfig`] is the configuration of a coordinator node. [`Certificates`]
 //! runs `unanimo cert` for a cluster. Usually a program runs its own executable as child processes: [`open_log`] and [`end_with_parent`]
-//! are for its `main`, and [`run_example`] is the `main` of an example. A process records events in an [`EventLog`],
-//! which survives its kill.
+//! are for its `main`, and [`run_example`] is the `main` of an example. An [`EventLog`] keeps the events that a process has recorded, even
+//! if the process is killed.
 //!
 //! A [`Server`] is a private database server, [`PostgresServer`] or [`MariaDbServer`], or a private broker: [`KafkaServer`],
 //! [`NatsServer`], [`RabbitMqServer`], [`RedisServer`] or [`SqsServer`]. A [`PrometheusServer`] scrapes the metrics of the processes.

@@ -16,8 +16,8 @@ type BoxError = Box<dyn Error + Send + Sync>;
 
 /// The `main` of an example: runs as one of its child processes, or runs the whole demonstration in a new folder.
 ///
-/// `demonstrate` starts the processes with their data in that folder, and returns whether the audit holds. If not, the exit code is 1, and
-/// the folder is kept. A signal drops the future of `demonstrate`, and that drop must end the processes.
+/// `demonstrate` starts the processes with their data in that folder, and returns whether the example's final audit passes. If it fails,
+/// the exit code is 1, and the folder is kept. A signal drops the future of `demonstrate`, and that drop must end the processes.
 pub async fn run_example<Role>(
     name: &str,
     role: Option<Role>,
@@ -80,7 +80,7 @@ pub fn open_log(is_child: bool) -> LogOutput {
     log
 }
 
-/// Ends this process at the end of its standard input, which the kernel closes when the parent exits.
+/// Makes this process exit on EOF of its standard input, a pipe that the kernel closes when the parent exits.
 pub fn end_with_parent() -> io::Result<()> {
     let wait = || {
         let copied = io::copy(&mut io::stdin().lock(), &mut io::sink());

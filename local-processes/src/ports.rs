@@ -1,4 +1,4 @@
-//! Reserves ports of the loopback interface, also while the processes on them restart.
+//! Reserves loopback ports, and keeps them reserved while the processes that use them restart.
 
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
@@ -75,7 +75,7 @@ impl PortBlock {
         self.first + 1 + place
     }
 
-    /// Returns the listener that reserves the block, for an owner that serves on it. The other ports have the next numbers.
+    /// Returns the listener that reserves the block, for an owner that serves on it. The block's other ports follow the listener's port.
     pub fn into_listener(self) -> TcpListener {
         self.claim
     }
@@ -85,8 +85,8 @@ fn bind(port: u16) -> io::Result<TcpListener> {
     TcpListener::bind((Ipv4Addr::LOCALHOST, port))
 }
 
-/// Fails if a port is in use. The socket only binds and does not listen, because a child that another thread forks meanwhile inherits it
-/// until `exec`. A bound socket does not block a server with `SO_REUSEADDR`.
+/// Fails if a port is in use. The socket binds but does not listen: a child forked by another thread may hold it until `exec`, and a
+/// listening socket would keep a server from binding the port. One that is only bound does not, given `SO_REUSEADDR`.
 fn probe(port: u16) -> io::Result<TcpSocket> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;

@@ -15,7 +15,8 @@ pub(crate) fn kill_tree(process: &mut Child, timeout: Duration) -> io::Result<()
         return Ok(());
     }
     let deadline = Instant::now() + timeout;
-    // A stopped process cannot start another child. On another processor it may still run briefly after the signal.
+    // Stops the process first, so that it cannot start another child. The loop waits for the stop, because the process may still run
+    // briefly on another CPU.
     kill(Pid::from_raw(process.id().cast_signed()), Signal::SIGSTOP)?;
     while state_of(process.id()).is_some_and(|(state, _)| !["T", "Z", "X"].contains(&state.as_str())) {
         pause_before_poll(deadline, "the process did not stop after SIGSTOP")?;
@@ -33,7 +34,7 @@ pub(crate) fn kill_tree(process: &mut Child, timeout: Duration) -> io::Result<()
     Ok(())
 }
 
-/// Fails with `reason` after the deadline.
+/// Sleeps for one polling interval, or fails with `reason` if the deadline has passed.
 fn pause_before_poll(deadline: Instant, reason: &'static str) -> io::Result<()> {
     if Instant::now() > deadline {
         return Err(io::Error::new(io::ErrorKind::TimedOut, reason));

@@ -56,8 +56,8 @@ impl<R: Copy + Ord + Display> Processes<R> {
         }
     }
 
-    /// Writes the configuration file of a coordinator node with default settings, and returns the node's arguments. `addresses` are those
-    /// of all nodes, by id from 1.
+    /// Writes the configuration file of a coordinator node with default settings, and returns the node's arguments. `addresses` lists all
+    /// nodes in order of their ids, starting with node 1.
     pub fn coordinator_arguments(
         &self,
         role: R,

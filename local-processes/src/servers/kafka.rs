@@ -10,12 +10,12 @@ use crate::ServerError;
 
 const PACKAGE: &str = "noida-db==0.2.3";
 
-/// The broker's snapshot file. Each second the broker writes all its records to it and renames it, which saturates the disk after some
-/// minutes of messages. A folder of this name makes the snapshot fail.
+/// The broker's temporary snapshot file. Each second the broker writes all its records to this file and renames it, which saturates the
+/// disk after some minutes of traffic. `start` disables the snapshots by creating a folder of this name.
 const SNAPSHOT: &str = "kafka.tmp";
 
-/// A script that executes the package's program in place (`exec`). The package's own launcher would start a child process, which survives
-/// when the launcher is killed.
+/// A script that replaces itself with the package's program (`exec`). The package's own launcher would start a child process, which
+/// survives when the launcher is killed.
 const LAUNCHER: &str = r#"import os, sys, noida_db
 program = os.path.join(os.path.dirname(noida_db.__file__), "noida-db")
 os.chmod(program, 0o755)
@@ -25,7 +25,7 @@ os.execv(program, [program] + sys.argv[1:])"#;
 /// are in memory only.
 pub type KafkaServer = Server<NoidaDb>;
 
-/// noida-db, with the Python in which it is installed.
+/// The product noida-db. Holds the path of the Python interpreter in whose environment it is installed.
 #[derive(Debug)]
 pub struct NoidaDb(PathBuf);
 

@@ -11,7 +11,7 @@ use nix::unistd::Uid;
 use super::server::{Product, Server, find_program, system};
 use crate::ServerError;
 
-/// How the paths of [`SYSTEM_TABLES`] begin in an installation: since MariaDB 11, and before.
+/// The path prefixes of [`SYSTEM_TABLES`] in an installation: the first for MariaDB 11 and later, the second for older versions.
 const PREFIXES: [&str; 2] = ["share/mariadb/mariadb_", "share/mysql/mysql_"];
 
 /// The files with the statements that create the system tables, from the server's package.
@@ -30,7 +30,7 @@ const END: &str = "create database main;\n";
 /// A server with the empty database `main`. It listens on the loopback interface, where `root` has no password.
 pub type MariaDbServer = Server<MariaDb>;
 
-/// MariaDB, with the server's program.
+/// The product MariaDB. Holds the path of the server's executable.
 #[derive(Debug)]
 pub struct MariaDb(PathBuf);
 
@@ -77,7 +77,7 @@ impl MariaDbServer {
             command.arg("--user=root");
         }
         command.arg(format!("--datadir={}", self.data().display()));
-        // A separate folder, because a server deletes temporary tables of other servers when it starts.
+        // A separate folder, because a starting server would delete other servers' temporary tables in a shared one.
         command.arg(format!("--tmpdir={}", self.temporary().display()));
         // Small, because each new server writes the whole log file.
         command.arg("--innodb-log-file-size=16M");

@@ -11,7 +11,7 @@ use crate::ServerError;
 /// file, such as `("max_payload", "1000")`.
 pub type NatsServer = Server<Nats>;
 
-/// NATS, with the server's program.
+/// The product NATS. Holds the path of the server's executable.
 #[derive(Debug)]
 pub struct Nats(PathBuf);
 

@@ -23,13 +23,13 @@ pub type PostgresServer = Server<Postgres>;
 #[derive(Debug)]
 pub struct Postgres {
     programs: PathBuf,
-    /// None for the user of this process.
+    /// `None` if the server runs as the same user as this process.
     user: Option<User>,
 }
 
 impl Product for Postgres {
     const PROGRAM: &'static str = "postgres";
-    // SIGTERM would wait for the sessions.
+    // After SIGTERM the server would wait for all sessions to end.
     const STOP: Signal = Signal::SIGINT;
     // SIGQUIT skips the checkpoint but frees the shared memory, which SIGKILL would leak.
     const END: Signal = Signal::SIGQUIT;
@@ -50,8 +50,8 @@ impl Product for Postgres {
 impl PostgresServer {
     /// Creates a database cluster in this folder, which must not exist, and starts it. Blocks for a second or two.
     ///
-    /// The server never runs as root. If this process does, the call grants other users search permission on the parent folder and on
-    /// temporary folders.
+    /// The server never runs as root. If this process runs as root, the call grants other users search permission on the parent folder and
+    /// on enclosing temporary folders.
     pub fn start(folder: &Path, settings: &[(&str, &str)]) -> Result<Self, ServerError> {
         let server = Self::create(folder, settings)?;
         let mut create = server.command("initdb");
@@ -186,8 +186,8 @@ fn unprivileged_user() -> Result<Option<User>, ServerError> {
     user.map(Some).ok_or(ServerError::NoUser)
 }
 
-/// Grants other users search permission on root's folders above this one: the parent, and temporary folders, which only their owner may
-/// enter. Other folders, such as `/root`, stay closed.
+/// Grants other users search permission on the parent of `folder` and on its ancestors inside the temporary directory, which otherwise only
+/// their owner may enter. Changes only folders that root owns. Other ancestors, such as `/root`, stay closed.
 fn grant_search(folder: &Path) -> io::Result<()> {
     let temporary = std::env::temp_dir();
     let mut above = folder.ancestors().skip(1);

@@ -17,7 +17,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 /// flags of its program, such as `("storage.tsdb.retention.time", "1d")`.
 pub type PrometheusServer = Server<Prometheus>;
 
-/// Prometheus, with the server's program.
+/// The product Prometheus. Holds the path of the server's executable.
 #[derive(Debug)]
 pub struct Prometheus(PathBuf);
 

@@ -1,6 +1,6 @@
 //! Programs from PyPI, for servers and clients that the system's packages lack.
 //!
-//! The coordinator's tests include this file, because this crate depends on the coordinator.
+//! The coordinator's tests include this file by path instead of depending on this crate, which itself depends on the coordinator.
 
 use std::fs::{self, File};
 use std::io;

@@ -17,7 +17,7 @@ const DEBIAN: &str = "/usr/lib/rabbitmq/bin";
 /// The server's Erlang node name. Each server has its own `epmd`, so equal names do not collide.
 const NODE: &str = "unanimo@localhost";
 
-/// Keeps Erlang on the loopback interface, and from starting its own `epmd`, which would survive the server.
+/// Flags that bind Erlang to the loopback interface and stop it from starting its own `epmd`, which would outlive the server.
 const ERLANG: &str = "-start_epmd false -kernel inet_dist_use_interface {127,0,0,1}";
 
 /// The ports, by their index in the block.
@@ -31,7 +31,7 @@ const CONTROL: [u16; 2] = [4, 14];
 /// `rabbitmq.conf`; with `ssl_options` it listens for TLS, too.
 pub type RabbitMqServer = Server<RabbitMq>;
 
-/// RabbitMQ, with the folder of its scripts.
+/// The product RabbitMQ. Holds the path of the folder with its scripts.
 #[derive(Debug)]
 pub struct RabbitMq(PathBuf);
 
@@ -61,7 +61,7 @@ impl RabbitMqServer {
         Ok(server)
     }
 
-    /// Creates the folder of a server, which must not exist. The server is not started.
+    /// Creates a server in this folder, which must not exist, but does not start it.
     pub fn create(folder: &Path) -> Result<Self, ServerError> {
         Self::in_new_folder(folder, RabbitMq(find_scripts()?))
     }
@@ -71,8 +71,8 @@ impl RabbitMqServer {
         run("rabbitmqctl", self.command("rabbitmqctl").args(arguments))
     }
 
-    /// Writes the definitions of queues to disk, which takes a second or two. RabbitMQ 3.10 may lose queues declared in the last seconds
-    /// when it is killed.
+    /// Writes the definitions of queues to disk, which takes a second or two. Without this, killing RabbitMQ 3.10 may lose queues that were
+    /// declared in the last few seconds.
     pub fn sync_definitions(&self) -> Result<(), ServerError> {
         // RabbitMQ 4.2 does not run Mnesia.
         let sync = "case mnesia:system_info(is_running) of yes -> ok = mnesia:sync_log(); no -> ok end.";
@@ -162,7 +162,7 @@ fn find_scripts() -> Result<PathBuf, ServerError> {
         })
 }
 
-/// Whether a server accepts connections at this address: it answers the protocol's header.
+/// Whether a server at this address accepts a connection and answers the AMQP protocol header.
 fn accepts_connections(address: &str) -> bool {
     let Ok(mut connection) = TcpStream::connect(address) else {
         return false;

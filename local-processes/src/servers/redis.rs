@@ -11,7 +11,7 @@ use crate::ServerError;
 /// A server that fsyncs each write. It listens on the loopback interface, and accepts every client.
 pub type RedisServer = Server<Redis>;
 
-/// Redis, with the server's program.
+/// The product Redis. Holds the path of the server's executable.
 #[derive(Debug)]
 pub struct Redis(PathBuf);
 

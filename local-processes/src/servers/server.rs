@@ -15,13 +15,13 @@ use nix::unistd::Pid;
 use crate::process_tree::kill_tree;
 use crate::{PortBlock, ServerError};
 
-/// Debian's folder with some servers. Not in every user's PATH.
+/// The folder in which Debian installs some servers. It is not in every user's PATH.
 const DEBIAN: &str = "/usr/sbin";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A shell that reads process ids until this process ends for any reason. Then it signals those processes, and deletes the server's
-/// folder.
+/// The guard's shell script. It reads process ids from a pipe until its parent ends for any reason. Then it signals the listed processes,
+/// and deletes the server's folder.
 const GUARD: &str = r#"while read -r id; do ids="$ids $id"; done; kill -"$1" $ids
 for id in $ids; do while kill -0 "$id" 2>/dev/null; do sleep 0.1; done; done; rm -rf "$2""#;
 
@@ -35,10 +35,10 @@ pub trait Product: Sized {
     const REPORTED_LINES: usize = 20;
     /// The signal for a graceful shutdown.
     const STOP: Signal = Signal::SIGTERM;
-    /// The signal with which the server ends when it is dropped, and when this process ends.
+    /// The signal that terminates the server when it is dropped or when this process exits.
     const END: Signal = Signal::SIGKILL;
 
-    /// Starts the programs of a server that does not run, and waits until it accepts connections.
+    /// Starts the programs of a server that is not running, and waits until it accepts connections.
     fn launch(server: &mut Server<Self>) -> Result<(), ServerError>;
 }
 
@@ -152,7 +152,7 @@ impl<P: Product> Server<P> {
         &self.settings
     }
 
-    /// Whether a port accepts connections, by its index from 0.
+    /// Whether the port at this zero-based index of the block accepts connections.
     pub(crate) fn listens(&self, place: u16) -> bool {
         TcpStream::connect(self.ports.address(place)).is_ok()
     }

@@ -21,7 +21,7 @@ cp root.crt mutual/ca.crt; cp client.crt mutual/tls.crt; cp client.key mutual/tl
 "#;
 
 /// Makes the files `root.crt`, `server.crt` and `server.key` for a server at `localhost`, and folders for its clients: `trusted` has the
-/// root, `mutual` also has a client certificate, and `strange` has only an unrelated root.
+/// root CA, `mutual` also has a client certificate, and `strange` has only an unrelated CA.
 pub fn make_certificates(folder: &Path) -> Result<(), ServerError> {
     let mut script = Command::new("/bin/sh");
     run("openssl", script.args(["-c", SCRIPT]).current_dir(folder))

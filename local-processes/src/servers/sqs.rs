@@ -16,11 +16,11 @@ sqs._DEDUP_WINDOW_S = 60
 from ministack.app import main
 main()";
 
-/// A server with the interface of SQS. It listens on the loopback interface, and accepts every key. Its queues are in memory only. Its
+/// A server with the interface of SQS. It listens on the loopback interface, and accepts any access key. Its queues are in memory only. Its
 /// settings are environment variables, such as `("LOG_LEVEL", "DEBUG")`.
 pub type SqsServer = Server<MiniStack>;
 
-/// MiniStack, with the Python in which it is installed.
+/// The product MiniStack. Holds the path of the Python interpreter in whose environment it is installed.
 #[derive(Debug)]
 pub struct MiniStack(PathBuf);
 
