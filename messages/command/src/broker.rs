@@ -33,18 +33,19 @@ compile_error!("a relay needs a broker: enable one of the features kafka, nats, 
 #[derive(Args)]
 pub(crate) struct BrokerArguments {
     /// The broker, as scheme://USER@HOST:PORT. The schemes are tls and nats (NATS), amqps and amqp (RabbitMQ), rediss and redis, kafkas and
-    /// kafka; the second of each is plain text. Name a URL with a password in the environment variable UNANIMO_BROKER instead.
+    /// kafka; the second of each pair is unencrypted. If the URL contains a password, put it in the environment variable UNANIMO_BROKER
+    /// instead.
     ///
-    /// Kafka's URL may name several brokers, HOST:PORT,HOST:PORT, and end in ?sasl.mechanism=PLAIN or SCRAM-SHA-256. For SQS it is
+    /// Kafka's URL may name several brokers, HOST:PORT,HOST:PORT, and end in ?sasl.mechanism=PLAIN or SCRAM-SHA-256. The URL for SQS is
     /// sqs://REGION, and the credentials come from where AWS's own tools find them, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
     /// Profiles with SSO, aws login or credential_process are not supported.
     #[arg(long, value_name = "URL")]
     broker: Option<String>,
-    /// A file with the broker's password, for SQS with ACCESS_KEY_ID:SECRET_ACCESS_KEY. It is read for each connection.
+    /// A file with the broker's password; for SQS it contains ACCESS_KEY_ID:SECRET_ACCESS_KEY. It is read for each connection.
     #[arg(long, value_name = "FILE")]
     broker_password_file: Option<PathBuf>,
-    /// A folder with the trusted CAs in ca.crt, and the relay's own certificate in tls.crt and tls.key if the broker asks for one.
-    /// RabbitMQ's URL has cacertfile instead.
+    /// A folder with the trusted CAs in ca.crt, and the relay's own certificate in tls.crt and tls.key if the broker asks for one. For
+    /// RabbitMQ, set cacertfile in the URL instead.
     #[arg(long, value_name = "FOLDER")]
     broker_certificates: Option<PathBuf>,
     /// RabbitMQ's exchange. Without it, a message goes to the queue with the name of its topic.

@@ -24,7 +24,7 @@ pub(crate) fn describe(letter: &Letter) -> String {
         ),
         None => field("refused", &format!("{since} by the broker")),
     }
-    // The next message of a key has no error before its first attempt.
+    // A message that was queued behind another one of its key has no error until its first attempt.
     if !letter.error.is_empty() {
         field("error", &letter.error);
     }

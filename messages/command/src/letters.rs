@@ -11,7 +11,7 @@ use unanimo_messages::{
 use crate::letter::{Letter, LetterId};
 use crate::sagas::SagaId;
 
-/// Messages in one query. The number is low, because each message may have many megabytes.
+/// Messages fetched per query. The number is low, because each message may be many megabytes long.
 const PAGE: u16 = 20;
 
 pub(crate) struct Letters<D: Database> {
@@ -103,14 +103,14 @@ impl<D: Database + Clone> Letters<D> {
         Ok(letter)
     }
 
-    /// If the message is a saga's command, the sagas of that kind.
+    /// If the message is a saga's command, returns the handle for all sagas of that kind.
     fn sagas(&self, letter: &Letter) -> Option<Sagas<D>> {
         let (consumer, message) = (letter.consumer.as_deref()?, letter.message.as_ref().ok()?);
         let drives_saga = self.has_sagas && is_command(message);
         drives_saga.then(|| Sagas::new(self.database.clone(), consumer))
     }
 
-    /// Finds a saga by its own id, or by the id of its dead-lettered command. Also returns access to all sagas of its kind.
+    /// Finds a saga by its own id, or by the id of its dead-lettered command. Also returns the handle for all sagas of its kind.
     pub(crate) async fn saga(&mut self, id: &SagaId) -> Result<(Sagas<D>, Instance), BoxError> {
         let id = match id {
             SagaId::Letter(id) => *id,

@@ -16,7 +16,7 @@ use crate::table::{LETTERS, Table, letter_row};
 
 #[derive(Subcommand)]
 pub(crate) enum OperatorCommand {
-    /// List the messages that a consumer could not handle, and those that the broker has refused. Later messages of their keys wait.
+    /// List the messages that a consumer could not handle, and those that the broker has refused. Each blocks later messages with its key.
     List {
         /// Print a JSON object for each message.
         #[arg(long)]
@@ -36,7 +36,7 @@ pub(crate) enum OperatorCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Retry a message, which unblocks its key, or the step of a saga.
+    /// Retry a message or the step of a saga. Retrying a message unblocks its key.
     Retry {
         /// The message's id in the list, or saga/SAGA/ID.
         #[arg(required_unless_present = "all")]
@@ -49,8 +49,8 @@ pub(crate) enum OperatorCommand {
     Skip {
         /// The id of the saga's message in the list, or saga/SAGA/ID.
         id: SagaId,
-        /// The step to skip, as `sagas` shows it: NAME, or NAME:compensation. Required unless the saga needs an operator, because any other
-        /// saga may have reached a later step since.
+        /// The step to skip, as `sagas` shows it: NAME, or NAME:compensation. Required unless the saga needs an operator, because a saga
+        /// that is still running may have moved on to a later step.
         #[arg(long)]
         step: Option<String>,
     },
@@ -59,11 +59,11 @@ pub(crate) enum OperatorCommand {
         /// The id of the saga's message in the list, or saga/SAGA/ID.
         id: SagaId,
     },
-    /// Drop a message. Later messages of its key continue. Prints it as a JSON object first, because the database deletes it.
+    /// Drop a message, which unblocks its key. The message is printed as a JSON object before it is deleted from the database.
     Drop {
         /// The message's id in the list.
         id: LetterId,
-        /// The reason, which the printed object contains.
+        /// Why the message is dropped. The text is included in the printed object.
         #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
         reason: String,
     },

@@ -12,13 +12,13 @@ use crate::database::DatabaseArguments;
 
 #[derive(Args)]
 pub(crate) struct RelayArguments {
-    /// The name of the service, which its messages have as their source.
+    /// The name of the service. Its messages carry this name as their source.
     #[arg(long, value_name = "NAME")]
     source: String,
     #[command(flatten)]
     broker: BrokerArguments,
     /// Read new messages as soon as PostgreSQL reports their commit by logical replication, instead of polling. The server needs wal_level
-    /// = logical, and the role the attribute REPLICATION; without them the relay polls, and logs why.
+    /// = logical, and the database role needs the attribute REPLICATION; without them the relay polls, and logs why.
     #[arg(long)]
     follow_log: bool,
     /// Serve metrics for Prometheus, and /livez for probes, on this address, such as 127.0.0.1:9102.

@@ -11,14 +11,14 @@ use unanimo_messages::{BoxError, Database};
 use crate::letter::{LetterId, timestamp};
 use crate::table::{LAST_WIDTH, WIDTH, cell};
 
-/// Sagas in one query. The number is low, because the state of each saga may have many megabytes.
+/// Sagas fetched per query. The number is low, because the state of each saga may be many megabytes long.
 const PAGE: u16 = 20;
 
 /// Identifies a saga, or a dead letter or refused message that may be a saga's command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum SagaId {
     Letter(LetterId),
-    /// The name of the saga's kind, and its id, which may contain slashes.
+    /// A saga, identified by the name of its kind and by its id. The id may contain slashes.
     Saga {
         name: String,
         id: String,
@@ -82,7 +82,8 @@ pub(crate) fn step(saga: &Instance) -> String {
     }
 }
 
-/// Refuses to skip a step other than `seen`. Without `seen` the saga has to need an operator, because only such a saga stays at its step.
+/// Fails unless the saga is at `seen`, the step that the operator named. `seen` may be omitted only for a saga that needs an operator,
+/// because any other saga may have moved on.
 pub(crate) fn check_step(id: &SagaId, saga: &Instance, seen: Option<&str>) -> Result<(), BoxError> {
     let step = step(saga);
     let is_seen = match seen {

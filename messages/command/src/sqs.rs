@@ -12,7 +12,7 @@ use aws_smithy_http_client::tls::rustls_provider::CryptoMode;
 use unanimo_messages::BoxError;
 use unanimo_messages_sqs::SqsOptions;
 
-/// Reads `sqs://REGION`. The error does not quote the URL, which may contain a key.
+/// Reads `sqs://REGION`. The error does not quote the URL, which may contain an access key.
 pub(crate) async fn options(url: &str, key_file: Option<PathBuf>) -> Result<SqsOptions, BoxError> {
     let region = url
         .strip_prefix("sqs://")

@@ -8,7 +8,7 @@ pub(crate) const LETTERS: [&str; 10] = [
     "ID", "CONSUMER", "TOPIC", "KEY", "KIND", "SINCE", "STATE", "ATTEMPTS", "WAITING", "ERROR",
 ];
 
-/// Maximum characters of a column, and of the last one. `show` prints the whole texts.
+/// Maximum characters in a cell; the last column has its own limit. `show` prints the whole texts.
 pub(crate) const WIDTH: usize = 40;
 pub(crate) const LAST_WIDTH: usize = 200;
 
@@ -29,7 +29,7 @@ impl<const COLUMNS: usize> Table<COLUMNS> {
         self.widths.iter().all(|width| *width == 0)
     }
 
-    /// The next lines, after the header if they are the first.
+    /// Formats the next page of rows. The first page begins with the header.
     pub(crate) fn page(&mut self, rows: impl IntoIterator<Item = [String; COLUMNS]>) -> String {
         let header = self.is_empty().then(|| self.header.map(str::to_owned));
         let rows: Vec<_> = header.into_iter().chain(rows).collect();

@@ -20,7 +20,7 @@ use crate::world::{World, wait_until};
 
 const TOPIC: &str = "orders";
 
-/// A consumer that cannot handle lamps until it is repaired.
+/// A consumer that fails on the payload `lamp` until `is_repaired` is set.
 struct Billing {
     is_repaired: Arc<AtomicBool>,
     handled: UnboundedReceiver<String>,
