@@ -1,6 +1,6 @@
-//! Measures a relay on a private PostgreSQL server, first with polling and then with logical replication (`follow_log`): the cost of
-//! messages for their writers, the delay from the commit to the broker's confirmation, the rate and the memory with which a backlog is
-//! sent, and the queries of an idle relay.
+//! Measures a relay on a private PostgreSQL server, first with polling and then with logical replication (`follow_log`): the overhead of a
+//! message for the transaction that writes it, the delay from the commit to the broker's confirmation, throughput and memory use while
+//! draining a backlog, and the query rate of an idle relay.
 
 mod quartiles;
 mod writers;
@@ -55,8 +55,9 @@ impl Options {
     }
 }
 
-/// Prints the figures of a broker. With `--json` the first line has the conditions, and the last one all figures. `connect` is called for
-/// each source, and empties the broker's queue if its length affects the rate.
+/// Measures a relay with this broker, and prints the results. With `--json` the first line has the parameters, and the last line has all
+/// results. `connect` is called once for polling and once for logical replication; it must empty the broker's queue if the queue's length
+/// affects the rate.
 pub(crate) async fn measure<P: Publisher>(
     broker: &str,
     options: &Options,
@@ -144,7 +145,7 @@ async fn measure_source<P: Publisher>(
     Ok(json!({ "writers": writers, "backlog": backlog, "delays": delays, "idle_queries": idle }))
 }
 
-/// The queries a second of a relay that has sent all messages, counted in the server's log. The server's statistics are unsuitable: they
+/// Measures the queries per second of an idle relay, by counting them in the server's log. The server's statistics are unsuitable: they
 /// include autovacuum, and sessions report to them up to ten seconds late.
 async fn measure_idle(server: &PostgresServer, sql: &Client, duration: Duration) -> Result<f64, BoxError> {
     wait_until(sql, "select not exists (select from unanimo_outbox)").await?;
@@ -186,7 +187,8 @@ async fn fill(sql: &Client, messages: u64) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// The delay from a commit to the broker's confirmation, with one client that pauses and with busy ones.
+/// The delay from a commit to the broker's confirmation, measured with one client that pauses between transactions, and with 16 that do
+/// not.
 async fn measure_delays(
     url: &str,
     duration: Duration,

@@ -1,4 +1,4 @@
-//! The spread of a measurement's turns.
+//! Quartiles, which show the spread of repeated measurements.
 
 /// The lower quartile, the median and the upper quartile.
 pub(crate) fn quartiles(mut values: Vec<f64>) -> [f64; 3] {

@@ -1,4 +1,4 @@
-//! Clients that change an account in each transaction, and what a message costs them.
+//! Clients that update an account in each transaction, used to measure the overhead of also sending a message.
 
 use std::time::{Duration, Instant};
 
@@ -12,15 +12,15 @@ use unanimo_messages::{
 use super::quartiles::quartiles;
 use super::{ACCOUNTS, TIMED, TOPIC};
 
-/// The length of a turn. Short, so that the turns of a round run under the same disk and CPU conditions.
+/// How long one mode runs before the other takes its turn. Short, so that both run under the same disk and CPU conditions.
 const TURN: Duration = Duration::from_millis(100);
 
-/// What a transaction does besides its change.
+/// What a transaction does besides updating the account.
 #[derive(Clone, Copy)]
 pub(super) enum Mode {
     Plain,
     Send,
-    /// The client then pauses for this long.
+    /// Sends a message, and pauses for this long after the commit.
     SendAndPause(Duration),
 }
 
@@ -125,7 +125,7 @@ impl Writer {
             connection.begin().await?;
             connection.execute(UPDATE, &[&i64::try_from(account)?]).await?;
             match mode {
-                // Without the check that `Connection::commit` adds, which would make the plain transaction slower.
+                // Bypasses `Connection::commit`, whose check for a failed statement would slow down the baseline.
                 Mode::Plain => connection.batch_execute("commit").await?,
                 Mode::Send | Mode::SendAndPause(_) => {
                     outbox.send(connection, event).await?;
