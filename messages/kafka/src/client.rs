@@ -71,7 +71,7 @@ async fn certificates(folder: Option<&Path>) -> Result<TlsConfig, Failure> {
     let Some(folder) = folder else {
         return Ok(config);
     };
-    // Read here first, so that errors name the file and the problem, as for the other brokers.
+    // Validates the files first, so that errors name the file and the problem, as for the other brokers.
     tls(Some(folder)).await?;
     if let Some(authorities) = read(folder, AUTHORITIES).await {
         config = config.with_ca_cert_pem(authorities);

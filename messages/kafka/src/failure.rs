@@ -74,7 +74,8 @@ fn cause(error: &KrafkaError) -> String {
     }
 }
 
-/// Whether the client has to be replaced. Its automatic reconnects use the password and certificates with which it was created.
+/// Whether this error calls for a new client. The old one would reconnect by itself, but with its original password and certificates, which
+/// may be stale.
 pub(crate) fn is_lost(error: &KrafkaError) -> bool {
     match error {
         KrafkaError::Broker { .. } => error.is_fatal(),

@@ -1,8 +1,8 @@
 //! Messages through Kafka.
 //!
 //! [`KafkaPublisher`] returns when all in-sync replicas have a message. [`KafkaSubscriber`] is a member of a consumer group with
-//! at-least-once delivery: a message is redelivered until it is acknowledged, or its offset is stored with its effects. Both
-//! connect at their first use, and reconnect after a lost connection.
+//! at-least-once delivery: a message is redelivered until it is acknowledged, or until its offset is stored in the same transaction as its
+//! effects. Publisher and subscriber connect on first use, and reconnect after a lost connection.
 //!
 //! ```no_run
 //! use unanimo_messages::{Database, Inbox, Publisher as _, Subscriber as _};

@@ -34,7 +34,8 @@ const FETCH_BYTES: i32 = 1024 * 1024;
 /// Maximum records that the client buffers: enough for the fetches from several brokers. It discards the rest, and fetches them again.
 const BUFFERED_RECORDS: i32 = 10_000;
 
-/// Maximum time that a broker without messages holds a fetch. The client waits for all brokers, so an idle one delays the others.
+/// Maximum time that a broker holds a fetch open while it has no messages. The client waits for all brokers, so an idle one delays the
+/// others.
 const FETCH_WAIT: Duration = Duration::from_millis(100);
 
 /// Timeout of the last commit before a partition goes to another member. If the commit fails, acknowledged messages are redelivered
@@ -55,7 +56,8 @@ pub(crate) struct Member<'a> {
     pub(crate) progress: Arc<Progress>,
     /// None if the offsets are only in Kafka.
     stored: Option<Arc<StoredOffsets>>,
-    /// The first offsets of a new group. Empty after the first delivery: if offsets are missing then, the broker has lost them.
+    /// The starting offsets of a new group. Cleared at the first delivery, because from then on missing offsets mean that the broker has
+    /// lost them.
     start: Mutex<Vec<Position>>,
 }
 
@@ -199,8 +201,8 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// Fails if the cached metadata shows a recreated topic or new partitions, so that the reader joins again. The client itself would
-    /// keep its positions and its assignment.
+    /// Fails if the cached metadata shows a recreated topic or new partitions, so that the reader joins again. Otherwise the Kafka client
+    /// would keep its stale positions and assignment.
     async fn check_metadata(&self) -> Result<(), Failure> {
         let topic = &self.source.topic;
         let cached = self.consumer.fetch_metadata(None).await;
@@ -224,7 +226,8 @@ impl<'a> Member<'a> {
         )))
     }
 
-    /// Seeks new partitions to their stored offsets, and removes their records, which were polled at the group's offsets.
+    /// Seeks newly assigned partitions to the offsets stored in the service's database. Removes their records from `records`, because those
+    /// were fetched from the group's offsets instead.
     async fn resume(&self, records: &mut Vec<ConsumerRecord>) -> Result<(), Failure> {
         let Some(stored) = &self.stored else {
             return Ok(());
@@ -236,7 +239,7 @@ impl<'a> Member<'a> {
                 None => self.consumer.position(&self.source.topic, partition).await,
             };
             records.retain(|record| record.partition != partition);
-            // Without a position the group has no offset yet, which the next poll reports.
+            // No position means that the group has no offset for this partition yet. The next poll reports that as `NoOffset`.
             let Some(position) = position else { continue };
             let next = stored.resume(&self.consumer, partition, position).await?;
             // The commit only serves Kafka's tools, which show the consumer lag.
@@ -259,7 +262,7 @@ impl<'a> Member<'a> {
         self.start.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Polls without receiving messages. A member that does not poll for minutes loses its partitions.
+    /// Polls with the assigned partitions paused, because a member that does not poll for minutes loses its partitions.
     pub(crate) async fn poll_without_messages(&self) -> Result<Vec<ConsumerRecord>, Failure> {
         let topic = &self.source.topic;
         let assigned = assigned(&self.consumer, topic).await;
@@ -314,12 +317,12 @@ impl<'a> Member<'a> {
                 return Err(no_topic(topic));
             }
             Err(error) if !is_lost(&error) => return Err(topic_failure(&error, topic)),
-            // The refresh goes to any broker, which this member may not need.
+            // Ignores a lost connection, because the refresh goes to an arbitrary broker, which this member may not need.
             _ => {}
         }
         let assigned = assigned(&self.consumer, topic).await;
-        // A member without partitions may be joining, which lasts until dead members have expired. Until then Kafka answers no other
-        // request on the connection to the group's coordinator, and the client would close this connection after the request's timeout.
+        // A member without partitions may be joining, which lasts until dead members have expired. Meanwhile the group's coordinator is not
+        // probed: it answers no other request on that connection, so the probe would time out and the client would close the connection.
         let may_be_joining = assigned.is_empty();
         let partitions = if may_be_joining {
             &self.partitions

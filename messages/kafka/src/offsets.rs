@@ -38,8 +38,8 @@ pub(crate) async fn assigned(consumer: &Consumer, topic: &str) -> Vec<i32> {
     consumer.assignment().await.remove(topic).unwrap_or_default()
 }
 
-/// Returns the first offsets of a new group, and nothing if the group has offsets. Refuses a subscription that could reprocess messages.
-/// Called before the member joins the group, because each attempt to join causes a rebalance.
+/// Returns the starting offsets of a new group, or an empty list if the group already has offsets. Refuses a subscription that could
+/// reprocess messages. Called before the member joins the group, because each attempt to join causes a rebalance.
 pub(crate) async fn check_subscription(
     consumer: &Consumer,
     source: &Source,
@@ -75,7 +75,8 @@ pub(crate) async fn reset_offsets(
             let known = known.map(|known| known.offset);
             // Another member may have committed a valid offset since the error.
             let found = known.filter(|known| (first..=next).contains(known));
-            // A loss after a stored offset is reported when the member resumes the partition.
+            // If the service's database has an offset for the partition, any loss is reported later, when the member resumes from that
+            // offset.
             if let (Some(known), None) = (known, found)
                 && !has_stored(consumer, stored, &[*partition]).await?
             {
@@ -85,7 +86,7 @@ pub(crate) async fn reset_offsets(
             offsets.push((*partition, found.unwrap_or(first)));
         }
     } else if assigned(consumer, topic).await.contains(&0) {
-        // Uses the offsets from before the group was formed, because all messages since then are new to the group.
+        // Prefers the offsets chosen before the join, so that the group also receives the messages published while it was forming.
         offsets = match start.is_empty() {
             true => first_offsets(consumer, source, stored, &partitions).await?,
             false => start,
@@ -134,7 +135,7 @@ async fn has_stored(
     }
 }
 
-/// The group's offsets. Records in `source` that there are any.
+/// Fetches the group's committed offsets, and sets `source.has_subscribed` if there are any.
 async fn committed(
     consumer: &Consumer,
     source: &Source,

@@ -18,26 +18,26 @@ pub struct KafkaOptions {
     pub certificates: Option<PathBuf>,
     /// The user for SASL. Default none.
     pub user: Option<String>,
-    /// A file with the user's password. It is read again when the connection is lost, so that a changed one needs no restart. Default none.
+    /// A file with the user's password. It is read again when the connection is lost, so a password change needs no restart. Default none.
     pub password_file: Option<PathBuf>,
     /// The SASL mechanism for the password. Default SCRAM-SHA-512.
     pub mechanism: SaslMechanism,
     /// Timeout of the brokers' confirmation of a message, clamped to between 10 s and 24 h. Default 30 s.
     pub confirm_timeout: Duration,
-    /// The first message if neither the consumer group nor the service's database has offsets, and the topic has messages already.
-    /// Default none: the subscription is refused.
+    /// Where to start if the topic already has messages, but neither the consumer group nor the service's database has offsets. Default
+    /// none: the subscription is refused.
     pub start: Option<Start>,
     /// Maximum unacknowledged deliveries. Their total size is limited to 32 MiB. Default 256.
     pub prefetch: usize,
-    /// Time until the messages of a dead process are redelivered: the session timeout of the group, for which brokers accept 6 s to
-    /// 30 min. Default 10 s.
+    /// Time until the messages of a dead process are redelivered. This is the group's session timeout; brokers accept 6 s to 30 min.
+    /// Default 10 s.
     pub redeliver_after: Duration,
 }
 
 /// A mechanism of SASL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SaslMechanism {
-    /// The password itself. Use it with TLS.
+    /// Sends the password in clear text. Use it with TLS.
     Plain,
     /// SCRAM-SHA-256
     ScramSha256,

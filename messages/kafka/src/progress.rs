@@ -41,7 +41,7 @@ pub struct KafkaReceipt {
 
 impl KafkaReceipt {
     /// Acknowledges the delivery. Has no effect if another record has taken its offset, or if the partition was reassigned: the message is
-    /// then redelivered to its new member.
+    /// then redelivered to the partition's new owner.
     pub(crate) fn acknowledge(self) {
         let ((partition, offset), fingerprint) = self.hold.position();
         if let Some(partition) = self.progress.partitions().get_mut(partition)
@@ -67,7 +67,7 @@ impl Progress {
             committed: offset,
         });
         if offset < known.next {
-            // The client has gone back, and reads all later offsets again. After a truncation they have other records.
+            // The client has rewound, and reads all later offsets again. If the log was truncated, those offsets hold different records.
             known.open.retain(|open, _| *open < offset);
         }
         known.open.insert(offset, fingerprint);
@@ -87,7 +87,8 @@ impl Progress {
         }
     }
 
-    /// The offsets that differ from the committed ones. They are lower after a truncation of the log.
+    /// The offsets to commit, for the partitions where they differ from the committed ones. After a log truncation an offset may move
+    /// backwards.
     pub(crate) fn to_commit(&self) -> Vec<Position> {
         let partitions = self.partitions();
         let reached = partitions.iter().map(|(partition, known)| {
@@ -110,10 +111,10 @@ impl Progress {
         }
     }
 
-    /// The first message of each partition whose receipt was dropped without an acknowledgement.
+    /// For each partition, the first message whose receipt was dropped without an acknowledgement.
     pub(crate) fn dropped(&self) -> Vec<Position> {
         let partitions = self.partitions();
-        // An acknowledgement drops its receipt last, so it is not mistaken for a dropped one.
+        // `acknowledge` removes the offset from `open` before it drops the receipt, so an acknowledged message never appears as dropped.
         let held: BTreeSet<RecordId> = self.held.all().into_iter().map(|(record, ())| record).collect();
         let dropped = partitions.iter().filter_map(|(partition, known)| {
             let open = known.open.iter();

@@ -28,7 +28,7 @@ const LONGEST_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 /// holds these messages, too.
 const BUFFER: usize = 2 * 1024 * 1024 * 1024;
 
-/// Publishes to the topics of the messages. Messages with the same key go to one partition, in order.
+/// Publishes each message to the Kafka topic that it names. Messages with the same key go to one partition, in order.
 #[derive(Debug)]
 pub struct KafkaPublisher {
     options: KafkaOptions,
@@ -68,7 +68,7 @@ impl Connection {
             .idempotent(true)
             .batch_size(BATCH)
             // No linger: a relay sends the next message of a key after the confirmation of the previous one, so waiting for a batch would
-            // only delay them.
+            // only add latency.
             .linger(Duration::ZERO)
             .delivery_timeout(options.confirm_timeout.clamp(REQUEST_TIMEOUT, LONGEST_TIMEOUT))
             .max_block(MAX_BLOCK)
@@ -123,7 +123,7 @@ fn refusal(error: &KrafkaError, topic: &str, size: usize) -> PublishError {
                 ))
                 .into();
             }
-            // The error may be the fault of another message in the same batch.
+            // A message this small may have shared its batch, so another message may have caused the error.
             Failure::Unavailable(format!(
                 "the topic {topic} limits batches to less than {BATCH} bytes: raise its max.message.bytes"
             ))
