@@ -16,7 +16,7 @@ use crate::source::Source;
 /// Retry delay after a failure.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// Interval of commits. After a crash, messages acknowledged since the last one are redelivered.
+/// Interval of offset commits. After a crash, messages acknowledged since the last commit are redelivered.
 const COMMIT_EVERY: Duration = Duration::from_millis(500);
 
 pub(crate) struct Reader {

@@ -31,8 +31,8 @@ pub(crate) fn read(record: &ConsumerRecord) -> Result<Message, Unreadable> {
     };
     Message::from_headers(PREFIX, &record.topic, payload.clone(), header).map_err(|reason| Unreadable {
         reason,
-        // With the position alone, a record at a reused offset would count as a duplicate of a dead letter. The hash may change between
-        // Rust releases, which at worst makes a redelivery a second dead letter.
+        // The id includes the fingerprint, or a new record at a reused offset would count as a duplicate of an earlier dead letter. The
+        // hash may change between Rust releases, which at worst stores a redelivered record as a second dead letter.
         id: format!(
             "{}/{}/{} {:016x}",
             record.topic,
@@ -45,7 +45,7 @@ pub(crate) fn read(record: &ConsumerRecord) -> Result<Message, Unreadable> {
     })
 }
 
-/// The timestamp alone would not do, because producers may choose it.
+/// Hashes the content as well as the timestamp, because producers may give different records the same timestamp.
 pub(crate) fn fingerprint(record: &ConsumerRecord) -> Fingerprint {
     let mut hasher = DefaultHasher::new();
     (record.timestamp, &record.key, &record.headers, &record.value).hash(&mut hasher);

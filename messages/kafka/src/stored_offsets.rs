@@ -105,14 +105,14 @@ impl StoredOffsets {
         Ok(next)
     }
 
-    /// Records a seek. The range of the next record must not cover records that the seek has skipped.
+    /// Notes a seek, so that the offset range stored with the next record does not cover records that the seek has skipped.
     pub(crate) fn seek(&self, (partition, offset): Position) {
         if let Some(resumed) = self.partitions().resumed.get_mut(&partition) {
             resumed.next = offset;
         }
     }
 
-    /// Records a polled record, and returns the offset that its inbox stores.
+    /// Advances the partition past a polled record, and returns the offset range that the inbox stores for that record.
     pub(crate) fn deliver(&self, (partition, offset): Position) -> Option<Offset> {
         let mut partitions = self.partitions();
         let resumed = partitions.resumed.get_mut(&partition)?;
@@ -140,8 +140,8 @@ impl StoredOffsets {
         stored
     }
 
-    /// The prefix of the partitions' names in the store. It has the topic's id, because offsets begin at zero again in a topic that is
-    /// deleted and created, and differ in a mirror on another cluster.
+    /// The prefix of the partitions' names in the store. It includes the topic's id, because offsets restart at zero in a recreated topic,
+    /// and differ in a mirror on another cluster.
     async fn log_prefix(&self, consumer: &Consumer) -> Result<String, Failure> {
         let topic = &self.topic;
         let found = consumer.fetch_metadata(Some(topic)).await;
@@ -155,7 +155,7 @@ impl StoredOffsets {
     }
 }
 
-/// Logs that a partition lacks the next message of the subscription, which continues at `first`.
+/// Logs that the subscription's next offset is out of the partition's range, so reading resumes at `first`.
 pub(crate) fn report_lost(topic: &str, (partition, next): Position, first: i64) {
     tracing::error!(
         topic,

@@ -23,8 +23,8 @@ pub struct KafkaSubscriber {
 impl KafkaSubscriber {
     /// Begins to read the messages of a topic. `name` is the name of the consumer group, which all processes of a service share.
     ///
-    /// The inbox of `offsets` stores each message's offset in the transaction of its effects. After a start and after each rebalance the
-    /// subscriber seeks to the first message whose offset the database lacks.
+    /// The inbox that created `offsets` stores each message's offset in the same transaction as the message's effects. After a start and
+    /// after each rebalance the subscriber seeks to the first message whose offset the database lacks.
     ///
     /// # Panics
     ///

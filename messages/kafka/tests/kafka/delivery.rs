@@ -99,14 +99,14 @@ async fn messages_published_while_a_group_forms_are_delivered() {
     assert_eq!(number(&receive(&mut subscriber).await), 1);
 }
 
-/// After the crash of a process Kafka makes a new member wait, because the dead one stays a member for `redeliver_after`.
+/// After a process crashes, Kafka makes a new member wait, because the dead member stays in the group for `redeliver_after`.
 #[tokio::test]
 async fn joining_a_group_may_outlast_the_request_timeout() {
     let (name, network) = ("waiting", network().await);
     create_topic(name, 1).await;
     let closed = network.groups.gate.lock().await;
     let mut subscriber = subscribe(options(&network), name);
-    // Longer than the interval of connection checks (5 s) plus the timeout of a request (10 s). A stall of the machine may cause a
+    // The wait exceeds the interval of connection checks (5 s) plus the timeout of a request (10 s). A stall of the machine may cause a
     // failure, but not each time.
     let mut failures = Vec::new();
     while let Ok(failure) = timeout(Duration::from_secs(17), subscriber.receive()).await {

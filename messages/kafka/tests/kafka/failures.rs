@@ -167,7 +167,7 @@ async fn a_running_subscriber_reads_a_recreated_topic_from_its_first_message() {
     for n in [1, 2] {
         publish(&publisher, &message("replacement", "a", n)).await;
     }
-    // A single step, so that the subscriber's position is never out of range.
+    // Replaces the topic atomically, so that the subscriber's position is never out of range.
     broker.with_state(|cluster| {
         let replacement = cluster.topics.remove("replacement").unwrap();
         cluster.topics.insert("orders".to_owned(), replacement);
@@ -194,7 +194,7 @@ async fn a_new_record_at_the_offset_of_a_held_one_is_delivered() {
     });
     let new = receive(&mut subscriber).await;
     assert_eq!(number(&new), 2);
-    // The old receipts do not acknowledge the new record, so dropping its own causes a redelivery.
+    // The old receipts do not acknowledge the new record, so dropping the new receipt causes a redelivery.
     subscriber.acknowledge(held).await.unwrap();
     drop(new);
     assert_eq!(number(&receive(&mut subscriber).await), 2);

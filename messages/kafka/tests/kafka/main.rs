@@ -1,8 +1,8 @@
 //! Tests with a broker that speaks Kafka's protocol. It keeps its records in memory, so the tests cut its connections instead of killing
 //! it.
 //!
-//! The first run installs the broker into the target folder. It does not support passwords, so those tests use the test broker of the
-//! client library.
+//! The first run installs the broker into the target folder. The broker does not support passwords, so the password tests use the test
+//! broker of the client library.
 
 #![allow(clippy::unwrap_used, missing_docs)]
 

@@ -41,7 +41,7 @@ pub(crate) struct JoinGate {
 struct Route {
     broker: String,
     tls: Option<TlsAcceptor>,
-    /// The broker's own address, which its replies contain, and the proxy's address, which replaces it and has the same length.
+    /// The encoded addresses of the broker and the proxy, of equal length. The proxy replaces the first with the second in replies.
     names: [Vec<u8>; 2],
     groups: Arc<JoinGate>,
 }
@@ -69,7 +69,7 @@ impl Network {
                 let (route, mut cut) = (Arc::clone(&route), cuts.subscribe());
                 tokio::spawn(async move {
                     tokio::select! {
-                        // The cut comes first, so that no later data passes.
+                        // Checks for a cut first, so that no data passes after it.
                         biased;
                         _ = cut.changed() => {}
                         // Ends with an error when one side closes the connection.

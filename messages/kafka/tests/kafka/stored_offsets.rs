@@ -80,7 +80,7 @@ impl Service {
         assert!(done.await.unwrap().into_values().all(|done| done.is_ok()));
     }
 
-    /// Handles all five messages, and restores a backup of the offsets from before the second one.
+    /// Handles all five messages, and restores a backup of the offsets that was taken after the first message.
     async fn restore_backup(&self) {
         let mut subscriber = self.subscribe(self.name);
         for n in 0..5 {
@@ -119,7 +119,7 @@ async fn the_next_member_seeks_to_the_first_message_without_effects() {
     service.commit(&delivery).await;
     drop(second);
 
-    // A group without offsets, as after their expiry, needs no `start`.
+    // The database has the offsets, so a group without any in Kafka, as after their expiry, needs no `start` option.
     service.options.start = None;
     let mut third = service.subscribe("expired");
     assert_eq!(number(&receive(&mut third).await), 4);
