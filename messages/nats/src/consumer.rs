@@ -53,7 +53,7 @@ fn new_config(source: &Source, start: Start) -> pull::Config {
         ack_policy: AckPolicy::Explicit,
         ack_wait: source.options.redeliver_after,
         max_ack_pending: source.options.prefetch.try_into().unwrap_or(i64::MAX),
-        // A single pending request, so that there is one reader at a time: two would process messages out of order.
+        // Allows a single pending pull request, and so one reader at a time. Two readers would process messages out of order.
         max_waiting: 1,
         filter_subject: source.topic.clone(),
         ..pull::Config::default()

@@ -24,8 +24,7 @@ pub(crate) fn write(message: &Message) -> HeaderMap {
     headers
 }
 
-/// Reads a message of this library, or of another producer that follows CloudEvents. `id` identifies the message only if it is
-/// unreadable.
+/// Reads a message of this library, or of another producer that follows CloudEvents. `id` is used only if the message is unreadable.
 pub(crate) fn read(message: async_nats::Message, id: String) -> Result<Message, Unreadable> {
     let undecodable = Cell::new(None);
     let header = |name: &str| {
@@ -50,7 +49,7 @@ pub(crate) fn read(message: async_nats::Message, id: String) -> Result<Message, 
     })
 }
 
-/// Earlier versions of the binding quote a value instead of encoding it.
+/// Decodes a header value. Also accepts a quoted value, because earlier versions of the binding quote instead of percent-encoding.
 fn decode(value: &str) -> Option<String> {
     let quoted = value.strip_prefix('"').and_then(|value| value.strip_suffix('"'));
     let value = match quoted {

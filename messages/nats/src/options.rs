@@ -23,7 +23,7 @@ pub struct NatsOptions {
     pub domain: Option<String>,
     /// How long the server may take to store a message. Default 30 s.
     pub confirm_timeout: Duration,
-    /// The first message of a subscription that is new to the server, if the stream has messages already. Default none: the
+    /// Where a subscription starts if it is new to the server and the stream already has messages. Default none: the
     /// subscription is refused.
     pub start: Option<Start>,
     /// Maximum unacknowledged deliveries. Default 256. NATS sends them without a limit of bytes: lower the number for large messages.

@@ -1,4 +1,4 @@
-//! Detects whether the deliveries of a lease may be out of order.
+//! Detects whether deliveries may be out of order within a lease, a period in which this process is the only reader.
 
 /// The state of the check. The server numbers its deliveries, including redeliveries.
 #[derive(Debug, Default)]

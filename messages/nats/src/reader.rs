@@ -40,8 +40,8 @@ const GAP_CHECK_DELAY: Duration = Duration::from_millis(20);
 pub(crate) struct Reader {
     source: Arc<Source>,
     deliveries: DeliverySender<NatsReceipt>,
-    /// Messages by position in the stream. Missing earlier messages may have been delivered to a process that has crashed. Then the
-    /// server redelivers them after their deadline.
+    /// Messages that wait for earlier ones, by position in the stream. The earlier ones may have been delivered to a process that has
+    /// crashed, in which case the server redelivers them after their deadline.
     reorder_buffer: BTreeMap<Position, Delivery<NatsReceipt>>,
     /// The number of the latest lease.
     epoch: u64,
@@ -124,7 +124,7 @@ impl Reader {
         if !self.begin_lease(&connection, consumer.cached_info()).await? {
             return Ok(PullOutcome::Vacant);
         }
-        // The server replies to neither of these, so their callers cannot notice a missing permission.
+        // Watches for denied pull requests and acknowledgements here, because the calls that send them get no reply from the server.
         let mut failed = pin!(connection.until_failure(&[".API.CONSUMER.MSG.NEXT", "$JS.ACK"]));
         let mut messages = request(&connection, &consumer).await?;
         let (mut order, mut last_received) = (Order::default(), Instant::now());
@@ -218,10 +218,11 @@ impl Reader {
             message,
             context: connection.jetstream.clone(),
         };
-        // Status messages have no such reply subject.
+        // Status messages have no reply subject with delivery metadata, and are skipped.
         let (info, acknowledge_at) = (message.info().ok()?, message.reply.clone()?);
         let (position, number) = ((info.stream_sequence, info.published), info.consumer_sequence);
-        // Without the time, an unreadable message of a recreated stream could count as a duplicate of a dead letter.
+        // The id includes the publish time. Otherwise an unreadable message of a recreated stream could count as a duplicate of a dead
+        // letter.
         let published = SystemTime::from(info.published).duration_since(UNIX_EPOCH);
         let nanos = published.unwrap_or_default().as_nanos();
         let id = format!("{} {} {nanos}", info.stream, info.stream_sequence);

@@ -20,8 +20,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Ping interval. The client closes a connection at the third ping without an answer.
 const PING_EVERY: Duration = Duration::from_secs(5);
 
-/// A connection to the server. It never reconnects by itself. Instead the caller opens a new connection, which reads the files with
-/// secrets again, and does not send the buffered messages of calls that have timed out.
+/// A connection to the server. It never reconnects by itself. The caller opens a new connection instead, so the files with secrets are read
+/// again, and the buffered messages of timed-out calls are never sent.
 #[derive(Clone, Debug)]
 pub(crate) struct Connection {
     pub(crate) client: Client,
@@ -51,8 +51,8 @@ impl Connection {
         let addresses: Vec<String> = servers.iter().map(address).collect();
         let addresses = addresses.join(", ");
         let (sender, state) = watch::channel(State::default());
-        // No option of the client prevents a reconnect. So it only borrows the credentials, which are dropped after the first handshake:
-        // a later attempt fails before it sends a buffered message.
+        // No option of the client prevents a reconnect. So the client gets only a weak reference to the credentials, which are dropped
+        // after the first handshake. A reconnect then fails before it can send a buffered message.
         let credentials = Arc::new(credentials(&servers, options).await?);
         let borrowed = Arc::downgrade(&credentials);
         let log_in = move |_| {
@@ -98,8 +98,8 @@ impl Connection {
         })
     }
 
-    /// Runs a call until it is answered, the connection is lost, or the server forbids the action. The action is a part of the
-    /// refusal's text. Those of the JetStream API begin at `.API`, because a domain may precede it.
+    /// Runs a call until it is answered, the connection is lost, or the server forbids the action. `action` is a substring to look for in
+    /// the server's refusal. For the JetStream API it starts at `.API`, because a domain may precede that part of the subject.
     pub(crate) async fn run<T>(&self, action: &str, call: impl Future<Output = T>) -> Result<T, Failure> {
         let actions = [action];
         let failed = self.until_failure(&actions);
@@ -176,7 +176,7 @@ fn without_users(servers: &[ServerAddr]) -> Result<Vec<ServerAddr>, Failure> {
     servers.ok_or_else(bad_url)
 }
 
-/// The parser's own error may quote the password.
+/// Replaces the URL parser's error, which may quote the password.
 fn bad_url() -> Failure {
     let reason = "invalid NATS URL: write tls://user:password@host:port, and %2C for a comma in the password";
     Failure::Refused(reason.to_owned())

@@ -24,7 +24,7 @@ pub struct NatsReceipt(pub(crate) Hold<Position, LatestDelivery>);
 pub(crate) struct LatestDelivery {
     /// The subject for acknowledgements of the delivery.
     pub(crate) acknowledge_at: Subject,
-    /// The lease of the delivery.
+    /// The number of the lease under which the delivery arrived.
     pub(crate) epoch: u64,
 }
 

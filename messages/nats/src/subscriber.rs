@@ -10,11 +10,11 @@ use crate::NatsOptions;
 use crate::reader::Reader;
 use crate::source::{NatsReceipt, Source};
 
-/// A durable pull consumer of JetStream. One process reads it at a time, in the order of the stream, and others with the same name take its
-/// place when it ends.
+/// A durable pull consumer of JetStream. One process reads it at a time, in the order of the stream, and another process with the same
+/// consumer name takes over when that process ends.
 ///
 /// The deadline of a delivery is extended until it is acknowledged, or its receipt is dropped. If the connection is lost first, or another
-/// process reads, the message is redelivered.
+/// process takes over, the message is redelivered.
 #[derive(Debug)]
 pub struct NatsSubscriber {
     source: Arc<Source>,

@@ -55,7 +55,7 @@ async fn one_process_reads_at_a_time() {
     promises::one_process_reads_at_a_time(topic, &publisher, subscribe, 0).await;
 }
 
-/// A stall of the machine may delay one extension past its deadline, but not each of them.
+/// A stall of the machine may delay one extension past its deadline, but not all ten.
 #[tokio::test]
 async fn the_deadline_of_a_slow_handler_is_extended() {
     let (topic, options) = ("slow", redelivering(&SERVER.url()));

@@ -75,7 +75,7 @@ async fn a_full_stream_takes_messages_when_it_has_room() {
     publish(&publisher, &next).await;
 }
 
-/// A client replies as a replicated stream of NATS 2.10 does to the retry of a message that it has rejected.
+/// A test client imitates how a replicated stream of NATS 2.10 replies to the retry of a rejected message.
 #[tokio::test]
 async fn a_duplicate_without_a_sequence_number_is_not_confirmed() {
     let url = SERVER.url();
@@ -85,7 +85,7 @@ async fn a_duplicate_without_a_sequence_number_is_not_confirmed() {
         .await
         .unwrap();
     let mut requests = stream.subscribe("unstored").await.unwrap();
-    // The server has the subscription when it echoes a message.
+    // Waits for an echo, which proves that the server has registered the subscription.
     stream.publish("unstored", "".into()).await.unwrap();
     requests.next().await.unwrap();
     let reply = async {
@@ -168,7 +168,7 @@ async fn errors_of_an_unusable_server_name_the_remedy() {
     );
 }
 
-/// A client replies as a cluster does during an election.
+/// A test client imitates the reply of a cluster during an election.
 #[tokio::test]
 async fn a_cluster_without_a_leader_is_not_reported_as_disabled() {
     let server = NatsServer::start(&fresh_folder(), &[("jetstream", "disabled")]).unwrap();
@@ -177,7 +177,7 @@ async fn a_cluster_without_a_leader_is_not_reported_as_disabled() {
         .connect(server.url());
     let cluster = connecting.await.unwrap();
     let mut requests = cluster.subscribe("$JS.API.STREAM.NAMES").await.unwrap();
-    // The server has the subscription when it echoes a message.
+    // Waits for an echo, which proves that the server has registered the subscription.
     cluster.publish("$JS.API.STREAM.NAMES", "".into()).await.unwrap();
     requests.next().await.unwrap();
     let reply = async {
@@ -269,7 +269,7 @@ async fn a_subscription_that_would_lose_or_repeat_messages_is_refused() {
     let delivery = receive(&mut subscriber).await;
     assert_eq!(number(&delivery), 2);
 
-    // A second start at the next message could skip unread ones.
+    // The subscriber must not recreate the deleted consumer with `Start::Next`, which could skip unread messages.
     stream.delete_consumer("billing").await.unwrap();
     let lost = async {
         loop {
