@@ -7,8 +7,8 @@ use std::time::Duration;
 /// How to reach RabbitMQ, and how to use it.
 #[derive(Clone)]
 pub struct RabbitMqOptions {
-    /// `amqps://user:password@host:port/virtual-host`. The server's certificate has to be from an issuer that the operating system trusts,
-    /// or from one in the PEM file that `?cacertfile=/path/to/root.pem` names. `amqp:` is plain text.
+    /// `amqps://user:password@host:port/virtual-host`. The server's certificate has to be from a CA that the operating system trusts, or
+    /// from a CA in the PEM file given with `?cacertfile=/path/to/root.pem`. `amqp:` is plain text.
     pub url: String,
     /// A file with the password, read for each new connection, so that a changed one needs no restart. Default none.
     pub password_file: Option<PathBuf>,

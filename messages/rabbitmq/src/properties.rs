@@ -97,7 +97,7 @@ pub(crate) fn read(delivery: Delivery) -> Result<Message, Unreadable> {
     })
 }
 
-/// The algorithm may change between Rust releases, which at worst makes a redelivery a second dead letter.
+/// The hash may change between Rust releases, which at worst stores a redelivered message as a second dead letter.
 fn hash(payload: &[u8]) -> u64 {
     let mut hasher = DefaultHasher::new();
     hasher.write(payload);

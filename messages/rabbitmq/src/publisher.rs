@@ -34,8 +34,9 @@ pub struct RabbitMqPublisher {
 
 /// A connection and its idle channels.
 ///
-/// If no queue takes a message, the server returns it, and then confirms it like any other. The return does not identify the message, so
-/// each channel has only one message in flight. An error that closes a channel also affects only that message.
+/// If a message is unroutable, the server sends it back (`basic.return`), and then confirms it like any other. The return does not say
+/// which publish it belongs to, so each channel has only one message in flight. An error that closes a channel also affects only that
+/// message.
 #[derive(Clone)]
 struct ChannelPool {
     connection: Arc<Connection>,

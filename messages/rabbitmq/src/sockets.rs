@@ -1,4 +1,5 @@
-//! Sockets for the client, with tokio and rustls. The client's own TLS needs dozens of crates, and supports obsolete ciphers.
+//! Sockets for the AMQP client, built on tokio and rustls, because the client's own TLS needs dozens of crates, and supports obsolete
+//! ciphers.
 
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;

@@ -33,7 +33,7 @@ async fn publish_with_retries(publisher: &impl Publisher, message: &Message) {
 #[tokio::test]
 async fn nothing_is_lost_when_the_server_is_killed() {
     let mut server = SERVER.write().await;
-    // A classic queue, because a quorum queue of Debian's version may stay without a leader when its only node restarts.
+    // A classic queue, because in Debian's version of RabbitMQ a quorum queue may stay without a leader when its only node restarts.
     Admin::connect(&server).await.declare("killed", &[]).await;
     server.sync_definitions().unwrap();
     let publisher = publisher(&server);
