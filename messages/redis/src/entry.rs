@@ -1,5 +1,5 @@
-//! Converts messages to entries of a stream, and back. CloudEvents has no binding for Redis, so the fields have the names of its
-//! HTTP headers.
+//! Converts messages to entries of a stream, and back. CloudEvents has no binding for Redis, so the fields are named like the headers of
+//! the HTTP binding.
 
 use bytes::Bytes;
 use redis::{Cmd, Value};
@@ -69,7 +69,7 @@ fn pairs(values: Vec<Value>) -> Vec<(String, Vec<u8>)> {
 }
 
 impl Entry {
-    /// The bytes of its fields.
+    /// The total size of the entry's fields, in bytes.
     pub(crate) fn size(&self) -> usize {
         let fields = self.fields.iter().flatten();
         fields.map(|(name, value)| name.len() + value.len()).sum()

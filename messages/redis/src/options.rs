@@ -13,12 +13,12 @@ pub struct RedisOptions {
     pub url: String,
     /// A file with the password, which is read for each new connection, so that a changed one needs no restart. Default none.
     pub password_file: Option<PathBuf>,
-    /// A folder with the accepted issuers of the server's certificate in `ca.crt` (default: those of the operating system), and with
+    /// A folder with the trusted CA certificates in `ca.crt` (default: those of the operating system), and with
     /// `tls.crt` and `tls.key` if the server asks for a certificate. It is read for each new connection. Default none.
     pub certificates: Option<PathBuf>,
     /// How long the server may take to store a message. Default 30 s.
     pub confirm_timeout: Duration,
-    /// The first message for a consumer group that is new to the server, if the stream has messages already. Default none: the subscription
+    /// Where a consumer group starts if it is new to the server and the stream already has messages. Default none: the subscription
     /// is refused.
     pub start: Option<Start>,
     /// Maximum unacknowledged deliveries. Their total size is limited to 32 MiB. Default 256.

@@ -16,7 +16,7 @@ const MAX_PAYLOAD: usize = 512 * 1024 * 1024;
 /// The lowest value that Redis accepts for `proto-max-bulk-len`.
 const LOWEST_MAX_PAYLOAD: usize = 1024 * 1024;
 
-/// Publishes to the stream that has the name of a message's topic, and creates it if there is none.
+/// Publishes to the stream that has the name of a message's topic, and creates the stream if it is missing.
 #[derive(Debug)]
 pub struct RedisPublisher {
     options: RedisOptions,
@@ -34,9 +34,10 @@ impl RedisPublisher {
         }
     }
 
-    /// The server's maximum size of a value, if a payload that failed exceeds it. None if the server does not show its settings.
+    /// After a failed publish, returns the server's maximum value size if the payload exceeds it. None if the server does not show its
+    /// settings.
     ///
-    /// The error does not name the cause, because the server closes the connection while the payload is being sent.
+    /// The publish error itself does not name the cause, because the server closes the connection while the payload is being sent.
     async fn exceeded_limit(&self, error: &RedisError, size: usize) -> Option<usize> {
         let may_be_size = error.code().is_none_or(|code| code == "ERR");
         if size <= LOWEST_MAX_PAYLOAD || !may_be_size {

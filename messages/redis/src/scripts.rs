@@ -7,12 +7,12 @@ use crate::entry::{Entry, array, entries, text};
 use crate::session::Connection;
 
 /// Takes the next messages, but none while another process has unacknowledged ones, because two processes would handle the messages of a
-/// key out of order. Messages whose deadline has passed come first, because their process has crashed. The deadlines of a crashed
-/// process do not expire in the order of its messages, so the script takes none until all of them have passed.
+/// key out of order. Overdue messages, such as those of a crashed process, come first. Their deadlines may not expire in stream order, so
+/// the script takes no message until all deadlines of the other process have passed.
 ///
-/// The script reads messages one by one, because it learns the size of a message only by reading it. If a reply were too large for the
-/// connection, the reader would request the same messages repeatedly. It avoids `XAUTOCLAIM`, which in Redis 6.2 omits the id of a removed
-/// message.
+/// The script reads messages one by one, because it has to limit the size of its reply, and learns a message's size only by reading it. If
+/// a reply were too large for the connection, the reader would request the same messages repeatedly. The script avoids `XAUTOCLAIM`, which
+/// in Redis 6.2 omits the id of a removed message.
 const TAKE: &str = r"
 local stream, group, me, deadline = KEYS[1], ARGV[1], ARGV[2], ARGV[3]
 local count, bytes = tonumber(ARGV[4]), tonumber(ARGV[5])
@@ -100,8 +100,8 @@ for _, consumer in ipairs(redis.call('XINFO', 'CONSUMERS', KEYS[1], ARGV[1])) do
 end
 ";
 
-/// Returns a lower bound of the messages that were removed before the group read them, and counts them as read, so that each loss is
-/// reported once. Returns 0 if the group has no read counter: before Redis 7, and before its first read.
+/// Returns a lower bound on the number of messages that were removed before the group read them, and counts them as read, so that each loss
+/// is reported once. Returns 0 if the group has no read counter: before Redis 7, and before its first read.
 const COUNT_LOST: &str = r"
 local function fields(list)
     local of = {}

@@ -37,9 +37,10 @@ impl Session for Connection {
 impl Connection {
     pub(crate) async fn open(options: &RedisOptions) -> Result<Self, Failure> {
         let secure = options.url.strip_prefix("rediss://");
-        // The client's own TLS panics in a program with several cryptographic providers.
+        // Hides `rediss:` from the client and sets up TLS here, because the client's own TLS panics in a program with several cryptographic
+        // providers.
         let url = secure.map_or(options.url.clone(), |rest| format!("redis://{rest}"));
-        // The parser's own error may quote the password.
+        // Discards the parser's error, which may quote the password.
         let info = url.into_connection_info().map_err(|_| bad_url())?;
         let ConnectionAddr::Tcp(host, port) = info.addr() else {
             return Err(bad_url());
@@ -58,7 +59,7 @@ impl Connection {
         let opening = async {
             let socket = connect(host, *port, tls).await?;
             let connection = Self::start(&address, socket, &user, settings).await?;
-            // Without a required password the server accepts the connection, but refuses the first command.
+            // If a required password is missing, the server accepts the connection, but refuses the first command.
             connection.run(&redis::cmd("PING")).await?;
             Ok::<_, RedisError>(connection)
         };
@@ -86,7 +87,7 @@ impl Connection {
         let (commands, running) = MultiplexedConnection::new_with_config(user, socket, settings).await?;
         let is_lost = Arc::new(AtomicBool::new(false));
         let ended = Arc::clone(&is_lost);
-        // The task ends with the last caller, or when the connection is lost.
+        // The task ends when the last clone of the connection is dropped, or when the connection is lost.
         tokio::spawn(async move {
             running.await;
             ended.store(true, Ordering::Relaxed);
@@ -100,7 +101,7 @@ impl Connection {
 
     pub(crate) async fn run(&self, command: &Cmd) -> Result<Value, RedisError> {
         let done = command.query_async(&mut self.commands.clone()).await;
-        // After a failover the former primary keeps its connections open, and only a new connection can reach the new one.
+        // After a failover the former primary keeps its connections open, and only a new connection can reach the new primary.
         if let Err(error) = &done
             && (error.is_timeout() || error.is_unrecoverable_error() || error.code() == Some("READONLY"))
         {

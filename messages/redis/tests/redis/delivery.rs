@@ -74,7 +74,7 @@ async fn one_process_reads_at_a_time() {
     let (topic, options) = ("alone", options(&SERVER.url()));
     let publisher = RedisPublisher::new(options.clone());
     let subscribe = || RedisSubscriber::new(options.clone(), topic, "billing");
-    // One message stays unacknowledged, because Redis lets another process read as soon as this one has none.
+    // One message stays unacknowledged, because Redis lets another process read as soon as this one has acknowledged everything.
     promises::one_process_reads_at_a_time(topic, &publisher, subscribe, 1).await;
 }
 

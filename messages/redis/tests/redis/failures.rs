@@ -111,7 +111,7 @@ async fn a_new_group_on_a_nonempty_stream_needs_a_start_option() {
     let delivery = receive(&mut subscriber).await;
     assert_eq!(number(&delivery), 2);
 
-    // A second start at the next message could skip unread ones.
+    // The subscriber must not recreate the deleted group with `Start::Next`, which could skip unread messages.
     run(&url, "XGROUP DESTROY guarded audit").await.unwrap();
     let lost = async {
         loop {

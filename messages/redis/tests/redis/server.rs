@@ -15,8 +15,8 @@ pub(crate) static SERVER: LazyLock<RedisServer> =
 
 pub(crate) fn options(url: &str) -> RedisOptions {
     let mut options = RedisOptions::new(url);
-    // Longer than a stall of the machine, but shorter than the tests wait for a message: the server may have sent it to a subscriber that
-    // was just dropped, and redelivers it only after this time.
+    // Longer than a stall of the machine. Shorter than the tests' receive timeout, because a message sent to a subscriber that was just
+    // dropped is redelivered only after this time.
     options.redeliver_after = TIMEOUT / 3;
     options.start = Some(Start::First);
     options
