@@ -1,4 +1,4 @@
-//! Converts messages to SQS. CloudEvents has no binding for SQS, so the attributes have the names of its HTTP headers.
+//! Converts messages to SQS. CloudEvents has no binding for SQS, so the attributes are named like the headers of the HTTP binding.
 
 use std::collections::HashMap;
 
@@ -127,7 +127,7 @@ fn text(attribute: &MessageAttributeValue) -> Option<String> {
     }
 }
 
-/// Whether SQS accepts all characters: those that XML allows.
+/// Whether the text has only characters that SQS accepts, which are those that XML allows.
 fn is_text(text: &str) -> bool {
     let is_accepted = |c: char| match c {
         '\t' | '\n' | '\r' => true,

@@ -1,7 +1,7 @@
 //! Messages through FIFO queues of Amazon SQS.
 //!
 //! [`SqsPublisher`] returns when a queue has stored a message. [`SqsSubscriber`] receives the messages of a queue, those of each key in
-//! order, with at-least-once delivery. Both use the service's own client, which `aws-config` configures.
+//! order, with at-least-once delivery. Both use the application's own SQS client, which `aws-config` configures.
 //!
 //! ```no_run
 //! use unanimo_messages::{Publisher as _, Subscriber as _};
@@ -19,7 +19,7 @@
 //! # }
 //! ```
 //!
-//! Left out: the creation of queues, which is the operator's task, queues of other accounts, and standard queues, which keep no order.
+//! Left out: creating queues (the operator's task), queues of other accounts, and standard queues (they keep no order).
 
 mod entry;
 mod key_file;

@@ -15,7 +15,7 @@ const MAX_SECONDS: u64 = 12 * 60 * 60;
 /// How to reach SQS, and how to use it.
 #[derive(Clone)]
 pub struct SqsOptions {
-    /// The service's client. It has the region of the queues, and renews its credentials.
+    /// The application's SQS client, which determines the region of the queues and renews its own credentials.
     pub client: Client,
     /// How long SQS may take to store a message. Default 30 s.
     pub confirm_timeout: Duration,

@@ -12,7 +12,7 @@ use crate::SqsOptions;
 use crate::entry::Entry;
 use crate::queue::{self, Queue};
 
-/// Publishes to the queue with the name of a message's topic and the suffix `.fifo`. SQS deduplicates messages for five minutes.
+/// Publishes each message to the queue named after its topic, with the suffix `.fifo`. SQS deduplicates messages for five minutes.
 #[derive(Debug)]
 pub struct SqsPublisher {
     options: SqsOptions,
@@ -21,7 +21,7 @@ pub struct SqsPublisher {
 }
 
 impl SqsPublisher {
-    /// A publisher that looks for a queue with the first message of its topic.
+    /// A publisher that looks up a topic's queue when it first publishes to that topic.
     pub fn new(options: SqsOptions) -> Self {
         Self {
             options,

@@ -84,7 +84,8 @@ impl Reader {
                 .customize()
                 .config_override(Config::builder().timeout_config(timeouts.clone()));
             let received = receive.send().await;
-            // SQS rejects a key once a message of its lost reply has been deleted or extended, and remembers the key for five minutes.
+            // SQS rejects an idempotency key once a message of the lost reply has been deleted or had its deadline extended. A rejected key
+            // is replaced, because SQS remembers it for five minutes.
             let may_replay = matches!(&received, Err(error) if error.code() != Some("InvalidParameterValue"));
             if !may_replay {
                 self.request = Uuid::now_v7();
@@ -101,7 +102,7 @@ impl Reader {
             return;
         };
         let bytes = received.body.as_ref().map_or(0, String::len);
-        // Skips the redelivery of a message whose deadline was extended too late.
+        // Skips a message that this process still holds, which SQS redelivers if its deadline was extended too late.
         let Some(hold) = self.source.held.hold(id.clone(), handle.clone(), bytes) else {
             return;
         };

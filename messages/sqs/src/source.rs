@@ -15,7 +15,7 @@ use crate::queue::{self, Queue};
 /// Maximum entries in one request to SQS.
 pub(crate) const BATCH: usize = 10;
 
-/// Timeout of a queue lookup or a deletion. The service's client may have none.
+/// Timeout of a queue lookup or a deletion. The application's SQS client may have no timeout of its own.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The receipt of a delivery, for [`SqsSubscriber`](crate::SqsSubscriber).
