@@ -22,7 +22,7 @@ pub trait Database: Send + Sync + 'static {
 
 /// A connection that begins and commits its own SQL transactions. Dropping it rolls back what is not committed.
 pub trait Connection: Sql + 'static {
-    /// Whether this connection has a separate session at the server, which keeps its settings. Behind a pooler, connections share
+    /// Whether this connection has its own server session, so that session settings persist. Behind a pooler, connections share
     /// sessions.
     fn owns_session(&self) -> bool {
         false
@@ -38,7 +38,8 @@ pub trait Connection: Sql + 'static {
     /// Begins an SQL transaction.
     fn begin(&mut self) -> impl Future<Output = Result<(), BoxError>> + Send;
 
-    /// Commits. Returns an error if a statement of the transaction has failed: some servers would roll back, and still report success.
+    /// Commits. Returns an error if a statement of the transaction has failed, even on servers that roll back in that case but report
+    /// success.
     fn commit(&mut self) -> impl Future<Output = Result<(), BoxError>> + Send;
 
     /// Rolls back, also after a failed statement.
@@ -52,14 +53,15 @@ pub trait Connection: Sql + 'static {
         async { Ok(()) }
     }
 
-    /// Makes the driver's own `begin` open a savepoint from here on, so that a handler cannot commit an enclosing transaction with it. Call
-    /// it outside of a transaction, before each handler. The default is for drivers that do not count open transactions.
+    /// Makes the driver's own `begin` open a savepoint from here on, so that a handler that uses the driver's transaction API cannot commit
+    /// the enclosing transaction. Call this method outside of a transaction, before each handler. The default is for drivers that do not
+    /// count open transactions.
     fn nest_transactions(&mut self) -> impl Future<Output = Result<(), BoxError>> + Send {
         async { Ok(()) }
     }
 
-    /// Begins an SQL transaction with some statements, and returns what [`Sql::execute`] would for each. Some drivers send all in one
-    /// message, with the values as literals, which the server may log. Drop the connection after an error.
+    /// Begins an SQL transaction, executes `statements` in it, and returns what [`Sql::execute`] would for each. Some drivers send all in
+    /// one message, with the values as literals, which the server may log. Drop the connection after an error.
     fn begin_with(
         &mut self,
         statements: &[(&'static str, &[Value<'_>])],

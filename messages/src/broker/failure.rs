@@ -12,7 +12,7 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// Converts a failure that is not the message's fault, for example before it was sent. The message can be retried.
+    /// Converts to a retryable error. Use it if the message is not at fault, for example because the failure came before it was sent.
     pub fn into_retryable(self) -> PublishError {
         let (Self::Unavailable(reason) | Self::Refused(reason)) = self;
         PublishError::Unavailable { reason }

@@ -42,8 +42,8 @@ impl<P, V> Default for HeldDeliveries<P, V> {
 }
 
 impl<P: Ord + Clone, V: Clone> HeldDeliveries<P, V> {
-    /// Adds a delivery. If the message is held already, replaces its value and returns None: the broker may accept only the latest
-    /// delivery's value.
+    /// Adds a delivery. If the message is held already, replaces its value and returns None. The value, such as a receipt handle, is
+    /// replaced because the broker may accept only that of the latest delivery.
     pub fn hold(self: &Arc<Self>, position: P, value: V, bytes: usize) -> Option<Hold<P, V>> {
         let delivered = HeldDelivery { value, bytes };
         let earlier = self.deliveries().insert(position.clone(), delivered);
@@ -68,7 +68,7 @@ impl<P: Ord + Clone, V: Clone> HeldDeliveries<P, V> {
         self.deliveries().len()
     }
 
-    /// Waits until fewer than `limit` deliveries with less than 32 MiB are held. Only one task may wait.
+    /// Waits until the held deliveries number fewer than `limit` and total less than 32 MiB. Only one task may wait.
     pub async fn room(&self, limit: usize) -> Room {
         loop {
             let room = {
@@ -100,12 +100,12 @@ pub struct Hold<P: Ord, V = ()> {
 }
 
 impl<P: Ord, V> Hold<P, V> {
-    /// Its position at the broker.
+    /// The message's position at the broker.
     pub fn position(&self) -> &P {
         &self.position
     }
 
-    /// The value of its last delivery.
+    /// The value stored with the message's latest delivery.
     pub fn value(&self) -> Option<V>
     where
         V: Clone,

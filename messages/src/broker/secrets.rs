@@ -147,7 +147,7 @@ fn unusable(error: &pem::Error, what: &str) -> String {
     }
 }
 
-/// Passed explicitly, because a program with several providers has no default.
+/// The cryptographic provider. It is passed to rustls explicitly, because a program with several providers has no default.
 #[allow(
     deprecated,
     reason = "it has no post-quantum key exchange, and builds without cmake in seconds"

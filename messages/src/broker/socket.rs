@@ -1,4 +1,4 @@
-//! Sockets for broker clients that accept an existing connection.
+//! Sockets for broker client libraries that can run on a connection opened by the caller.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
 
-/// Connects, in plain text without `tls`. The caller sets the deadline.
+/// Connects to a broker, in plain text if `tls` is `None`. The caller sets the deadline.
 ///
 /// # Errors
 ///

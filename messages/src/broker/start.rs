@@ -14,13 +14,13 @@ pub enum Start {
 impl Start {
     /// Chooses the first message of a subscription that is new to the broker. If the topic has messages, the service has to choose: the
     /// broker may have lost an earlier subscription, and starting at the first message would repeat the effects of messages that are
-    /// older than the inbox's window.
+    /// older than the inbox's deduplication window.
     ///
-    /// `has_subscribed` means that this process has used the subscription, so the broker has lost it.
+    /// `has_subscribed` means that this process has used the subscription before. In that case it is not new: the broker has lost it.
     ///
     /// # Errors
     ///
-    /// The topic has messages, and the service has not chosen, or has chosen [`Next`](Self::Next) and the subscription is lost.
+    /// The topic has messages, and either `chosen` is `None`, or it is [`Next`](Self::Next) and the broker has lost the subscription.
     pub fn choose(
         chosen: Option<Self>,
         has_subscribed: bool,

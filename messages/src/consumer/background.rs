@@ -1,4 +1,4 @@
-//! Background tasks of a consumer: retry blocked keys, and delete old marks.
+//! Background tasks of a consumer: retry blocked keys, and delete old inbox marks (the records that deduplicate messages).
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -15,11 +15,11 @@ use crate::message::Message;
 use crate::outage::Outage;
 use crate::sql::BoxError;
 
-/// Interval at which a process looks for keys that are due.
+/// Interval at which a process looks for blocked keys that are due for a retry.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 
-/// Interval of clean-ups, and the delay before the first one: after a long outage the broker first redelivers old messages, and the
-/// inbox recognizes them by their marks.
+/// Interval of clean-ups. The first one is delayed by as much, because after a long outage the broker first redelivers old messages, and
+/// the inbox needs their marks to recognize them.
 const CLEAN_UP_EVERY: Duration = Duration::from_secs(3600);
 
 /// Retries blocked keys until the consumer stops.
@@ -58,7 +58,8 @@ pub(super) async fn keep_retrying<D: Database>(work: Arc<Work<D>>) {
 }
 
 /// Handles the messages of a key in order, until one fails. If the database fails, the claim expires, and any process can claim
-/// the key again. The attempt does not count as failed, because the effects may be committed: the next attempt finds the mark.
+/// the key again. The attempt does not count as failed, because its effects may be committed. If they are, the next attempt finds the inbox
+/// mark.
 async fn retry<D: Database>(work: &Work<D>, mut claim: Claim) -> Result<(), BoxError> {
     while let Some((number, Ok(message))) = work.queue.first(&claim).await? {
         match attempt(work, &mut claim, &message).await? {
@@ -98,7 +99,7 @@ async fn attempt<D: Database>(
         let mut renewal = pin!(work.queue.renew(claim, LEASE));
         select! {
             ended = &mut attempt => {
-                // A cancelled renewal could change the row but not `claim`, which would lose the claim.
+                // Lets the renewal finish. If cancelled, it could update the row but not `claim`, and this process would lose the claim.
                 let _ = renewal.await;
                 return ended;
             }

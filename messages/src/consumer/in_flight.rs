@@ -70,7 +70,7 @@ impl<R: Send + 'static, D: Database> InFlight<R, D> {
         !self.settled.is_empty()
     }
 
-    /// Takes the receipts, and the value of `losses` when the latest of them arrived.
+    /// Takes the receipts that can be acknowledged. Also returns the value that `losses` had when the latest of their messages arrived.
     pub(super) fn take_settled(&mut self) -> (Vec<R>, u64) {
         let (receipts, after_losses): (Vec<R>, Vec<u64>) = take(&mut self.settled).into_iter().unzip();
         (receipts, after_losses.into_iter().max().unwrap_or_default())
@@ -117,7 +117,7 @@ impl<R: Send + 'static, D: Database> InFlight<R, D> {
     pub(super) async fn end_one(&mut self) -> Option<()> {
         let ended = match self.tasks.join_next().await? {
             Ok(ended) => ended,
-            // Not a panic of a handler, which `guard` catches.
+            // This panic is not a handler's, because `guard` catches those.
             Err(error) => resume_unwind(error.into_panic()),
         };
         if ended.outcome == Outcome::Handled && !self.has_room() {

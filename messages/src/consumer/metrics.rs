@@ -1,4 +1,4 @@
-//! The metrics of a consumer, with its name as a label. The readme explains them, and a test compares the two.
+//! The metrics of a consumer, with its name as a label. The README explains them, and a test checks that it names exactly these metrics.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -72,7 +72,7 @@ impl ConsumerMetrics {
         metrics
     }
 
-    /// Records that a message with this time was handled.
+    /// Records that a message created at `made` was handled.
     pub(super) fn handle(&self, made: SystemTime) {
         self.handled.increment(1);
         // The epoch stands for an unknown time.
@@ -99,7 +99,7 @@ impl ConsumerMetrics {
 }
 
 impl Drop for ConsumerMetrics {
-    /// The process may outlive its consumer, and the recorder would export the last values forever.
+    /// Resets the gauges, because the process may outlive its consumer, and the recorder would otherwise export the last values forever.
     fn drop(&mut self) {
         self.set_blocked(0);
         self.set_unavailable(false);

@@ -69,7 +69,7 @@ pub struct Consumer<S: Subscriber, D: Database> {
 }
 
 impl<S: Subscriber, D: Database> Consumer<S, D> {
-    /// A consumer that keeps its dead letters in this database, where the handler has its inbox.
+    /// A consumer that keeps its dead letters in `database`, which is also the database of the handler's inbox.
     pub fn new(inbox: Inbox, subscriber: S, database: D) -> Self {
         Self {
             inbox,

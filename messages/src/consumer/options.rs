@@ -11,8 +11,8 @@ pub struct ConsumerOptions {
     /// one failing message, the consumer receives nothing for any key (head-of-line blocking) until that message becomes a dead letter:
     /// after nine seconds, or after `handler_timeout` if the handler hangs.
     pub in_flight: usize,
-    /// The number of attempts before a message waits for an operator: 10 by default, which take half an hour. After at most five
-    /// attempts the message becomes a dead letter, and is retried from there.
+    /// The total number of attempts before a message waits for an operator: 10 by default, which take half an hour. At most five are made
+    /// in memory. Then the message becomes a dead letter, and the remaining attempts read it from the database.
     pub attempts: u32,
     /// Initial backoff after a failed attempt: 100 ms by default. It quadruples with each further failure, up to ten minutes.
     pub pause: Duration,

@@ -18,10 +18,10 @@ use crate::subscriber::{SubscribeError, Subscriber};
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Maximum messages that are received before an acknowledgement. After a lost connection the broker redelivers unacknowledged ones.
 const BATCH: u32 = 32;
-/// After this time without an error the subscription counts as connected, even if no message has arrived: a failing connection attempt
-/// takes less time.
+/// After this time without an error the subscription counts as connected, even if no message has arrived, because a failing connection
+/// attempt would have reported its error sooner.
 const RECOVERED_AFTER: Duration = Duration::from_secs(30);
-/// Timeout of an acknowledgement. The broker then redelivers the messages.
+/// Timeout of an acknowledgement. If it expires, the broker redelivers the messages.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct ReceiveLoop<S: Subscriber, D: Database> {

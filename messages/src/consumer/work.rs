@@ -26,8 +26,8 @@ use crate::sql::BoxError;
 /// Maximum attempts in memory. Their total backoff outlasts an election or the restart of a service. After `handler_timeout`
 /// there are no further attempts in memory, because later messages of the key would use up `in_flight`.
 const IN_MEMORY_ATTEMPTS: u32 = 5;
-/// After this many attempts, `room_needed` cuts a failing message's retries short: it gets one last attempt in memory. These attempts are
-/// enough to get past a deadlock.
+/// After this many attempts, `room_needed` cuts a failing message's retries short: it gets one last attempt in memory. This many attempts
+/// are enough to get past a database deadlock.
 const QUICK_ATTEMPTS: u32 = 3;
 /// Maximum backoff while the database is unavailable.
 const MAX_OUTAGE_BACKOFF: Duration = Duration::from_secs(5);
@@ -35,7 +35,8 @@ const MAX_OUTAGE_BACKOFF: Duration = Duration::from_secs(5);
 /// A service's handler.
 pub(super) type Handler = Arc<dyn Fn(Message) -> BoxFuture<'static, Result<(), BoxError>> + Send + Sync>;
 
-/// An error of a handler that a retry would make worse. The message waits for an operator immediately, even if it is marked.
+/// A handler error that a retry would make worse. The message waits for an operator immediately, even if the inbox has marked it as
+/// handled.
 #[derive(Debug, Error)]
 #[error("{0}")]
 #[cfg_attr(not(feature = "sagas"), allow(dead_code))]
@@ -89,8 +90,8 @@ pub(super) enum AttemptError {
 enum SettleError {
     /// The database is unavailable.
     Unavailable(BoxError),
-    /// The message cannot be stored with the dead letters, although the database has answered before. The error persists if the role
-    /// may not insert, or if the message is too large for the server.
+    /// The message cannot be stored with the dead letters, although the preceding query succeeded. The error persists if the database role
+    /// lacks the right to insert, or if the message is too large for the server.
     NotStored(BoxError),
 }
 
@@ -121,7 +122,7 @@ impl<D: Database> Work<D> {
 
     /// Handles a message, or moves it to the dead letters.
     pub(super) async fn settle(&self, delivered: &MessageResult) -> Outcome {
-        // The errors of this message that were logged.
+        // The errors already logged for this message.
         let mut logged = Causes::default();
         for failures in 1.. {
             let settled = match self.try_to_settle(delivered, &mut logged).await {
@@ -210,7 +211,8 @@ impl<D: Database> Work<D> {
         if !self.queue.is_blocked(delivered).await? {
             return Ok(None);
         }
-        // A message that was handled before must not wait: by the time its key is free, its mark may have expired.
+        // A message that was handled before must not wait behind the dead letter: by the time its key is free, its inbox mark may have
+        // expired, and its effects would be repeated.
         if let Ok(message) = delivered {
             // Limits the number of connections.
             let _running = self.running.acquire().await;
@@ -223,7 +225,7 @@ impl<D: Database> Work<D> {
         Ok(waits.then_some(Outcome::SetAside))
     }
 
-    /// Runs the handler for the n-th time. Returns an error if it is unknown whether the effects of the last attempt are committed.
+    /// Runs the handler as attempt `number`. Returns an error if it is unknown whether the effects of the last attempt are committed.
     pub(super) async fn attempt(&self, message: &Message, number: u32) -> Result<Attempt, BoxError> {
         let _running = select! {
             biased;
@@ -238,8 +240,8 @@ impl<D: Database> Work<D> {
         if error.is::<PermanentError>() {
             return Ok(Attempt::Failed(AttemptError::Permanent(error.to_string())));
         }
-        // The attempt may have committed even if the handler failed, because the reply to the commit was lost. This is checked after the
-        // last attempt: by the time an operator retries the message, its mark may have expired.
+        // A failed handler may still have committed, if the reply to its commit was lost. So the last attempt checks the inbox mark, which
+        // may have expired by the time an operator retries the message.
         if number >= self.options.attempts && self.queue.has_handled(&self.inbox, message).await? {
             return Ok(Attempt::Done);
         }

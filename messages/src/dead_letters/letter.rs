@@ -41,7 +41,7 @@ pub struct DeadLetter {
 }
 
 impl DeadLetter {
-    /// Reads a row of the list.
+    /// Reads a row of the query `LIST` or `LIST_WINDOW`.
     pub(super) fn read(row: &Row) -> Self {
         let (number, message) = read(row);
         let count = |index| row.integer(index).max(0).unsigned_abs();
@@ -75,8 +75,8 @@ pub(crate) fn message_ordering_key(key: &str) -> String {
     bounded(format!("key {key}"))
 }
 
-/// The ordering key of a dead letter. Messages to a saga and its own commands have different ordering keys, so that a
-/// message that the saga refuses delays neither its deadline nor its compensations.
+/// The ordering key of a dead letter. A saga's own commands get a different ordering key than the messages that services send to it, so
+/// that a refused message delays neither the saga's deadline nor its compensations.
 pub(super) fn dead_letter_ordering_key(delivered: &MessageResult) -> String {
     match delivered {
         Ok(message) if message.kind.starts_with(COMMAND) => command_ordering_key(&message.key),
@@ -135,7 +135,7 @@ impl<'a> MessageColumns<'a> {
         }
     }
 
-    /// In the order of the table.
+    /// The values, in the order of the table's columns.
     pub(super) fn values(&self) -> [Value<'_>; 10] {
         let [id, source, topic, key, kind] = &self.texts;
         [

@@ -22,7 +22,7 @@ pub(crate) use queue::{Claim, LEASE, Queue, Reason};
 use queue::{micros_after, remove};
 pub(crate) use tables::{NEVER, create};
 
-/// The number of messages that a list scans for each requested dead letter, before it falls back to a query of all keys.
+/// The number of messages that `list` scans for each requested dead letter, before it falls back to a query of all keys.
 const WINDOW_PER_LETTER: i64 = 10;
 
 /// The dead letters in a service's database, for operators.
@@ -71,7 +71,7 @@ impl<D: Database> DeadLetters<D> {
     /// The database failed.
     pub async fn list(&self, after: i64, limit: u16) -> Result<Vec<DeadLetter>, DeadLetterError> {
         let most = i64::from(limit);
-        // The window is fast for many short keys, and the full query for a few long ones.
+        // The windowed query is fast for many keys with few messages each, and the full query for a few keys with many messages.
         let [after, window, most] = [after, most * WINDOW_PER_LETTER, most].map(Value::Integer);
         let mut rows = self
             .pool
@@ -139,7 +139,7 @@ impl<D: Database> DeadLetters<D> {
             let mut lease = self.pool.take().await?;
             let query = tables::READ.text(lease.connection.dialect());
             let rows = lease.connection.query(query, &[Value::Integer(number)]).await?;
-            // A saga takes the mark of a failed step's command for a commit by that step, so such a command gets none.
+            // A saga's run command gets no inbox mark, because the saga would conclude from the mark that the failed step has committed.
             if let Some((_, Ok(message))) = rows.first().map(letter::read)
                 && message.kind != RUN_COMMAND
             {
@@ -203,7 +203,7 @@ pub(crate) async fn is_blocked(
     Ok(!found.is_empty())
 }
 
-/// Whether an operator or a deadline has requested a retry of this ordering key. False during automatic retries.
+/// Whether an operator or a saga's deadline has requested a retry of this ordering key. False during automatic retries.
 #[cfg(feature = "sagas")]
 pub(crate) async fn is_retry_requested(
     sql: &mut impl Connection,

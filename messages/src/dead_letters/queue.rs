@@ -29,7 +29,7 @@ pub(crate) struct Queue<D: Database> {
     last_check: Mutex<BlockedCheck>,
 }
 
-/// The latest result of the query whether any key is blocked.
+/// The latest result of the query that checks for blocked keys.
 #[derive(Default)]
 struct BlockedCheck {
     /// Calls with a lower number may use this result, because they began before the query.
@@ -80,7 +80,7 @@ impl<D: Database> Queue<D> {
         .await
     }
 
-    /// Stores the window of this inbox, so that other consumers keep its marks.
+    /// Stores this inbox's retention window, so that the clean-ups of other consumers do not delete its marks early.
     pub(crate) async fn keep_marks(&self, inbox: &Inbox) -> Result<(), BoxError> {
         with_default_timeout(async {
             let mut lease = self.pool.take().await?;
@@ -91,7 +91,7 @@ impl<D: Database> Queue<D> {
         .await
     }
 
-    /// Deletes the marks that are older than the windows of all inboxes.
+    /// Deletes the marks that are older than the retention windows of all inboxes.
     pub(crate) async fn clean_up(&self, inbox: &Inbox) -> Result<usize, BoxError> {
         with_default_timeout(async {
             // The connection does not return to the pool, because on MariaDB the clean-up changes the session's lock timeout.
@@ -286,7 +286,8 @@ impl<D: Database> Queue<D> {
         Ok(rows.first().map(read))
     }
 
-    /// Removes the first message of a claimed key after its commit. Returns whether this process continues with the next one.
+    /// Removes the first message of a claimed key after its effects are committed. Returns whether this process continues with the next
+    /// one.
     pub(crate) async fn finish(&self, claim: &mut Claim, number: i64) -> Result<bool, BoxError> {
         with_default_timeout(async {
             let mut lease = self.pool.take().await?;
@@ -327,8 +328,8 @@ impl<D: Database> Queue<D> {
     }
 }
 
-/// Removes a message of a key. If it was the first one, `due` computes the time of the next attempt from the current one. Returns
-/// that time, or None if the key is free.
+/// Removes a message of a key. If it was the first one, `due` maps the key's current due time to the due time of the next message. Returns
+/// the key's due time, or None if the key is free.
 pub(super) async fn remove(
     sql: &mut impl Connection,
     (consumer, ordering_key): (&str, &str),

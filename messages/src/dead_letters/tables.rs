@@ -81,8 +81,8 @@ pub(crate) fn create(dialect: Dialect) -> impl Iterator<Item = &'static str> {
     statements.iter().copied()
 }
 
-/// A query with a condition that is true and locks no row, but fails on a read-only server. The error closes the connection: after a
-/// switchover it would otherwise keep reading the stale keys of the old primary.
+/// Makes a query fail on a read-only server, by adding a `for update` condition that is always true and locks no row. The error closes the
+/// connection, which after a switchover would otherwise keep reading the stale keys of the old primary.
 macro_rules! on_primary {
     ($query:literal $(, $rest:literal)?) => {
         Statement::new(concat!(
@@ -138,7 +138,7 @@ pub(super) static DUE: Statement = on_primary!(
     "order by due limit $3"
 );
 
-/// Sets the time of the next attempt, unless another process has done so.
+/// Sets the time of the next attempt by compare-and-swap: changes nothing if another process has changed that time.
 pub(super) static CLAIM: Statement =
     Statement::new("update unanimo_blocked_keys set due = $1 where consumer = $2 and lane = $3 and due = $4");
 
@@ -152,12 +152,13 @@ pub(super) static ADD: Statement = Statement::durable(
      payload, unreadable) values ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)",
 );
 
-/// Returns a row if the message waits already.
+/// Returns a row if the message is already queued.
 pub(super) static FIND_MESSAGE: Statement =
     Statement::new("select number from unanimo_dead_letters where consumer = $1 and lane = $2 and mark = $3");
 
 /// A query of the first message of a key. With `lane = $2` PostgreSQL may walk the index on `number` through all older messages of other
-/// keys; the range leaves only the primary key for the order. With that range MariaDB would read the whole key.
+/// keys; with `between`, only the primary key can provide the order. MariaDB gets `lane = $2`, because with `between` it would read all
+/// messages of the key.
 macro_rules! select_first {
     ($columns:literal) => {
         Statement::per_dialect(
@@ -224,7 +225,7 @@ macro_rules! list_window {
     };
 }
 
-/// As [`LIST`] with the limit `$3`, but reads only the next `$2` messages. The texts differ for the same reason as those of [`FIRST`].
+/// As [`LIST`] with the limit `$3`, but reads only the next `$2` messages. The SQL differs by dialect for the same reason as in [`FIRST`].
 pub(super) static LIST_WINDOW: Statement = Statement::per_dialect(
     list_window!("f.lane between n.lane and n.lane order by f.lane, f.number"),
     list_window!("f.lane = n.lane order by f.number"),
@@ -238,7 +239,7 @@ pub(super) static RETRY: Statement = Statement::new(
     "update unanimo_blocked_keys set attempts = 0, due = $1 where consumer = $2 and lane = $3",
 );
 
-/// Makes all messages due that wait for an operator, except unreadable ones, which have no attempts.
+/// Schedules a retry of all messages that wait for an operator, except unreadable ones, whose `attempts` is 0.
 pub(super) static RETRY_ALL: Statement = Statement::new(
     "update unanimo_blocked_keys set attempts = 0, due = $1 where consumer = $2 and due = $3 and attempts > 0",
 );

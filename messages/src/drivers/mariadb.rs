@@ -15,8 +15,8 @@ use super::mysql_async::encode;
 use crate::database::{Column, Connection, Database, Row};
 use crate::sql::{BoxError, Dialect, Sql, Value};
 
-/// Disables autocommit, which would commit the statements that a handler runs after the server has rolled back. They begin another
-/// transaction instead, which lacks the savepoint.
+/// Begins a transaction with a savepoint. Disables autocommit, which would commit any statements that a handler runs after the server has
+/// rolled back. Such statements begin another transaction instead, whose missing savepoint makes `COMMIT` fail.
 const BEGIN: &str = "begin not atomic set @unanimo_autocommit = @@autocommit; set autocommit = 0; \
      start transaction; savepoint unanimo_transaction; end";
 
@@ -89,7 +89,7 @@ impl Database for MariaDbConnector {
 /// A connection of a [`MariaDbConnector`], in whose transactions a handler can also store its effects.
 ///
 /// [`begin`](Connection::begin) disables autocommit until [`commit`](Connection::commit) or [`rollback`](Connection::rollback), so end the
-/// transaction with these, not with SQL. If the transaction has ended before, as after a deadlock or the implicit commit of DDL, `commit`
+/// transaction with these, not with SQL. If the transaction has already ended, as after a deadlock or the implicit commit of DDL, `commit`
 /// rolls back the later statements, and returns an error. It does not detect other errors of statements that run directly on the [`Conn`]:
 /// MariaDB commits the remaining statements.
 pub struct MariaDbConnection {

@@ -9,8 +9,8 @@ use mysql_async::{Conn, Params, Transaction, Value as Parameter};
 
 use crate::sql::{BoxError, Dialect, Sql, Value};
 
-/// The prefix of this library's tables, whose text columns are binary or UTF-8. A service's own tables may have any character set, so
-/// there the server has to convert texts.
+/// The prefix of this library's tables, whose text columns are binary or UTF-8. A service's own tables may have any character set, so texts
+/// for those tables have to go through the server's conversion.
 const OWN_TABLES: &str = "unanimo_";
 
 impl Sql for Conn {
