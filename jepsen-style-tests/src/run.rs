@@ -407,6 +407,7 @@ impl FaultInjector {
         random: &mut StdRng,
     ) -> bool {
         let begun_ns = self.now();
+        let process_ids = cluster.process_ids();
         cluster.take_healed();
         let what = match fault.begin(cluster, random).await {
             Ok(what) => what,
@@ -431,6 +432,7 @@ impl FaultInjector {
             begun_ns,
             in_force_ns: Some(in_force_ns),
             healed_ns: Some(healed_ns),
+            has_restarts: Some(cluster.process_ids() != process_ids),
             ended_ns,
             what,
             response: effect.as_ref().and_then(|effect| effect.response),
@@ -489,6 +491,7 @@ mod tests {
             begun_ns: 1,
             in_force_ns: Some(2),
             healed_ns: Some(3),
+            has_restarts: None,
             ended_ns: 3,
             what: "something".to_owned(),
             evidence: evidence.map(str::to_owned),

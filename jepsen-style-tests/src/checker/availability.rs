@@ -164,7 +164,7 @@ fn check_recovery(case: &Case<'_>, commits: &[u64], findings: &mut Findings) {
             findings.miss(format!("the end of {}", fault.fault));
             continue;
         };
-        let longest = match healed < fault.ended_ns {
+        let longest = match healed < fault.ended_ns && fault.has_restarts != Some(false) {
             true => RECOVERY_MS + START_MS,
             false => RECOVERY_MS,
         };
@@ -335,6 +335,9 @@ mod tests {
         let findings = made.assert(&Availability, &[]);
         assert_eq!(findings.counted["ms max"], 14_002);
         // The same recovery time is a violation if no process had to restart.
+        made.faults[0].has_restarts = Some(false);
+        made.assert(&Availability, &["slow_recovery"]);
+        made.faults[0].has_restarts = None;
         made.faults[0].ended_ns = 6_000 * MS;
         made.assert(&Availability, &["slow_recovery"]);
     }

@@ -125,6 +125,7 @@ mod tests {
             begun_ns,
             in_force_ns: Some(begun_ns),
             healed_ns: Some(ended_ns),
+            has_restarts: None,
             ended_ns,
             what: String::new(),
             evidence: None,

@@ -234,6 +234,7 @@ impl SyntheticRun {
             begun_ns: begun_ms * MS,
             in_force_ns: Some(begun_ms * MS),
             healed_ns: Some(ended_ms * MS),
+            has_restarts: None,
             ended_ns: ended_ms * MS,
             what: name.to_owned(),
             evidence: evidence.map(str::to_owned),

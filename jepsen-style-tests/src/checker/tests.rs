@@ -204,6 +204,7 @@ fn any_fault() -> impl Strategy<Value = InjectedFault> {
         begun_ns,
         in_force_ns: begun_ns.checked_add(1),
         healed_ns: ended_ns.checked_sub(1),
+        has_restarts: None,
         ended_ns,
         what: fault.to_owned(),
         evidence: effect.map(|_| String::new()),

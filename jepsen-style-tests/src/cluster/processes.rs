@@ -281,6 +281,14 @@ impl Cluster {
         self.processes.id(member)
     }
 
+    /// The process ids of all nodes, participants and database servers.
+    pub(crate) fn process_ids(&self) -> Vec<Option<u32>> {
+        let members = self.layout.members().map(|member| self.process(member));
+        members
+            .chain(self.databases.values().map(Database::process))
+            .collect()
+    }
+
     /// Sends SIGKILL and waits for the exit.
     pub fn kill(&mut self, member: Member) -> Result<(), ClusterError> {
         Ok(self.processes.kill(member)?)

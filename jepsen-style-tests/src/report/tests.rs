@@ -157,6 +157,7 @@ fn result(layout: Layout) -> RunResult {
         begun_ns: begun_ms * MS,
         in_force_ns: Some(begun_ms * MS),
         healed_ns: Some(ended_ms * MS),
+        has_restarts: None,
         ended_ns: ended_ms * MS,
         what: format!("{fault} of c1 {HOSTILE}"),
         evidence: evidence.map(str::to_owned),

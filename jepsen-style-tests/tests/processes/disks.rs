@@ -51,6 +51,7 @@ async fn inject(mut cluster: Cluster, folder: &Path, names: &[&str], seed: u64) 
             begun_ns: 0,
             in_force_ns: Some(0),
             healed_ns: Some(1),
+            has_restarts: None,
             ended_ns: 1,
             what,
             evidence: Some(effect.description),
