@@ -92,10 +92,10 @@ impl Drop for Pooler {
     }
 }
 
-/// Leaves prepared statements in some of the pooler's sessions, like other processes whose drivers use the same names.
+/// Leaves prepared statements in some of the pooler's sessions, as other processes would, under the names that this driver will use.
 async fn leave_statements(world: &World) {
     let clients = join_all((0..4).map(|_| connect(&world.url))).await;
-    // Uses a statement of the driver itself, because it numbers the statements of all its connections.
+    // Prepares a statement to learn the driver's current statement number: one counter numbers the statements of all its connections.
     let own = world.client.prepare("select 1").await.unwrap();
     let own = format!("{own:?}");
     let number: String = own.chars().filter(char::is_ascii_digit).take(9).collect();
@@ -142,7 +142,7 @@ async fn each_transaction_may_run_in_another_session() {
     commit(&earlier, 1, redo[0].clone()).await;
     earlier.abort(transaction(2), None).await.unwrap();
 
-    // The next run ends the open transaction of this participant, but not that of another client, whose connection has no name.
+    // A restart ends this participant's open SQL transaction, but not that of another client, which has no `application_name`.
     let open = take_seat(30);
     earlier.prepare(transaction(30), open).await.unwrap();
     let other = connect(&world.url).await;
@@ -152,7 +152,7 @@ async fn each_transaction_may_run_in_another_session() {
     assert_eq!(postgres.prepared().await.unwrap().len(), 18);
     for (number, redo) in (3..=20).zip(redo.split_off(2)) {
         commit(&postgres, number, redo.clone()).await;
-        // A repeated commit finds the mark.
+        // A repeated commit succeeds because it finds the mark, the row that was committed with the effects.
         commit(&postgres, number, redo).await;
     }
     let seats: Vec<i32> = (1..=20).filter(|seat| *seat != 2).collect();
@@ -186,7 +186,7 @@ async fn reservations_pass_through_a_pooler() {
         .await;
 }
 
-/// The connection string for the common server, with another host before it.
+/// A connection string that lists `host` first and the common server second.
 fn url_with_first_host(host: &str, user: &str) -> String {
     let server = SERVER.lock().unwrap().port();
     format!("postgres://{user}@{host},127.0.0.1:{server}/postgres?connect_timeout=60")

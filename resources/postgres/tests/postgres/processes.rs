@@ -19,19 +19,19 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts a process. Returns when it takes transactions.
+    /// Starts a process, and waits until the cluster has registered it.
     pub(crate) async fn start(url: &str, options: ParticipantOptions) -> Self {
         let process = Self::start_unregistered(url, options).await;
         process.wait_until_registered().await;
         process
     }
 
-    /// Starts a process that reserves by plans. Returns when it takes transactions.
+    /// Starts a process whose operations are `Plan` reservations, and waits until the cluster has registered it.
     pub(crate) async fn start_reserving(url: &str, options: ParticipantOptions) -> Self {
         Self::start_with(url, options, |postgres| postgres.reservation(Plans)).await
     }
 
-    /// Starts a process with this resource manager. Returns when it takes transactions.
+    /// Starts a process with this resource manager, and waits until the cluster has registered it.
     pub(crate) async fn start_with<M: ResourceManager>(
         url: &str,
         options: ParticipantOptions,
@@ -160,7 +160,7 @@ async fn a_restarted_process_recovers_its_promise() {
     let committed = submit(&shop, &[("alone", &seat(1))]).await.unwrap().unwrap();
     assert_eq!(committed, Decision::Commit);
 
-    // Locked, so that the other participant has not voted yet when the first process is killed.
+    // The lock delays the other participant's vote until the first process has been killed.
     world
         .client
         .batch_execute("select pg_advisory_lock(71)")
@@ -178,7 +178,7 @@ async fn a_restarted_process_recovers_its_promise() {
         .unwrap();
     assert_eq!(submitted.await.unwrap().unwrap(), Decision::Commit);
     world.wait_until("select count(*) = 3 from seats").await;
-    // After the decisions only marks remain, until the transactions' ids are closed.
+    // Each commit deletes its promise record and leaves a mark, which remains until the transaction's id is closed.
     world.wait_until("select count(*) = 3 from unanimo_marks").await;
     world
         .wait_until("select not exists (select from unanimo_promises)")

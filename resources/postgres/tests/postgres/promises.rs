@@ -32,7 +32,7 @@ async fn abort_releases_holds_and_is_idempotent() {
         assert_eq!(world.count_prepared().await, 0);
     }
     yes(&postgres, 2, take_seat(1)).await;
-    // Prepared by an earlier run, whose redo has never reached the journal.
+    // Aborts a transaction that was prepared before a restart, and whose redo never reached the journal.
     let postgres = world.start().await;
     postgres.abort(transaction(2), None).await.unwrap();
     assert_eq!(world.count_prepared().await, 0);

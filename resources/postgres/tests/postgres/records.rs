@@ -91,7 +91,7 @@ async fn take_twice(sql: &mut Sql, seat: i32) -> Result<Vote, BoxError> {
     Ok(Vote::Yes)
 }
 
-/// The server releases the lock of the branch when the statement fails.
+/// The server releases the branch's lock when the statement fails, so another process can prepare the same branch meanwhile.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dropped_statement_that_fails_leaves_the_record_of_another_process_alone() {
     let world = World::new("dropped_statement").await;
@@ -216,7 +216,7 @@ async fn retries_add_no_sessions_while_a_synchronous_standby_is_down() {
     let settings = [("max_prepared_transactions", "400")];
     let server = PostgresServer::start(&fresh_folder(), &settings).unwrap();
     let world = World::at(&server.url("postgres"), "no_standby").await;
-    // Advances the server's clock for the participant, so that every wait counts as long.
+    // Shifts the participant's `now()` a minute ahead, so that any session that waits for the standby counts as stalled.
     let clock = "create function no_standby.now() returns timestamptz language sql \
                  as $$ select pg_catalog.now() + interval '1 minute' $$";
     world.client.batch_execute(clock).await.unwrap();

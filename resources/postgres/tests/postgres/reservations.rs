@@ -50,7 +50,7 @@ impl World {
         (row.get(0), row.get(1))
     }
 
-    /// The resource manager of a newly started service that reserves by plans.
+    /// The resource manager of a newly started service whose operations are `Plan` reservations.
     pub(crate) async fn reserving(&self) -> Reservations<Plans, Driver> {
         self.reserving_with(self.options()).await
     }
@@ -122,7 +122,7 @@ async fn a_refused_reservation_rolls_back_and_says_whether_to_retry() {
     assert!(reason.contains("ended its SQL transaction itself"), "{reason}");
     assert_eq!(world.lamps().await, (20, 0));
     assert_eq!(manager.prepared().await.unwrap(), []);
-    // A `reserve` without changes is a promise, too.
+    // A `reserve` that changes nothing still votes Yes, not ReadOnly.
     let redo = yes(&manager, 2, Plan::new([&[], &[SELL], &[]]).bytes()).await;
     let extended = manager.extend(transaction(2), redo.clone(), take_lamp()).await;
     assert!(

@@ -18,7 +18,7 @@ fn take_sofa() -> Bytes {
     plan.bytes()
 }
 
-/// A process that the cluster has confirmed.
+/// Starts one process's resource manager and shared journal, and confirms its generation as if the cluster had registered it.
 pub(crate) async fn process(
     mut options: PostgresOptions,
     address: &str,
@@ -32,7 +32,7 @@ pub(crate) async fn process(
     (manager, journal)
 }
 
-/// The redo of a reservation that is not promised yet.
+/// Runs `reserve` without making the promise yet, and returns the redo.
 pub(crate) async fn hold(manager: &Reservations<Plans>, number: u64, operation: Bytes) -> Bytes {
     match manager.prepare(transaction(number), operation).await.unwrap() {
         Preparation::Yes { redo } => redo,
@@ -55,7 +55,7 @@ async fn any_process_can_apply_a_decision_exactly_once() {
     assert_owned_elsewhere().await;
     let promise = journal.promise(transaction(1), request, record.clone()).await;
     assert!(matches!(promise.unwrap(), Promise::Yes(_)));
-    // The vote must not be "sold out", because the other process has reserved the sofa for the same transaction.
+    // The second process must not vote No for "sold out": the first has reserved the sofa for the same transaction.
     assert_owned_elsewhere().await;
     // This redo is older than the promise, so an abort with it does not affect the promise.
     first.abort(transaction(1), Some(held)).await.unwrap();
@@ -71,7 +71,7 @@ async fn any_process_can_apply_a_decision_exactly_once() {
     let found = journal.find(transaction(1)).await.unwrap();
     assert_eq!(found, Lookup::Committed { request });
 
-    // With a single sofa, the second promise succeeds only if the first abort has returned it.
+    // There is one sofa, so the second round can reserve it only if the first round's abort has put it back.
     let put_back = "update stock set free = 1 where item = 'sofa'";
     world.client.batch_execute(put_back).await.unwrap();
     for number in 2..4 {
@@ -123,7 +123,7 @@ async fn every_process_sees_a_manual_commit() {
     second.commit(tx, Bytes::new()).await.unwrap();
 }
 
-/// A late Prepare may still reserve while another process applies the Abort.
+/// One process may still be committing the reservation of a late Prepare while another process applies the Abort.
 #[tokio::test]
 async fn an_abort_leaves_the_record_of_a_reservation_that_is_being_committed() {
     let world = World::with_stock("late_reservation").await;
@@ -147,7 +147,7 @@ async fn an_abort_leaves_the_record_of_a_reservation_that_is_being_committed() {
     let unlock = "select pg_advisory_unlock(87); drop trigger wait on unanimo_reservations";
     world.client.batch_execute(unlock).await.unwrap();
     assert!(matches!(promise.await.unwrap().unwrap(), Promise::Yes(_)));
-    // If the first process dies, another one finds the record, inquires, and cancels.
+    // The record has survived, so if the `late` process dies, another can find the promise, inquire, and cancel the reservation.
     let found = other_journal.find(transaction(1)).await.unwrap();
     assert!(matches!(found, Lookup::Promised { .. }), "{found:?}");
     other.abort(transaction(1), Some(Bytes::new())).await.unwrap();

@@ -87,14 +87,14 @@ async fn a_low_connection_limit_of_the_role_is_reported() {
 async fn a_service_with_reservations_needs_connections_for_its_decisions() {
     let world = World::with_stock("decision_connections").await;
     let mut options = world.options();
-    // Enough connections are left for all but the decisions.
+    // With this value, `max_connections` suffices for everything except the connections that apply decisions.
     options.connections = CONNECTIONS - 20;
     let manager = Postgres::connect_with(options).await.unwrap().reservation(Plans);
     let error = manager.prepared().await.unwrap_err().to_string();
     assert!(error.contains("max_connections is 300"), "{error}");
 }
 
-/// With the default settings, a process whose machine loses power would leave its locks for minutes to hours.
+/// With the default keepalives, the server would keep a process's locks for minutes to hours after the process's machine loses power.
 #[tokio::test]
 async fn operation_sessions_have_tcp_keepalives() {
     let world = World::new("probes").await;
@@ -194,7 +194,8 @@ async fn decisions_ignore_the_users_statement_timeout() {
     assert_eq!(timeout.get::<_, String>(0), "0");
 }
 
-/// If a timeout interrupted a promise, the server would report success although a synchronous standby lacks the promise.
+/// If `statement_timeout` interrupted `PREPARE TRANSACTION` while it waits for a synchronous standby, the server would report success
+/// although the standby lacks the promise.
 #[tokio::test]
 async fn prepare_overrides_unsafe_session_settings() {
     let world = World::new("promise_settings").await;

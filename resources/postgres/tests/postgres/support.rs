@@ -55,7 +55,7 @@ pub(crate) fn transaction(n: u64) -> TransactionId {
     )
 }
 
-/// Opens a connection of the test itself.
+/// Opens a connection for the test's own queries.
 pub(crate) async fn connect(url: &str) -> Client {
     let (client, connection) = tokio_postgres::connect(url, NoTls).await.unwrap();
     tokio::spawn(connection);
@@ -136,7 +136,7 @@ impl Plan {
     }
 }
 
-/// A service that reserves by plans.
+/// A reservation service whose `reserve`, `confirm` and `cancel` run the statements of a `Plan`.
 pub(crate) struct Plans;
 
 impl Reservation<Connection> for Plans {
@@ -189,7 +189,7 @@ impl World {
     pub(crate) fn options(&self) -> PostgresOptions {
         let mut options = PostgresOptions::new(&self.url, &self.participant());
         (options.operation_timeout, options.lock_timeout) = (TIMEOUT, TIMEOUT);
-        // Disabled, unless a test of sweeps changes it.
+        // Long enough to disable the periodic sweep. Tests of sweeps shorten it.
         options.sweep_pause = Duration::from_secs(3600);
         options
     }
@@ -241,7 +241,7 @@ pub(crate) async fn vote(postgres: &impl ResourceManager, number: u64, operation
     }
 }
 
-/// The redo of a Yes.
+/// Expects a Yes vote, and returns its redo.
 pub(crate) async fn yes(postgres: &impl ResourceManager, number: u64, operation: Bytes) -> Bytes {
     match vote(postgres, number, operation).await {
         Preparation::Yes { redo } => redo,
@@ -249,7 +249,7 @@ pub(crate) async fn yes(postgres: &impl ResourceManager, number: u64, operation:
     }
 }
 
-/// The reason of a No.
+/// Expects a No vote, and returns its reason.
 pub(crate) async fn no(postgres: &impl ResourceManager, number: u64, operation: Bytes) -> String {
     match vote(postgres, number, operation).await {
         Preparation::No { reason } => reason,

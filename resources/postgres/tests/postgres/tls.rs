@@ -1,4 +1,4 @@
-//! TLS, on the common server, which the test gives a certificate.
+//! TLS connections. The test installs a certificate on the common server.
 
 use unanimo_postgres::{Connector, Driver as _, Roots, Trust};
 
@@ -76,7 +76,7 @@ async fn server_certificates_are_verified() {
     let connector = Connector::new(&url, None, "log").await.unwrap();
     connector.replicate().await.unwrap();
 
-    // Connects with the driver for operations, because it may have its own rules for certificates.
+    // Connects directly with the driver that runs operations, because that driver may have its own rules for certificates.
     let connect = async |host: &str, trust: Trust| {
         let url = format!("{}&sslmode=require", world.url.replace("127.0.0.1", host));
         // Fails on a system without CA certificates, because no server is trusted there.
