@@ -20,7 +20,7 @@ pub(crate) struct Books {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Bank {
     pub(crate) books: Books,
-    /// The changes held for joined and prepared branches. Volatile.
+    /// The pending balance change of each joined or prepared branch. Lost in a crash.
     holds: BTreeMap<TransactionId, i64>,
 }
 

@@ -26,10 +26,10 @@ pub(crate) enum Conclusion {
     Aborted,
     /// Definitely refused: no attempt of this call has started anything.
     Refused(crate::message::RefusalReason),
-    /// Timed out, and every attempt was refused temporarily: neither this call nor an earlier one has started anything.
+    /// Timed out after every attempt got a transient refusal. Neither this call nor an earlier one has started anything.
     NotStarted,
-    /// Timed out, and every attempt was refused, the last one because the id is ahead of cluster time, perhaps by days. An earlier call
-    /// may have started the transaction.
+    /// Timed out after every attempt was refused. The last refusal was for an id that is ahead of cluster time, perhaps by days. An earlier
+    /// call may have started the transaction.
     Premature,
     /// Expired: the outcome is unknown and will stay so.
     Expired,
@@ -55,7 +55,7 @@ pub(crate) enum Event<'a> {
         node: Node,
         why: &'static str,
     },
-    /// The participant's disk was replaced by one whose journal ends here.
+    /// The participant's disk was replaced: if `old`, by an old copy whose journal ends at `end`; otherwise by its newest disk.
     DiskReplaced {
         node: Node,
         end: u64,
@@ -104,7 +104,7 @@ pub(crate) enum Event<'a> {
     Truncated {
         node: Node,
         entries: usize,
-        /// Only possible if a rule is violated.
+        /// Whether a committed entry was truncated as well, which violates a rule.
         committed: bool,
     },
     Installed {
@@ -120,10 +120,10 @@ pub(crate) enum Event<'a> {
         /// Whether the entry is on enough disks that it cannot be lost.
         safe: bool,
         applied: Option<&'a CommandResult>,
-        /// The previous record in the table.
+        /// The transaction's decision record before this entry was applied.
         before: Option<&'a DecisionRecord>,
     },
-    /// The first replica has dropped a decision.
+    /// A decision was dropped from the table. Only the first replica to drop it reports this event.
     Forgotten {
         transaction: TransactionId,
         record: &'a DecisionRecord,
@@ -250,7 +250,7 @@ pub(crate) enum Event<'a> {
         balance: i64,
         expected: i64,
     },
-    /// At the end: a table that differs from the first one.
+    /// At the end: this node's table differs from that of `c1`.
     TableDiverged {
         node: Node,
     },
@@ -302,7 +302,7 @@ impl Event<'_> {
         }
     }
 
-    /// Whether transcripts omit the event, as they do heartbeats and other routine events.
+    /// Whether the event is routine, such as a heartbeat. Transcripts omit routine events.
     pub(crate) fn is_routine(&self) -> bool {
         match self {
             Self::Sent { message, .. } | Self::Delivered { message, .. } | Self::Dropped { message, .. } => {

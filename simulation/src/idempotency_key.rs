@@ -15,16 +15,16 @@ pub(crate) struct Key {
 /// The process that uses an idempotency key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KeyUser {
-    /// A process of the client that has no certificate yet.
+    /// One of the client's processes that does not have a certificate yet.
     PlainText,
-    /// A process of the client with a certificate.
+    /// One of the client's processes that has a certificate.
     Client,
     /// Another client, which has chosen the same key.
     Other,
 }
 
 impl Key {
-    /// Equal for uses that stand for the same transaction.
+    /// The key's number, and whether `Other` uses it. Two uses of a key refer to the same transaction if these values are equal.
     pub(crate) fn owned(self) -> (u64, bool) {
         (self.number, self.caller == KeyUser::Other)
     }

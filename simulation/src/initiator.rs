@@ -17,7 +17,7 @@ use crate::state::{Initiator, Stage};
 use crate::world::{Timer, World};
 
 const MAX_BACKOFF: Time = 500 * MS;
-/// Timeout of an initiator's retry after the faults, if it has no outcome yet.
+/// Timeout of the last retry, which an initiator without an outcome makes after the faults have stopped.
 const LAST_TIMEOUT: Time = 60_000 * MS;
 
 impl World {
@@ -57,7 +57,8 @@ impl World {
                 self.initiators[place].stage = Stage::Requesting;
             }
             RequestKind::Interactive { moves, .. } => {
-                // Shrinking may remove a participant, and the later stages use all moves.
+                // Skips the call if shrinking has removed one of its participants, because the later stages would still call that
+                // participant.
                 if moves.is_empty() || moves.iter().any(|(who, _)| *who >= number) {
                     return;
                 }
@@ -73,7 +74,8 @@ impl World {
         self.attempt(place);
     }
 
-    /// The earlier call that the client library has to assume. The library knows whether the application has just generated the id.
+    /// Which earlier call may have started the transaction, as far as the client library can tell. The library knows whether the
+    /// application has just generated the id.
     fn earlier_call(&self, want: &RequestKind, id: Option<TransactionId>) -> EarlierCall {
         let is_new = id.is_none() || self.initiators.iter().all(|other| other.id != id);
         match want {
@@ -97,7 +99,7 @@ impl World {
             .collect()
     }
 
-    /// Records the effects of a request, to check at the end whether they were applied.
+    /// Records the balance changes that a request asks for, so that the final balances can be checked.
     fn expect(&mut self, id: TransactionId, hash: RequestHash, moves: &[(u8, Move)]) {
         self.watch.names.learn_request(id, hash);
         let wanted = self.watch.history.wanted.entry((id, hash)).or_default();

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use unanimo_core::{Position, Record};
 
-/// The records, oldest first. Positions start at 1 and continue after released records.
+/// The records, oldest first. Positions start at 1, and do not change when old records are released.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Journal {
     records: VecDeque<Record>,

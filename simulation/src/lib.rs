@@ -14,8 +14,8 @@
 //!
 //! The simulation complements the tests of `core/tests`, which have neither time nor drivers: their scripts choose every step, so
 //! that each transition of the state machines can be repeated by hand. In the simulation, drivers with timers run over a log that
-//! lags, loses entries and changes leaders. Both test the same state machines, with the same names and the same format of
-//! transcripts. They share no code, because `core` depends on nothing in the workspace, not even in tests.
+//! lags, loses entries and changes leaders. Both test the same state machines, with the same names and the same transcript format. The two
+//! harnesses share no code, because `core` depends on nothing in the workspace, not even in tests.
 //!
 //! `simulation/README.md` explains the output, and what is not covered.
 

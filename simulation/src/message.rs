@@ -19,8 +19,8 @@ use crate::node::Node;
 pub(crate) struct Envelope {
     pub(crate) from: Node,
     pub(crate) to: Node,
-    /// The receiver's incarnation, for a reply: a reply uses the call's connection, which closes when the caller's process ends. None for
-    /// a call, which reaches the current process at the address.
+    /// For a reply, the only incarnation that may receive it, because the call's connection closes when the caller's process ends. None for
+    /// a call, which reaches whichever process is at the address.
     pub(crate) incarnation: Option<u32>,
     /// The sender's incarnation, to which the reply goes.
     pub(crate) sender: u32,
@@ -72,7 +72,7 @@ pub(crate) enum CoordinatorReply {
     Begun(Timestamp),
     /// Only for a query of the outcome.
     Undecided,
-    /// Whether the journal is the newest that the cluster has seen.
+    /// Whether the cluster accepted the registration; false if it has seen a newer state of the participant's journal.
     Registered(bool),
     Inquired(Vec<(TransactionId, RequestHash, InquiryAnswer)>),
     Refused(RefusalReason),
@@ -164,7 +164,7 @@ pub(crate) enum Message {
         request_hash: RequestHash,
         /// The number of the application's call; 0 in a coordinator's calls.
         call: u64,
-        /// The time between the message's arrival and its deadline, if it has one: the clocks of two nodes may differ (R8).
+        /// The time left until the deadline, if any, counted from arrival. It is relative because the nodes' clocks may differ (R8).
         remaining_ms: u64,
         input: BranchInput,
         watermark: Option<TransactionId>,
@@ -214,7 +214,7 @@ pub(crate) fn kind_named(name: &str) -> Option<u8> {
 }
 
 impl Message {
-    /// The index of its kind in the list of names.
+    /// The message's kind, as an index into `KINDS`.
     pub(crate) const fn kind(&self) -> u8 {
         match self {
             Self::Call { ask, .. } => match ask {

@@ -16,7 +16,7 @@ pub(crate) enum Node {
     Initiator(u16),
 }
 
-/// The sender of a call: one run of a process, so that a later run does not receive the reply.
+/// The sender of a call. It includes the incarnation, so that a restarted process does not receive the reply.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sender {
     pub(crate) node: Node,
@@ -59,7 +59,7 @@ pub(crate) fn participant_id(place: usize) -> ParticipantId {
     }
 }
 
-/// The participant with this name.
+/// The index of the participant with this name.
 pub(crate) fn participant_place(id: &ParticipantId) -> usize {
     usize::from(id.as_str().as_bytes()[1] - b'1')
 }

@@ -22,7 +22,7 @@ pub(crate) struct Outcome {
     pub(crate) hash: u64,
 }
 
-/// The recorded form of the events.
+/// How a run records its events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TranscriptFormat {
     Nothing,

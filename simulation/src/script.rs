@@ -19,7 +19,7 @@ impl fmt::Display for ScriptError {
 
 impl std::error::Error for ScriptError {}
 
-/// Separates the script from the transcript, which is ignored.
+/// Separates the script from the transcript in a file. The parser ignores the transcript.
 const SEPARATOR: &str = "\n---\n";
 
 /// Runs a script. Returns the violated rule, if any, and the transcript.

@@ -43,7 +43,7 @@ impl World {
         RequestStep::Answer(CoordinatorReply::Inquired(answers))
     }
 
-    /// Adopts an undecided transaction. If the node is overloaded, the participant inquires again.
+    /// Adopts an undecided transaction. Does nothing if the node is overloaded or not ready to lead; the participant will inquire again.
     fn adopt(&mut self, place: usize, question: &BranchInquiry) {
         if self.coordinators[place].driver.ready.is_none() || !self.has_capacity(place) {
             return;

@@ -13,7 +13,7 @@ const CHECK: Time = 100 * MS;
 const SWEEP: Time = 2_000 * MS;
 
 impl World {
-    /// The node is ready to lead once it has applied all earlier decisions, and as long as a quorum answers.
+    /// Updates a leader's readiness. It becomes ready once it has applied all earlier decisions, and stays ready while a quorum answers.
     pub(crate) fn check_leadership(&mut self, place: usize) {
         if !self.leads(place) {
             return;

@@ -18,11 +18,11 @@ pub(super) enum RequestStep {
     Answer(CoordinatorReply),
     /// Considers the request again after a read barrier.
     ReadBarrier,
-    /// Answers this request when the active transaction is decided. Without a hash, any active request matches.
+    /// Answers when the active transaction is decided. `RequestHash::NONE` matches whichever request is active under the id.
     Join(TransactionId, RequestHash),
     /// Answers with the result of this proposal.
     Propose(Command),
-    /// Like `Propose`, for the binding of a key whose transaction starts afterwards.
+    /// Like `Propose`, for a command that binds an idempotency key to a transaction that starts once the key is bound.
     Start(Command),
 }
 

@@ -21,7 +21,7 @@ impl World {
         time_of_new_id(now, horizon, tolerance)
     }
 
-    /// Advances cluster time by the clocks of the reachable nodes, and drops expired records and keys.
+    /// Advances cluster time according to the clocks of the reachable nodes, and drops expired records and keys.
     pub(super) fn tick(&mut self, place: usize, term: u64) {
         if self.coordinators[place].driver.ready != Some(term) || !self.is_time_recorded {
             return;

@@ -1,4 +1,4 @@
-//! The view of a simulated node for the rules of [`unanimo_core::coordinator`].
+//! Exposes a simulated node's state to the rules of [`unanimo_core::coordinator`].
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! One transaction at the leader of one term. Its effects are executed in order.
+//! A `Run` drives one transaction at the leader of one term, and executes the transaction's effects in order.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -70,7 +70,7 @@ impl World {
         }
     }
 
-    /// Adds a caller to the run. The same request gets the run's answer, and `Abort` also requests an abort.
+    /// Adds a waiting caller to the run. A caller with the run's request gets the run's answer. An `Abort` call also asks the run to abort.
     pub(super) fn join_run(&mut self, place: usize, caller: Caller, id: TransactionId, hash: RequestHash) {
         let Some(run) = self.coordinators[place].driver.runs.get_mut(&id) else {
             return self.refuse(place, &caller, RefusalReason::Unknown);
@@ -83,7 +83,7 @@ impl World {
         }
     }
 
-    /// Answers the callers of a run once it has an answer. Callers with another request are answered from the table.
+    /// Answers the callers of a run once it has an answer. A caller whose request differs from the run's is answered from the table.
     fn answer_run(&mut self, place: usize, id: TransactionId, answer: Option<CoordinatorReply>) {
         let node = &mut self.coordinators[place];
         let record = node.replica.table.records().get(&id).cloned();
@@ -104,7 +104,7 @@ impl World {
         }
     }
 
-    /// Ends a run. Waiting callers get the reason.
+    /// Ends a run, and refuses its waiting callers with this reason.
     fn drop_run(&mut self, place: usize, id: TransactionId, why: RefusalReason) {
         let run = self.coordinators[place].driver.runs.remove(&id);
         for (caller, _) in run.into_iter().flat_map(|run| run.waiting) {
@@ -112,7 +112,7 @@ impl World {
         }
     }
 
-    /// Gives the transaction an input, if it is still in this run.
+    /// Gives the transaction an input, unless this run has ended or a later run has replaced it.
     fn step_run(&mut self, place: usize, run: RunId, input: TransactionInput) {
         let now = self.wall_clock(Node::Coordinator(place as u8));
         let found = self.coordinators[place].driver.run(run);
@@ -147,7 +147,7 @@ impl World {
                         effect: effect.clone(),
                     };
                     found.calls.insert(participant_place(participant) as u8, call);
-                    // The node may crash after the call, in `make_calls`.
+                    // Skips the crash point below: `make_calls` sends the call, and has a crash point after it.
                     continue;
                 }
                 TransactionEffect::Decide(proposal) => {
@@ -177,8 +177,8 @@ impl World {
         self.make_calls(place, run);
     }
 
-    /// Makes the calls that are due. A run without calls records its acknowledgements and ends. If too many runs deliver, retried
-    /// deliveries are parked, and the sweep resumes them from the table.
+    /// Makes the calls that are due. A decided run with no calls left records its acknowledgements and ends. If too many runs are
+    /// delivering decisions, a delivery that needs a retry is parked: the run drops it, and the sweep resumes it from the table.
     pub(super) fn make_calls(&mut self, place: usize, run: RunId) {
         let (me, now, cluster) = (Node::Coordinator(place as u8), self.now, self.cluster.clone());
         let node = &mut self.coordinators[place];
@@ -242,8 +242,8 @@ impl World {
         }
     }
 
-    /// Continues with the result of a proposed decision or acknowledgement. If the result is unknown, the next leader may have the
-    /// decision.
+    /// Continues with the result of a proposed decision or acknowledgement. If the result is unknown, the run is dropped, although the next
+    /// leader may have the decision in its log.
     pub(super) fn run_recorded(&mut self, place: usize, run: RunId, passed: LogResult) {
         let found = self.coordinators[place].driver.run(run);
         let Some(found) = found else { return };
@@ -252,7 +252,7 @@ impl World {
                 self.step_run(place, run, TransactionInput::DecisionRecorded(record));
             }
             LogResult::Applied(CommandResult::Superseded { participants }) => {
-                // The deadline may have passed meanwhile.
+                // Sets the deadline timer again, because it may have fired without effect while the decision was being proposed.
                 let left = found.deadline.saturating_sub(self.now);
                 self.step_run(place, run, TransactionInput::PromisesSuperseded { participants });
                 self.wait(Node::Coordinator(place as u8), left, Timer::Deadline { run });

@@ -1,9 +1,9 @@
-//! R7: nothing is closed or forgotten before the retention window has passed; a commit is forgotten only once it is closed, and
-//! on the disk of every member that prepared; no transaction with a closed id is decided or started.
+//! R7: nothing is closed or forgotten before the retention window has passed; a commit is forgotten only once its id is closed and every
+//! member that prepared has the commit on disk; no transaction with a closed id is decided or started.
 //!
 //! The window is checked twice. In cluster time, the watermark lags by the window plus a margin. In simulated time, which no node knows,
-//! the watermark does not pass any cluster time that a leader read within the last window. So transactions with ids from that time on stay
-//! open, however the clocks have moved. An id that was behind cluster time when it was generated may be closed sooner.
+//! the watermark does not pass any cluster time that a leader read within the last window. So an id at or after such a time stays open,
+//! regardless of how the clocks have moved. An id that was behind cluster time when it was generated may be closed sooner.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -90,7 +90,7 @@ impl Invariant for RetentionWindow {
                 }
                 Ok(())
             }
-            // The replacement disk may be older than the last watermark.
+            // The replacement disk may lack the participant's latest watermark.
             Event::DiskReplaced {
                 node: Node::Participant(at),
                 ..
@@ -132,8 +132,8 @@ impl RetentionWindow {
     }
 }
 
-/// Checks that the watermark is behind cluster time by the window and a margin, because cluster time may run fast by a fraction
-/// of the elapsed time (R8).
+/// Checks that the watermark lags cluster time by the window plus a margin. The margin is needed because cluster time may run fast by a
+/// fraction of the elapsed time (R8).
 fn check_window_in_cluster_time(window: Duration, horizon: &Horizon) -> Verdict {
     let window_ms = window.as_millis() as u64;
     let kept_ms = horizon.time.since(horizon.watermark.timestamp()).as_millis() as u64;

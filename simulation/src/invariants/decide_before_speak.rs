@@ -16,8 +16,9 @@ impl Invariant for DecideBeforeSpeak {
     fn observe(&mut self, history: &History, event: &Event<'_>, _: Time) -> Verdict {
         match event {
             Event::Sent { message, .. } => check_message(history, message),
-            // The reply goes to the generation that inquired. A generation that runs from an old copy is exempt: it may inquire about a
-            // branch whose acknowledged outcome the copy lacks, and the cluster refuses it later anyway.
+            // Checked on delivery, because a reply reaches only the generation that inquired. A generation that runs from an old copy of
+            // its data is exempt: it may inquire about a branch whose acknowledged outcome the copy lacks, and the cluster refuses that
+            // generation later anyway.
             Event::Delivered {
                 to,
                 message:
@@ -65,8 +66,9 @@ fn check_inquiry_answers(
         let InquiryAnswer::Decided(decision) = answer else {
             continue;
         };
-        // For a member that has not acknowledged, a closed transaction without a record was aborted or never started. A late
-        // inquiry has no effect (R7). R3 checks that no branch of a committed transaction is aborted.
+        // Abort is a valid answer for a closed transaction without a record. If the member has not acknowledged a decision, the transaction
+        // was aborted or never started. If it has, the inquiry is late and has no effect (R7). The invariant for R3 checks that no branch
+        // of a committed transaction is aborted.
         let forgotten = !history.decided.contains_key(transaction) || history.forgotten.contains(transaction);
         if forgotten && !decision.is_commit() && history.is_closed(*transaction) {
             continue;

@@ -1,6 +1,6 @@
 //! R13: every result that an initiator gets is true, and "undecided" was true at some time after the query started. A call that was
-//! definitely refused has not started its request. After "not started", no earlier call has started it either. An expired request is
-//! closed.
+//! definitely refused has not started its request. If a call ends as "not started", no earlier call has started the request either. A
+//! request is reported as expired only if its id is closed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ enum RequestState {
     Uncertain,
     /// The call ended definitely, without having started the request.
     Refused,
-    /// Like `Refused`, and no call before `since`, the start of this call, has started the request either.
+    /// Like `Refused`, and no earlier call has started the request either. `since` is the time at which this call began.
     NotStarted { since: Time },
 }
 
@@ -37,12 +37,12 @@ impl RequestState {
 struct SubmittedRequest {
     transaction: TransactionId,
     request_hash: RequestHash,
-    /// [`Key::owned`].
+    /// The idempotency key, as [`Key::owned`] identifies it.
     key: Option<(u64, bool)>,
     state: RequestState,
     /// The time of the last attempt.
     asked_at: Time,
-    /// Whether the refusing node had closed its transaction.
+    /// Whether the transaction's id was closed at the coordinator that refused the request as a mismatch.
     was_closed: bool,
 }
 
@@ -174,7 +174,7 @@ impl DefiniteAnswers {
         }
     }
 
-    /// The initiators with this request under this id, or under a key that may be bound to it.
+    /// The submissions of this request, either under this transaction id or under a key that may be bound to this id.
     fn submitters_of(
         &self,
         transaction: TransactionId,
@@ -193,8 +193,8 @@ impl DefiniteAnswers {
         })
     }
 
-    /// Checks that some call may have started a committed request: that call was not definitely refused, and no later call received "not
-    /// started".
+    /// Checks that a committed request has a call that may have started it: one that was not definitely refused, and was not followed by a
+    /// call that ended as "not started".
     fn check_started(&self, history: &History, transaction: TransactionId) -> Verdict {
         let Some(decided) = history.decided.get(&transaction) else {
             return Ok(());
@@ -276,7 +276,7 @@ impl DefiniteAnswers {
                 Err("reported outcome contradicts the recorded decision".to_owned())
             }
             (Conclusion::Refused(RefusalReason::Mismatch), Some(true)) => {
-                // Until the id of the request is closed, the cluster may refuse the request because its key is bound to another one.
+                // Until the id of the request is closed, the cluster may refuse the request because its key is bound to another request.
                 let submission = self.submitted.get(&initiator);
                 if submission.is_some_and(|submission| submission.key.is_some() && !submission.was_closed) {
                     return Ok(());
@@ -303,7 +303,7 @@ impl DefiniteAnswers {
         }
     }
 
-    /// Whether the request's id is closed, or any other id to which its key may be bound.
+    /// Whether the request's id, or any other id to which its key may be bound, is closed.
     fn is_closed(&self, history: &History, initiator: Node, transaction: TransactionId) -> bool {
         if history.is_closed(transaction) {
             return true;

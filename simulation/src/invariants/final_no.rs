@@ -11,7 +11,7 @@ use crate::schedule::Time;
 
 #[derive(Debug, Default)]
 pub(super) struct FinalNo {
-    /// The transactions that have received a No.
+    /// The runs, by coordinator and request, that have received a No.
     received: BTreeSet<(Node, TransactionId, RequestHash)>,
 }
 

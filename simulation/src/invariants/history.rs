@@ -1,4 +1,4 @@
-//! The history of a run, as far as several invariants need it: decisions, promises and commits.
+//! The parts of a run's history that several invariants share: decisions, promises and commits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -48,7 +48,7 @@ pub(crate) struct History {
     /// For each term: the highest index known to be committed, and the term of that entry.
     pub(crate) committed_entries: BTreeMap<u64, (u64, u64)>,
     /// Participants that run from an old copy of their data and have not registered since. Their actions violate no rule,
-    /// because the cluster ignores them until then (R11).
+    /// because the cluster ignores such a participant until it registers (R11).
     copies: BTreeSet<Node>,
     /// The members of each request, from its Prepare messages.
     pub(crate) members: BTreeMap<(TransactionId, RequestHash), Members>,
@@ -59,7 +59,7 @@ pub(crate) struct History {
     adopted: BTreeSet<TransactionId>,
     /// The branches that have aborted since the last crash of their participants.
     aborted: BTreeSet<(u8, TransactionId)>,
-    /// The change of each request at each member.
+    /// The balance change that each request asks of each member.
     pub(crate) wanted: BTreeMap<(TransactionId, RequestHash), BTreeMap<u8, i64>>,
 }
 
@@ -170,7 +170,7 @@ impl History {
                         .into_iter()
                         .partition(|((at, _), _)| at == replaced);
                 self.committed = others;
-                // The restored disk's `OnDisk` events omit released records, so their commits are restored here.
+                // The `OnDisk` events that follow omit records that the journal has released, so this restores the disk's commits directly.
                 if *old {
                     self.newest.insert(*replaced, ours.clone());
                     ours.retain(|_, position| *position <= *end);
@@ -237,7 +237,7 @@ impl History {
                     false => Sometimes::AdoptedByANewLeader,
                 })
             }
-            // A requested abort is delivered by the leader that recorded it.
+            // Skips requested aborts without a request hash: the leader that records one starts its delivery, so nothing is resumed.
             Event::TransactionMoved {
                 node,
                 transaction,
@@ -280,7 +280,7 @@ impl History {
         }
     }
 
-    /// Whether the disk has a promise for this request that names all its members, or its Commit.
+    /// Whether the participant's disk has the transaction's Committed record, or a Prepared record for this request that names all members.
     pub(crate) fn has_promised(&self, at: u8, transaction: TransactionId, request_hash: RequestHash) -> bool {
         let promise = self.promised.get(&(at, transaction));
         let asked = self.members.get(&(transaction, request_hash));

@@ -1,5 +1,5 @@
-//! R11: no Commit relies on a vote of an earlier generation than the registered one. The cluster registers no participant that has lost a
-//! Prepared record on which a Commit relies.
+//! R11: no Commit relies on a vote from a generation older than the member's registered one. The cluster registers no participant that has
+//! lost a Prepared record on which a Commit relies.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Checks the model of the log for Raft's guarantees, on which the protocol relies: one leader in each term, a new leader has
+//! Checks that the model of the log keeps the Raft guarantees on which the protocol relies: one leader in each term, a new leader has
 //! all committed entries, all replicas apply the same entries, and committed ones are on the disks of a quorum.
 
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use crate::schedule::Time;
 #[derive(Debug, Default)]
 pub(super) struct Log {
     leaders: BTreeMap<u64, Node>,
-    /// The committed entries by index, as pointers: the replicas share them.
+    /// The memory addresses of the committed entries, by index. An address identifies an entry, because all replicas share one allocation.
     committed: Vec<usize>,
 }
 

@@ -1,5 +1,4 @@
-//! The rules as named invariants, one per file. They observe every event in order with full knowledge, and rely on no state of
-//! the code under test.
+//! The rules as named invariants, one per file. They observe the events of all nodes in order, and rely on no state of the code under test.
 
 mod alarm;
 mod atomicity;

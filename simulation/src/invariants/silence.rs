@@ -1,6 +1,6 @@
-//! Tracks which members could have voted and did not, for R6. A missing vote is excused while the call or the reply is in transit or lost,
-//! the member has restarted since the call, its resource manager is working, or a record is being synced. Otherwise the member has received
-//! the call and could have answered.
+//! Tracks which members could have voted and did not, for R6. A missing vote is excused in four cases: the call or the reply is in transit
+//! or lost; the member has restarted since the call; its resource manager is working; or a record is being synced. Otherwise the member has
+//! received the call and could have answered.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ struct Member {
     recording: BTreeMap<TransactionId, u64>,
     /// The branches that have voted Yes with a Prepared record on the disk in use.
     promised: BTreeSet<(TransactionId, RequestHash)>,
-    /// The registered generations, each with the log index from which it counts.
+    /// The registered generations, by the log index of their registration.
     registered: BTreeMap<u64, Generation>,
 }
 
@@ -166,7 +166,7 @@ impl Silence {
         })
     }
 
-    /// Whether the leader, with the log applied so far, accepts votes of this generation (R11).
+    /// Whether the leader accepts votes of this generation, given the registrations that it has applied so far (R11).
     pub(super) fn counts(&self, at: u8, leader: Node, generation: Generation) -> bool {
         let applied = self.applied.get(&leader).copied().unwrap_or_default();
         let registered = self.members.get(&at).and_then(|member| {

@@ -1,7 +1,7 @@
 //! R6: a leader's failure aborts no fully prepared transaction. Every abort has a cause: a member's No, the initiator's
-//! request, or an expired voting deadline. A deadline counts if the voting phase had its full time, the leader kept calling the
-//! missing members until the end, and each was excused for its silence. A deadline does not count if a member had the call and
-//! could have answered, or if the leader ignored a vote that arrived.
+//! request, or an expired voting deadline. A deadline justifies an abort if the voting phase had its full time, the leader kept calling the
+//! missing members until the end, and each missing vote is excused (see `silence.rs`). It does not justify one if a member received the
+//! call and could have answered, or if the leader ignored a vote that arrived.
 
 use std::collections::{BTreeMap, BTreeSet};
 

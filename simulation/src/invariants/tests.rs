@@ -164,7 +164,7 @@ impl Feed {
         self.history.promised.insert((at, t(5)), prepared());
     }
 
-    /// `p1` votes, after its promise is on disk if `has_promised`.
+    /// `p1` sends this vote. If `has_promised`, its promise is put on disk first.
     fn sees_vote(&mut self, vote: &Vote, has_promised: bool) -> Option<&'static str> {
         if has_promised {
             self.promises(0);
@@ -522,7 +522,7 @@ fn closing_within_the_window() {
         )
     };
     assert_eq!(closes(100_000 - 65_000), None);
-    // The window has passed, but not the margin for a fast cluster time.
+    // The watermark lags by the window, but not by the extra margin that allows for cluster time running fast.
     assert_eq!(closes(100_000 - 64_999), Some("R7 forget late"));
     assert_eq!(closes(100_000), Some("R7 forget late"));
 }
@@ -530,7 +530,7 @@ fn closing_within_the_window() {
 #[test]
 fn closing_by_simulated_time() {
     const SECOND: u64 = 1_000_000;
-    /// Cluster time is 100 s at 0 s and 101 s at 100 s, and then jumps to this time.
+    /// Records three cluster times: 100 s at simulated time 0; 101 s at simulated time 100 s, read at `read_at`; and `time_ms` at `now`.
     fn closes(read_at: u64, time_ms: u64, now: u64) -> Option<&'static str> {
         let advance = |time_ms: u64| {
             let time = Timestamp::from_unix_ms(time_ms);

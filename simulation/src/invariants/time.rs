@@ -11,7 +11,7 @@ use crate::schedule::Time;
 pub(super) const SLACK_MS: u64 = 100;
 /// The maximum clock drift is the elapsed time divided by this.
 pub(super) const DRIFT: u64 = 100;
-/// The maximum gain of cluster time is the elapsed time divided by this.
+/// While it catches up, cluster time gains on real time by at most the elapsed time divided by this.
 pub(super) const CATCH_UP_DIVISOR: u64 = 64;
 
 #[derive(Debug, Default)]

@@ -166,7 +166,8 @@ impl World {
         });
         replica.leader = Some(place as u8);
         let term = replica.term;
-        // A vote may arrive after another node has led a later term, whose committed entries this node may lack.
+        // Checks only commits of earlier terms: the deciding vote may arrive after another node has led a later term, and this node may
+        // lack the entries committed in that term.
         let complete = match commits.range(..term).next_back() {
             None => true,
             Some((_, &(index, of_term))) => {

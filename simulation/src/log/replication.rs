@@ -101,7 +101,7 @@ impl World {
         }
     }
 
-    /// Confirms the synced index to the leader.
+    /// Acknowledges to the leader the last index that is synced and matches the leader's log.
     fn confirm_entries(&mut self, place: usize, round: u64) {
         let replica = &self.coordinators[place].replica;
         let Some(leader) = replica.leader.filter(|leader| usize::from(*leader) != place) else {
@@ -149,7 +149,7 @@ impl World {
         self.send(Node::Coordinator(place as u8), to, Message::Log(message));
     }
 
-    /// Sends heartbeats, with the entries that are not confirmed.
+    /// Sends heartbeats, which resend the entries that each follower has not acknowledged.
     pub(crate) fn heartbeat(&mut self, place: usize, term: u64) {
         let replica = &mut self.coordinators[place].replica;
         if replica.term != term {
@@ -235,7 +235,7 @@ impl World {
         let known = replica.term_at(previous_index);
         let before_snapshot = previous_index < replica.snapshot.index;
         if !before_snapshot && known != Some(previous_term) {
-            // Committed entries are the same everywhere.
+            // The leader need not go back further than the first uncommitted entry, because committed entries match on all replicas.
             let hint = (replica.commit + 1).min(previous_index);
             let message = LogMessage::Appended {
                 term,

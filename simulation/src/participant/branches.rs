@@ -58,7 +58,7 @@ impl World {
         }
     }
 
-    /// Gives one input to a branch and carries out the effects. Nothing happens after a crash.
+    /// Gives one input to a branch and carries out the effects. Does nothing if the participant is down.
     pub(super) fn step_branch(
         &mut self,
         place: usize,
@@ -97,7 +97,7 @@ impl World {
         self.carry_out_branch(place, transaction, effects);
         let is_up = self.incarnation(me).1;
         let node = &mut self.participants[place];
-        // Runs after the effects: the branch may be forgotten immediately, and its callers need their answers first.
+        // This must follow the effects, because it may forget the branch immediately, and the callers need their answers first.
         if only_read && is_up {
             for forgotten in node.read_only.insert(transaction, deadline.unwrap_or(now), now) {
                 node.branches.remove(&forgotten);

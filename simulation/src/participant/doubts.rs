@@ -10,19 +10,19 @@ use crate::node::Node;
 use crate::schedule::{MS, Time};
 use crate::world::{Timer, World};
 
-/// Interval of the checks for branches that are due.
+/// Interval of the checks for branches whose inquiry is due.
 const INQUIRY_INTERVAL: Time = 50 * MS;
 /// Maximum backoff of a branch whose inquiries are refused.
 const MAX_REFUSAL_BACKOFF: Duration = Duration::from_secs(5);
 
 impl World {
-    /// Inquires about every branch that is due.
+    /// Inquires about every branch whose inquiry is due.
     pub(super) fn inquire(&mut self, place: usize) {
         let now = Duration::from_micros(self.now);
         let node = &mut self.participants[place];
         let due = node.in_doubt.next_due().filter(|due| *due <= now);
         if let Some(due) = due.filter(|_| node.is_serving) {
-            // The coordinators may have delivered the decisions.
+            // A long gap since the last inquiry means that a coordinator has delivered the earlier decisions, so the backoff starts over.
             node.backoff.reset_if_idle(due.saturating_sub(node.inquired_at));
             node.inquired_at = now;
             for id in node.in_doubt.take_due(now, node.backoff.next_pause()) {

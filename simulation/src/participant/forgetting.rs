@@ -10,7 +10,7 @@ use crate::schedule::MS;
 use crate::world::{Timer, World};
 
 impl World {
-    /// Makes the watermark durable if it has risen and the cluster has registered the generation, and schedules the next check.
+    /// If the watermark has risen and the cluster has registered this generation, makes the watermark durable. Schedules the next check.
     pub(super) fn forget(&mut self, place: usize) {
         let node = &self.participants[place];
         let rises = node.watermark > node.durable.state.watermark();

@@ -1,4 +1,5 @@
-//! Recovery: restores branches and holds from the journal before any traffic, and registers with the end of the journal.
+//! Recovery: restores branches and holds from the journal before any traffic, and registers with the cluster, reporting the journal's end
+//! position.
 
 use std::time::Duration;
 
@@ -86,7 +87,7 @@ impl World {
             }
         }
         let state = node.durable.state;
-        // Two generations that start from copies of the same disk differ in their random half.
+        // The incarnation stands in for a generation's random bits, so that starts from copies of one disk get different generations.
         node.process = state.generation.next(incarnation);
         let can_continue = self.knobs.shared_journal > 0 && state.reach.position().is_none();
         node.is_unlisted = can_continue && journal.end() > 0 && !runs_from_a_copy;
@@ -130,7 +131,7 @@ impl World {
         self.crash_point(me);
     }
 
-    /// Called after a sync, which may have made the start, the registration or a watermark durable. `before` is the state before the sync.
+    /// Called after a sync, which may have made a Started, Registered or Closed record durable. `before` is the state before the sync.
     pub(super) fn after_sync(&mut self, place: usize, before: JournalState) {
         let (at, node) = (place as u8, &mut self.participants[place]);
         let (generation, state) = (node.start.generation, node.durable.state);
@@ -174,7 +175,7 @@ impl World {
 
     pub(super) fn handle_registration_reply(&mut self, place: usize, is_newest: bool) {
         let (me, node) = (Node::Participant(place as u8), &mut self.participants[place]);
-        // After a refusal the participant registers again, with the current end of its journal.
+        // After a refusal an unlisted process stays unlisted, so it registers again with the current end of its journal.
         node.is_unlisted &= !is_newest;
         if !node.is_serving || node.is_registered {
             return;

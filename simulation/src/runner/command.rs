@@ -67,7 +67,7 @@ pub struct MutantsArguments {
 }
 
 impl SimulateArguments {
-    /// Executes the command. The exit code is 0 only if no rule was violated and no counter is missing.
+    /// Executes the command. The exit code is 0 only if no rule was violated and no required coverage counter stayed at zero.
     ///
     /// # Errors
     ///

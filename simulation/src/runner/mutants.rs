@@ -77,7 +77,7 @@ pub(crate) fn test_mutants(only: &[String], max_runs: u64, is_json: bool) -> Res
     Ok(all)
 }
 
-/// The run in which an assertion failed, and the output line with its location. A crash without both does not count as a detection.
+/// The seed whose run panicked, and the output line with the panic's location. A crash counts as a detection only if it prints both.
 #[cfg(any(test, feature = "mutants"))]
 fn panic_in(stderr_text: &str) -> Option<(u64, String)> {
     let what = stderr_text.lines().find(|line| line.contains("panicked at"))?;
@@ -113,7 +113,7 @@ fn test_mutant(name: &str, seeds: u64) -> Result<(u64, Option<String>), Box<dyn 
                 output.status
             )
         })?;
-        // Seeds start at 1.
+        // Seeds start at 1, so the seed equals the number of runs.
         return Ok((seed, Some(what)));
     };
     let report: serde_json::Value = serde_json::from_str(report)?;

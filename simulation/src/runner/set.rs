@@ -75,7 +75,7 @@ impl Report {
         self.counters.list()
     }
 
-    /// The counters at zero; empty for too few runs.
+    /// The coverage counters that stayed at zero. Empty if there were too few runs to require coverage.
     pub fn missing(&self) -> Vec<&'static str> {
         if self.seeds < MIN_RUNS_FOR_COVERAGE {
             return Vec::new();
@@ -85,7 +85,7 @@ impl Report {
         missing
     }
 
-    /// Whether no rule was violated and no counter is missing.
+    /// Whether at least one seed ran, no rule was violated, and no required coverage counter stayed at zero.
     pub fn is_valid(&self) -> bool {
         self.seeds > 0 && self.violations.is_empty() && self.missing().is_empty()
     }

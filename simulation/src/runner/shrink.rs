@@ -1,5 +1,5 @@
-//! Shrinks a schedule that violates a rule, as long as it violates the same one: fewer faults, transactions and message fates,
-//! a shorter run, and default knobs.
+//! Shrinks a schedule that violates a rule. It tries fewer faults, transactions and message fates (losses, duplicates and delays), a
+//! shorter run, and default knobs, and keeps each change after which the same rule is still violated.
 //!
 //! Removing a part changes nothing else, because each draw of a run depends only on its purpose
 //! ([`Rng`](crate::chance::Rng)). The fates of messages are recorded first, so that they can be removed like other parts.
@@ -143,7 +143,7 @@ impl Shrinker {
         });
     }
 
-    /// Removes ranges of a list, with decreasing lengths.
+    /// Tries to remove ranges from a list, halving the length of the ranges after each pass.
     fn remove_ranges(&mut self, mut count: usize, leave: impl Fn(&mut Schedule, usize, usize)) {
         let mut stretch = count.next_power_of_two();
         while stretch > 0 {

@@ -168,7 +168,7 @@ fn draw_transaction(
             false => at_ms.saturating_sub(apart),
         };
         let moves = match chance.permille(500) {
-            // Without TLS only the request distinguishes clients, so this request has a unique amount.
+            // Without TLS the cluster can tell clients apart only by their requests, so this one uses an amount that is never drawn.
             _ if certified < 1_000 => vec![(0, Move::By(-9)), (1, Move::By(9))],
             true => moves.clone(),
             false => draw_moves(knobs.participants, &mut chance),
@@ -397,8 +397,8 @@ fn draw_fault_kind(kind: u64, knobs: &Knobs, chance: &mut Rng) -> FaultKind {
             for_ms,
         },
         10 => {
-            // Only participants jump by a day: if a majority of coordinators accepted an id of the next day, a new leader could not take
-            // over its transaction until that day.
+            // Only participants' clocks jump by a day. If a majority of coordinators accepted an id dated tomorrow, a new leader could not
+            // take over that transaction until tomorrow.
             let by = match either {
                 Node::Participant(_) => *chance.pick(&[500, 5_000, 20_000, 86_400_000]),
                 Node::Coordinator(_) | Node::Initiator(_) => *chance.pick(&[500, 5_000, 20_000]),

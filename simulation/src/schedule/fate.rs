@@ -1,5 +1,5 @@
-//! The fates of messages. A message is identified by sender, receiver, kind, transaction and number, so that its fate does not
-//! change when other messages are removed.
+//! The fates of messages: lost, duplicated, replayed or delayed. A message is identified by sender, receiver, kind, transaction and number,
+//! so that its fate does not change when other messages are removed.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ pub(crate) struct MessageKey {
     pub(crate) kind: u8,
     /// The number of its transaction; 0 without one.
     pub(crate) transaction: u32,
-    /// Number of earlier messages with the same key.
+    /// Number of earlier messages with the same sender, receiver, kind and transaction.
     pub(crate) nth: u32,
 }
 
@@ -40,7 +40,7 @@ pub(crate) enum Fate {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Fates {
-    /// Drawn, with the rates of the knobs.
+    /// Each fate is drawn at random, with the probabilities that the knobs set.
     Drawn,
     /// The listed fates. All other messages are delivered once.
     Listed(BTreeMap<MessageKey, Fate>),
@@ -72,12 +72,12 @@ impl MessageKey {
         knobs.delay_min_us + chance.below(part + 1)
     }
 
-    /// The delay of a replay, while all messages to a node are replayed.
+    /// The delay before this message is delivered again, during a `Replay` fault.
     pub(crate) fn replayed_after(&self, seed: u64) -> Time {
         self.chance(seed, "r").between(1, 400) * MS
     }
 
-    /// The fate drawn with the rates of the knobs.
+    /// Draws the message's fate, with the probabilities that the knobs set. None if it is delivered normally.
     pub(crate) fn drawn(&self, seed: u64, knobs: &Knobs) -> Option<Fate> {
         let mut chance = self.chance(seed, "f");
         let lot = chance.below(1000);

@@ -71,7 +71,7 @@ knobs! {
     tolerance_ms = 60_000;
     /// Interval between a participant's rounds of forgetting.
     forget_pause_ms = 200;
-    /// Entries after which a replica takes a snapshot and truncates its log.
+    /// Number of applied entries after which a replica takes a snapshot and truncates its log.
     snapshot_every = 1_000;
     /// In-flight limits of a coordinator: voting transactions, and those that wait for acknowledgements.
     in_flight = 1_000;
@@ -80,7 +80,7 @@ knobs! {
     branches_in_flight = 1_000;
     /// The opening balance of each account.
     balance = 20;
-    /// Of a thousand messages: how many are lost, duplicated, or delivered or replayed much later.
+    /// Of a thousand messages: how many are lost (`loss`), duplicated (`repeat`), or either delayed or replayed much later (`hold`).
     loss = 0;
     repeat = 0;
     hold = 0;

@@ -5,7 +5,7 @@ use unanimo_core::TransactionId;
 use crate::message::CoordinatorRequest;
 use crate::node::Sender;
 
-/// A run of a transaction: its id, and a number, because a transaction may be run again.
+/// Identifies a run: the transaction's id, and a serial number that distinguishes several runs of the same transaction.
 pub(crate) type RunId = (TransactionId, u64);
 
 /// A caller that waits for an answer, with its request.
@@ -25,8 +25,8 @@ pub(crate) enum Continuation {
     RequestBarrier(Caller),
     /// The proposal of a request.
     Proposal(Caller),
-    /// Like `Proposal`, for a proposal that starts a transaction, which already counts as in flight.
+    /// Like `Proposal`, for a proposal that starts a transaction. The transaction counts as in flight while the proposal is pending.
     StartProposal(Caller),
-    /// The decision of a run, or the acknowledgements that end it.
+    /// A run's proposal: its decision, or the acknowledgements that end it.
     Run(RunId),
 }

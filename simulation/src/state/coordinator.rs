@@ -70,7 +70,7 @@ pub(crate) struct Run {
     /// The waiting callers with their requests.
     pub(crate) waiting: Vec<(Caller, RequestHash)>,
     pub(crate) calls: BTreeMap<u8, Call>,
-    /// Whether the run ends as soon as its acknowledgements are in the table.
+    /// Whether the run has proposed its acknowledgements. It ends as soon as they are in the table.
     pub(crate) is_recording: bool,
 }
 

@@ -18,7 +18,7 @@ pub(crate) struct Disks {
     copied: Option<Disk>,
     /// The newest disk, while the participant runs from the backup.
     newest: Option<Disk>,
-    /// Number of old copies used so far. The participant's address contains it, so each copy changes the address.
+    /// Number of old copies used so far. The participant's address contains this number, so each copy changes the address.
     pub(crate) count: u32,
 }
 

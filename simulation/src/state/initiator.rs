@@ -13,7 +13,7 @@ use crate::schedule::{MS, Time, Work};
 pub(crate) enum Stage {
     Waiting,
     Beginning,
-    /// Calls the participant at this index of the operations.
+    /// Sends the operation with this index to its participant.
     Joining(usize),
     /// Has sent its final request.
     Requesting,
@@ -22,7 +22,7 @@ pub(crate) enum Stage {
     Done,
 }
 
-/// One call.
+/// The state of one application call to the client library, across all its attempts.
 #[derive(Debug)]
 pub(crate) struct Initiator {
     pub(crate) stage: Stage,
@@ -72,7 +72,7 @@ impl Initiator {
         self.conclusion == Some(Conclusion::Committed)
     }
 
-    /// Whether the call timed out without an outcome. The initiator then retries after the faults.
+    /// Whether the call timed out without an outcome. If so, the initiator retries after the faults have stopped.
     pub(crate) fn lacks_outcome(&self) -> bool {
         matches!(
             self.conclusion,

@@ -94,7 +94,7 @@ impl DeadlineScenario {
         assert_eq!(self.feed.apply(command, CommandResult::Registered), None);
     }
 
-    /// The deadline expires at this time without these members' votes, and the abort is recorded.
+    /// Expires the deadline at time `at`, and records an abort that names the `missing` members.
     fn expire_deadline(&mut self, at: u64, missing: Members) -> Option<&'static str> {
         self.now = at;
         self.see(&Event::DeadlineFired {
