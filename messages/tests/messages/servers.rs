@@ -41,7 +41,7 @@ pub(crate) fn folder(server: &str) -> PathBuf {
     std::env::temp_dir().join(format!("unanimo-messages-{server}-{}", std::process::id()))
 }
 
-/// The folder of the PostgreSQL server, with the certificates of both.
+/// The folder of the PostgreSQL server, with the certificates of both servers.
 pub(crate) fn postgres_folder() -> PathBuf {
     POSTGRES.lock().unwrap().folder().to_owned()
 }

@@ -99,14 +99,14 @@ async fn a_charge_whose_reply_was_lost_is_refunded_even_if_the_retry_is_refused(
     }
 }
 
-/// A message to the saga 42 that it refuses.
+/// A message that saga 42 refuses.
 const REFUSED: Event<'static> = Event {
     key: "42",
     kind: "Paid",
     payload: b"",
 };
 
-/// The step `pay` waits for a message until its deadline, and each compensation sends one that the saga refuses.
+/// The step `pay` waits for a message until its deadline, and each compensation sends a message that the saga refuses.
 fn saga_refusing_messages(name: &'static str) -> Checkout {
     let step = |step: &'static str| -> Step<CrashingSession, Order> {
         let run = async move |_: &mut CrashingSession, _: &mut Order| -> Result<Progress, BoxError> {
@@ -128,7 +128,7 @@ fn saga_refusing_messages(name: &'static str) -> Checkout {
         .on_message(|_, _| Err("no step waits for it".into()))
 }
 
-/// The refused message waits for an operator.
+/// The refused message becomes a dead letter, which waits for an operator.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_message_blocks_neither_a_deadline_nor_compensations() {
     for shop in Shop::both("saga_messages").await {
@@ -160,7 +160,7 @@ async fn a_refused_message_blocks_neither_a_deadline_nor_compensations() {
     }
 }
 
-/// If the deadlines waited for the locked sagas, one after another, the test would time out.
+/// If the deadline timer waited for each locked saga in turn, the test would time out.
 #[tokio::test(flavor = "multi_thread")]
 async fn running_steps_do_not_delay_the_deadlines_of_other_sagas() {
     let shop = Shop::start(World::new(Dialect::Postgres, "saga_locked").await).await;
@@ -169,7 +169,7 @@ async fn running_steps_do_not_delay_the_deadlines_of_other_sagas() {
     running.begin().await.unwrap();
     for id in ["1", "2", "3"] {
         assert!(shop.begin(&saga, id).await);
-        // This saga is due before the last saga. Its row stays locked, as if a step were running.
+        // This saga is due before saga 42. Its row stays locked, as if a step were running.
         let lock = format!("update unanimo_sagas set due = 0 where saga = 'locked' and id = '{id}'");
         shop.world.run(&lock).await;
         running.run(&lock).await.unwrap();
@@ -286,7 +286,8 @@ async fn a_generic_plan_for_due_sagas_does_not_read_the_running_ones() {
     assert_running_sagas_are_not_read("saga_generic_plan", "force_generic_plan").await;
 }
 
-/// Runs a timer for sagas whose name the statistics lack, until it has deleted the one that has ended.
+/// Runs sagas whose name is missing from the planner's statistics. Asserts that the timer deletes the ended saga without reading the
+/// running ones.
 async fn assert_running_sagas_are_not_read(database: &'static str, plans: &str) {
     const SAGAS: &str = "alter table unanimo_sagas set (autovacuum_enabled = off);
         insert into unanimo_sagas select 'old', n, 'finished', '', 1, 1, '[]', null, '', n from generate_series(1, 10000) n;
@@ -309,7 +310,7 @@ async fn assert_running_sagas_are_not_read(database: &'static str, plans: &str) 
     assert!(read < 1000, "{read} rows");
 }
 
-/// Without the second run, the step's changes before the deadlock would be lost.
+/// Without the retry, the changes that the step made before the deadlock would be lost.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_step_that_ignores_a_deadlock_is_retried() {
     let shop = Shop::start(World::new(Dialect::MariaDb, "saga_deadlock").await).await;
@@ -355,7 +356,7 @@ async fn concurrent_calls_begin_a_saga_once() {
     }
 }
 
-/// The worker misses the row in the same way after a step has changed the role or the `search_path`.
+/// The step hides the saga's row from the worker. A step that changes the role or the `search_path` has the same effect.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_step_whose_saga_cannot_be_updated_is_rolled_back() {
     for shop in Shop::both("saga_hidden").await {
@@ -449,7 +450,8 @@ async fn a_step_that_commits_by_itself_stops_for_an_operator_or_at_its_deadline(
     }
 }
 
-/// Runs the saga 42 until its step has committed a row of `moves` by itself, and needs an operator. The compensation deletes the rows.
+/// Runs saga 42 until it needs an operator, because its step has inserted a row into `moves` and committed the SQL transaction itself. The
+/// compensation deletes the rows.
 async fn stop_at_own_commit(shop: &Shop, name: &str) -> JoinHandle<()> {
     shop.world
         .run("create table moves (amount bigint not null)")
@@ -560,11 +562,11 @@ async fn sagas_are_listed_while_a_serializable_branch_is_in_doubt() {
 async fn an_automatic_retry_does_not_repeat_a_step_that_has_committed_by_itself() {
     let shop = Shop::start(World::new(Dialect::Postgres, "saga_auto_retry").await).await;
     let process = stop_at_own_commit(&shop, "payments").await;
-    // An attempt that sends another command fails, and leaves the key blocked.
+    // With this constraint, a retry that sent another command would fail and leave the key blocked.
     shop.world
         .run("alter table unanimo_outbox add check (false) not valid")
         .await;
-    // The dead letter is due like this if the check for the step's commit has failed.
+    // Makes the dead letter due for an automatic retry, as happens if the worker cannot check whether the step has committed.
     shop.world.run("update unanimo_blocked_keys set due = 0").await;
     shop.world
         .wait_for(0, "select count(*) from unanimo_blocked_keys")

@@ -80,7 +80,7 @@ impl Shop {
         }
     }
 
-    /// A process that runs a saga.
+    /// Spawns a task that stands for a process and runs the saga.
     pub(crate) fn run(
         &self,
         saga: &Arc<Checkout>,
@@ -100,7 +100,7 @@ impl Shop {
         is_new
     }
 
-    /// The database of a process that survives.
+    /// A database handle that never simulates a crash.
     pub(crate) fn database(&self) -> CrashingDatabase {
         CrashingDatabase::new(&self.world.database, u32::MAX)
     }
@@ -118,7 +118,7 @@ pub(crate) async fn wait_for(sagas: &Sagas<Service>, id: &str, status: Status) -
     order.log
 }
 
-/// The keys of all calls to a payment provider, which ignores duplicates.
+/// The idempotency keys of all calls to a payment provider, which ignores duplicates.
 type Calls = Arc<Mutex<Vec<String>>>;
 
 /// A saga that charges, reserves, and then fails to ship.
@@ -178,8 +178,8 @@ async fn survive(shop: Shop) {
     assert!(made > calls.len(), "no call was retried");
 }
 
-/// Runs a saga in a process that dies at call number `last`, and then in another process. Returns the number of calls of the
-/// first one.
+/// Runs a saga in a process that dies at its database call number `last`, and then in another process. Returns the number of database calls
+/// that the first process made.
 async fn crash(shop: &Shop, calls: &Calls, number: u32, last: u32) -> u32 {
     let name = format!("checkout-{number}");
     let saga = Arc::new(failing_checkout(&name, calls));

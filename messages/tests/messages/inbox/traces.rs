@@ -31,10 +31,10 @@ use crate::servers::TIMEOUT;
 
 const NODES: u16 = 3;
 
-/// Maximum orders. Three suffice, unless the leader changes.
+/// Maximum number of orders that the test places. Three suffice, unless the leader changes.
 const ORDERS: u128 = 30;
 
-/// Longer than an export may take.
+/// Timeout for a trace to reach the collector; longer than an export may take.
 const COMPLETE_WITHIN: Duration = Duration::from_secs(20);
 
 /// The child spans of a transaction's span.
@@ -81,7 +81,7 @@ fn caller(trace: u128) -> Context {
     Context::new().with_remote_span_context(span)
 }
 
-/// Whether the span of a transaction with this path was exported, and all spans below it.
+/// Whether the transaction's span at this path and all spans below it were exported.
 fn are_complete(ways: &BTreeSet<String>, transaction: &str) -> bool {
     let below = BELOW.map(|below| format!("{transaction}{below}"));
     ways.contains(transaction) && below.iter().all(|way| ways.contains(way))

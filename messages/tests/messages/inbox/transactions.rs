@@ -201,9 +201,9 @@ async fn a_message_has_its_effects_in_all_services_once() {
         .await;
     assert_eq!(submit(&order, "sofa").await, Decision::Commit);
     assert_eq!(submit(&order, "sofa").await, Decision::Commit);
-    // As after an upgrade of the service, which sends other operations for the same message.
+    // Simulates an upgraded service, which sends different operations for the same message.
     assert_eq!(submit(&order, "lamp").await, Decision::Commit);
-    // To wait until the mark is durable, the check commits an increment of the mark's number of deliveries.
+    // The duplicate check increments the delivery count in the message's inbox mark and commits, to ensure that the mark is durable.
     let tables =
         (0..40).map(|table| format!("select sum(deliveries) as number from unanimo_inbox_{table:02}"));
     let tables = tables.collect::<Vec<_>>().join(" union all ");

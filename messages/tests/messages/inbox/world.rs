@@ -92,7 +92,7 @@ async fn integers(session: &mut Session, query: &'static str) -> Vec<i64> {
     columns.into_iter().map(integer).collect()
 }
 
-/// The effect of a message: counts it for its key, and records a violation of the order.
+/// Applies the effect of a message: counts it for its key, and records whether it arrived out of order.
 pub(crate) async fn take_effect(session: &mut Session, message: &Message) -> Result<(), BoxError> {
     let (number, key) = (&message.id, &message.key);
     let update = format!(
@@ -113,7 +113,7 @@ pub(crate) async fn wait_until(what: &str, holds: impl AsyncFn() -> bool) {
     }
 }
 
-/// A message with a number, about a key.
+/// A message with `number` as its id, and with this key.
 pub(crate) fn message(number: u64, key: u64) -> Message {
     Message {
         id: number.to_string(),

@@ -25,7 +25,7 @@ struct State {
     ids: HashSet<String>,
     /// The number of confirmations, including duplicates.
     deliveries: usize,
-    /// Calls that have begun, by topic and key.
+    /// The topic and key of each running `publish` call.
     in_flight: HashSet<(String, String)>,
     /// The configured answers, by the text of a message or by topic.
     answers: HashMap<String, Answer>,
@@ -49,7 +49,7 @@ impl RefusingBroker {
         self.state().answers.insert(which.to_owned(), answer);
     }
 
-    /// Confirms a message or a topic again.
+    /// Removes the configured answer for a message or a topic, so that the broker confirms it from now on.
     pub(crate) fn confirm(&self, which: &str) {
         self.state().answers.remove(which);
     }

@@ -21,7 +21,7 @@ async fn start(name: &'static str, settings: &'static [(&'static str, &'static s
     spawn_blocking(start).await.unwrap().unwrap()
 }
 
-/// A broker that kills the server of the outbox before it confirms a message.
+/// A broker that kills the outbox's database server before it confirms a message.
 #[derive(Clone)]
 struct ServerKillingBroker {
     server: Arc<Mutex<MariaDbServer>>,
@@ -53,7 +53,7 @@ async fn statements_commit_on_a_server_without_autocommit() {
     );
     world.commit("a1").await;
     assert_eq!(broker.texts(1).await, ["a1"]);
-    // For the test's own connections, which would otherwise keep their first snapshot.
+    // The test's own connections need autocommit, or they would keep reading their first snapshot.
     world.connect().await.run("set global autocommit = 1").await;
     world.wait_for("select count(*) from unanimo_outbox", 0).await;
 }

@@ -15,7 +15,7 @@ const SLOTS: &str = "select count(*) from pg_replication_slots \
 fn options(world: &TestOutbox) -> RelayOptions {
     let mut options = world.options();
     options.follow_log = true;
-    // The polling interval is longer than the test, so that only the log can trigger a read.
+    // The polling interval is longer than the test, so that only logical replication can trigger a read.
     options.log_pause = Duration::from_secs(3600);
     options
 }

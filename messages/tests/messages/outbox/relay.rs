@@ -197,7 +197,7 @@ async fn a_refused_message_can_be_dropped(world: TestOutbox) {
     assert!(refusals.list(0, 10).await.unwrap().is_empty());
 }
 
-/// The rows of the stopped key lie between those of deleted messages, so the next relay finds a gap between each two of them.
+/// The rows of the stopped key alternate with deleted rows, so the second relay finds a gap in the positions after each of them.
 async fn a_backlog_of_a_stopped_key_blocks_no_other_key(world: TestOutbox) {
     const PAIRS: usize = 1100;
     let broker = RefusingBroker::default();

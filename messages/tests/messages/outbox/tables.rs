@@ -129,7 +129,7 @@ async fn a_backlog_is_read_past_positions_that_have_no_messages() {
     );
 }
 
-/// The open transaction may be a branch in doubt, which waits for the process that starts.
+/// The start must not wait for the open transaction, which may be a branch in doubt that only the starting process can finish.
 async fn a_process_starts_while_a_transaction_has_messages(world: TestOutbox) {
     let mut sender = world.connect().await;
     sender.run("begin").await;
