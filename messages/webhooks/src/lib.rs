@@ -1,9 +1,9 @@
 //! Webhooks as messages.
 //!
-//! [`webhooks`] returns a service and a subscriber. The [`WebhookService`] receives requests, checks their signatures according to
-//! Standard Webhooks, and replies with success when the message is acknowledged: its effects are committed, or it is stored as a dead
-//! letter. The [`WebhookSubscriber`] delivers the messages to a consumer, like the subscriber of a broker. Without a success the
-//! sender retries with the same id, so that the inbox detects the duplicate.
+//! [`webhooks`] returns a service and a subscriber. The [`WebhookService`] receives requests, checks their signatures according to Standard
+//! Webhooks, and replies with success when the message is acknowledged: its effects are committed, or it is stored as a dead letter. The
+//! [`WebhookSubscriber`] delivers the messages to a consumer, like the subscriber of a broker. If a request does not succeed, the sender
+//! retries it with the same id, by which the inbox detects a duplicate.
 //!
 //! ```no_run
 //! use unanimo_messages_webhooks::{WebhookOptions, webhooks};
@@ -18,8 +18,8 @@
 //! # }
 //! ```
 //!
-//! Left out: other kinds of signatures; the time of a message, which only its content has; and the order of messages, which no sender
-//! guarantees.
+//! Left out: other kinds of signatures; the time of a message, which appears only in its payload; and the order of messages, which no
+//! sender guarantees.
 
 mod options;
 mod refusal;

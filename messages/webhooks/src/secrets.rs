@@ -7,7 +7,7 @@ use unanimo_messages::border::trim_secret;
 
 use crate::signature::Keys;
 
-/// The file, read for each request that no other secret verifies, so that a change needs no restart.
+/// A file of secrets. It is read for each request whose signature matches no secret in the options, so that a change needs no restart.
 pub(crate) struct SecretFile {
     path: PathBuf,
     /// The last error.

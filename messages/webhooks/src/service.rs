@@ -43,7 +43,7 @@ struct ServiceState {
     secret_file: Option<SecretFile>,
 }
 
-/// The content's structure that Standard Webhooks recommends.
+/// The payload structure that Standard Webhooks recommends.
 #[derive(Deserialize)]
 struct Content {
     #[serde(rename = "type")]
@@ -111,7 +111,7 @@ impl WebhookService {
     }
 }
 
-/// The headers that a request needs, and its trace context, before the signature is verified.
+/// The required headers of a request, and its trace context. The signature is not verified yet.
 struct SignedHeaders<'a> {
     id: &'a str,
     timestamp: &'a str,
@@ -120,7 +120,7 @@ struct SignedHeaders<'a> {
 }
 
 impl<'a> SignedHeaders<'a> {
-    /// Refuses headers without an id, a time or a signature, and those with a wrong time.
+    /// Reads the headers. Fails if the id, the timestamp or the signature is missing, or if the timestamp is outside the tolerance.
     fn of(headers: &'a HeaderMap) -> Result<Self, Refusal> {
         let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
         // Svix sends the same scheme under its own names.
@@ -148,7 +148,7 @@ impl<'a> SignedHeaders<'a> {
 }
 
 impl ServiceState {
-    /// Checks the signature, and returns its key.
+    /// Checks the signature, and returns the key that matches it.
     async fn verify(&self, signed: &SignedHeaders<'_>, payload: &[u8]) -> Result<SigningKey, Refusal> {
         let verify = |keys: &Keys| keys.verify(signed.signatures, signed.id, signed.timestamp, payload);
         if let Some(key) = verify(&self.keys) {
@@ -170,8 +170,8 @@ impl ServiceState {
             // Each message has its own key, because senders guarantee no order.
             key: id.to_owned(),
             kind: content.map(|content| content.kind).unwrap_or_default(),
-            // Not `webhook-timestamp`, which differs in each attempt: the inbox looks for the mark under the message's day, which has to
-            // be equal in all deliveries.
+            // A constant, because `webhook-timestamp` differs in each attempt. The inbox looks up its deduplication mark by the day of this
+            // time, so all deliveries must agree on that day.
             time: SystemTime::UNIX_EPOCH,
             trace_parent: trace_parent.map(str::to_owned),
             transaction: None,

@@ -1,4 +1,4 @@
-//! Delivers the messages of requests, which wait for a reply.
+//! Delivers webhook messages to a consumer, while their HTTP requests wait for the acknowledgement.
 
 use tokio::sync::{mpsc, oneshot};
 use unanimo_messages::{Delivery, Message, SubscribeError, Subscriber};
