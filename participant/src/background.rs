@@ -19,7 +19,8 @@ use crate::storage::Store;
 /// Interval of the scan for timed-out callers. A timeout may fire this much too late.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Throttle: the pause after each check of the journal, in multiples of the check's duration. No caller waits for the result.
+/// Throttle: the pause after each check of the journal, in multiples of the check's duration. The check may be slow, because no caller
+/// waits for its result.
 const PAUSE_PER_CHECK: u32 = 20;
 
 /// Minimum pause after a check of the journal.
@@ -73,14 +74,13 @@ async fn confirm_recorded(branches: Arc<Branches>, store: Arc<Store>, lifecycle:
     }
 }
 
-/// Fails all pending calls once the participant has stopped, so that no call has to watch for that.
+/// Fails all pending calls once the participant has stopped, so that no call has to watch for the stop itself.
 async fn cancel_on_stop(branches: Arc<Branches>, lifecycle: Arc<Lifecycle>) {
     let reason = lifecycle.stopped().await;
     branches.cancel_all(&reason);
 }
 
-/// Refuses callers whose timeout has passed. It scans all branches, because a timer for each call would cost
-/// as much as its answer.
+/// Refuses callers whose timeout has passed. It scans all branches, because a timer for each call would cost as much as answering the call.
 async fn expire_waiters(branches: Arc<Branches>, lifecycle: Arc<Lifecycle>) {
     let scanning = async {
         loop {
@@ -98,8 +98,8 @@ async fn expire_waiters(branches: Arc<Branches>, lifecycle: Arc<Lifecycle>) {
     }
 }
 
-/// Flushes Prepared records without the journal's linger. It first yields to ready tasks, so that the records of branches that are
-/// preparing share an fsync: an fsync costs more than the rest of a transaction.
+/// Flushes Prepared records without waiting for the journal's linger. It first yields to ready tasks, so that the records of branches that
+/// are preparing share an fsync: an fsync costs more than the rest of a transaction.
 async fn flush_prepared(store: Arc<Store>, lifecycle: Arc<Lifecycle>) {
     let mut stopped = pin!(lifecycle.stopped());
     loop {
@@ -132,9 +132,9 @@ async fn forget_ended(calls: Arc<ResourceCalls>, ended: Arc<EndedTransactions>, 
     }
 }
 
-/// Verifies the part of the journal that the start did not read, so that damage is reported while the branch table still covers
-/// it. Reads are small and throttled: the journal needs the disk in between, and a stopping participant keeps its data folder
-/// until the current piece is read.
+/// Verifies the part of the journal that the start did not read, so that damage is reported while the branch table still has that part's
+/// branches. Reads are small and throttled, because the journal's writer needs the disk in between, and because a stopping participant
+/// cannot release its data folder until the current read ends.
 async fn check_unread(
     store: Arc<Store>,
     counters: Arc<Counters>,

@@ -18,10 +18,10 @@ use unanimo_proto::storage::UnreadableRecord;
 use unanimo_proto::{BadContext, ErrorReason, refusal, with_retry_after};
 use unanimo_table::TableError;
 
-/// Retry hint during startup or above a limit: a few group commits free capacity.
+/// Retry hint during startup or above a limit. It is long enough for a few group commits, which free capacity.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// A participant failed to start. No traffic was accepted, and at most a new start was recorded.
+/// A participant failed to start. It accepted no traffic, and recorded at most a new generation.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum StartError {
@@ -168,11 +168,11 @@ pub enum StopReason {
         /// The error that the resource manager returned.
         source: Arc<dyn Error + Send + Sync>,
     },
-    /// An assertion of this crate failed while a branch changed or in a background task, which is a bug. The process must exit
-    /// and restart: the journal is correct, but the state in memory may not be.
+    /// A bug: an assertion of this crate failed in a state change of a branch, or in a background task. The process must exit and restart:
+    /// the journal is correct, but the state in memory may not be.
     Broken,
-    /// The cluster has seen later records of this participant than its journal has: it runs from an old copy of its data, or
-    /// another process runs in its place (R11). A restart does not help. The message has the address that the cluster knows.
+    /// The cluster has seen a later position of this participant than its journal contains. Either the participant runs from an old copy of
+    /// its data, or another process runs in its place (R11). A restart does not help. The message has the address that the cluster knows.
     Outdated {
         /// The cluster's message.
         message: String,
@@ -240,7 +240,7 @@ pub enum JoinError {
         /// Why the operation was refused.
         reason: String,
     },
-    /// Another operation of the transaction is running here; nothing was changed. Call them sequentially.
+    /// Another operation of the transaction is running here; nothing was changed. Run a transaction's operations one at a time.
     #[error("another operation of this transaction is running here; nothing was done")]
     Busy,
     /// The context is invalid, expired or of another cluster; nothing was done.
@@ -260,7 +260,7 @@ pub enum JoinError {
     /// The participant does not admit the operation, for example while it starts or is overloaded; nothing was done.
     #[error("{}", .0.message())]
     NotStarted(Status),
-    /// The participant stopped during the call. Its holds are lost; the transaction can only be aborted.
+    /// The participant stopped during the call. The transaction's holds here are lost, so it can only be aborted.
     #[error("{}", .0.message())]
     Unknown(Status),
 }
@@ -292,7 +292,7 @@ impl From<JoinError> for Status {
     }
 }
 
-/// The reason why a message has no vote or acknowledgement.
+/// The reason why a message is answered with an error instead of a vote or acknowledgement.
 #[derive(Clone, Debug)]
 pub(crate) enum Refusal {
     /// The holds of prepared branches are being restored.

@@ -57,8 +57,8 @@
 //!
 //! # Interactive transactions
 //!
-//! A service whose own gRPC methods belong to transactions adds a [`JoinLayer`]. A method that is called within a transaction
-//! finds its [`Enlistment`] in the request, and passes the operation through it to the same [`ResourceManager`].
+//! A service whose own gRPC methods belong to transactions adds a [`JoinLayer`]. A method that is called within a transaction finds its
+//! [`Enlistment`] in the request, and passes its operation through that enlistment to the same [`ResourceManager`].
 //!
 //! ```
 //! # use unanimo_participant::{Bytes, Enlistment};
@@ -81,8 +81,8 @@
 //!   its record, so it has to be idempotent. It is acknowledged only after that record is on disk.
 //! - **Every message may be duplicated, delayed or reordered** (R9), and a duplicate gets the original answer. A message that contradicts
 //!   the state of its branch is refused, changes nothing, and counts as a violation.
-//! - **No heuristic decisions.** A branch in doubt inquires at the coordinators, from 300 ms on, until it has the
-//!   decision (R5).
+//! - **No heuristic decisions.** A branch in doubt begins to ask the coordinators after 300 ms, and keeps asking until it has the decision
+//!   (R5).
 //! - **Fail stop** after a failed write (R10), and after a failed assertion in any task: the participant refuses all further
 //!   messages, and [`Participant::stopped`] has the reason.
 //! - **Old copies are detected** (R11). Starts are counted, and no branch is prepared before the cluster has confirmed that the
@@ -109,8 +109,8 @@
 //!
 //! # Limits
 //!
-//! A promise in doubt is never copied forward, so the journal keeps every record since the oldest such promise. A resource manager whose
-//! data is older than the journal is detected only by what it lists as prepared.
+//! A promise in doubt is never copied forward, so the journal keeps every record since the oldest such promise. If a resource manager's
+//! data is older than the journal, the participant can detect that only from the transactions that it lists as prepared.
 
 mod background;
 mod backoff;

@@ -234,7 +234,7 @@ impl Lifecycle {
         }
     }
 
-    /// The state and its changes.
+    /// Subscribes to the state.
     pub(crate) fn state(&self) -> watch::Receiver<ParticipantState> {
         self.state.subscribe()
     }
@@ -249,7 +249,7 @@ impl StartGuard {
         Self(Some(Arc::clone(lifecycle)))
     }
 
-    /// Disarms the guard after a successful start: the caller stops the participant.
+    /// Disarms the guard after a successful start. From then on, stopping the participant is up to the caller.
     pub(crate) fn disarm(mut self) {
         self.0 = None;
     }

@@ -1,9 +1,9 @@
 //! All metrics of a participant: names, labels and meanings. `docs/operations/metrics.md` explains how to read them, and a test
 //! compares the two.
 //!
-//! The service installs a recorder of the `metrics` crate before it starts the participant, or none. Every
-//! metric has the participant's name as a label, to distinguish participants in one process; all other
-//! labels have few values, never an id or free text (R14).
+//! A service that wants metrics installs a recorder of the `metrics` crate before it starts the participant. Every metric has the
+//! participant's name as a label, to distinguish participants in one process; all other labels have few values, never an id or free text
+//! (R14).
 
 use std::time::{Duration, SystemTime};
 
@@ -286,7 +286,7 @@ impl Metrics {
         counter!(REFUSALS, "participant" => self.name(), "call" => call.label(), "reason" => reason.as_str())
     }
 
-    /// Messages of callers with this role. None on a plaintext connection.
+    /// The counter of messages refused because the caller has this role. `role` is `None` on a plaintext connection.
     pub(crate) fn forbidden(&self, role: Option<RoleKind>) -> Counter {
         let role = role.map_or("none", RoleKind::as_str);
         counter!(FORBIDDEN, "participant" => self.name(), "role" => role)
@@ -340,7 +340,7 @@ impl Metrics {
     }
 }
 
-/// The gauges of a participant, and the counter that its credentials keep.
+/// The gauges of a participant, and the counter of failed certificate reloads, which is polled like them.
 pub(crate) struct Gauges {
     in_doubt: Gauge,
     oldest_in_doubt: Gauge,

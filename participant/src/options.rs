@@ -39,12 +39,12 @@ pub struct ParticipantOptions {
     /// Maximum finished branches in memory that await the branch table. Above it new transactions are refused until the table
     /// catches up. Default 65 536, some tens of megabytes.
     pub unremembered: usize,
-    /// Maximum read-only branches in memory. Each is remembered until some seconds after its deadline; past
-    /// the maximum the oldest deadlines are dropped first (R4 does not need them). Default 4096.
+    /// Maximum read-only branches in memory. Each is remembered until some seconds after its deadline. Above the maximum, those with the
+    /// oldest deadlines are dropped first, which is safe (R4). Default 4096.
     pub read_only_remembered: usize,
-    /// Maximum time for which the work of an interactive transaction is held before the vote, whatever its context requests.
-    /// Default 5 minutes: a person may be at the other end, and other transactions wait for the holds. A shorter hold is
-    /// reported to the initiator.
+    /// Maximum time for which the work of an interactive transaction is held before the vote, whatever its context requests. Default 5
+    /// minutes: a person may be at the other end, and other transactions wait for the holds. If this limit is shorter than the time that
+    /// the context requests, the reply tells the initiator.
     pub joined_for_at_most: Duration,
     /// Time in doubt after which a branch inquires about its decision. Default 300 ms: many times the duration of a healthy transaction,
     /// and less than an election.
@@ -71,7 +71,8 @@ pub struct ParticipantOptions {
     /// manager. Default 5 s; recovery finishes the rest.
     pub shutdown_patience: Duration,
     /// Linger of commits that answer [`Durable::AfterSync`](crate::Durable::AfterSync): how long a commit may wait for others to share its
-    /// `sync`. Holds may last as long. Default 300 ms: the linger delays only the acknowledgement, not the initiator.
+    /// `sync`. The commit's holds may last until that `sync`. Default 300 ms: the linger delays only the acknowledgement, not the
+    /// initiator.
     pub sync_after: Duration,
     /// Whether calls of the resource manager may start inline, on the task that reads the message. `false`
     /// gives each call its own task, which costs more, and suits a resource manager that often blocks its
@@ -178,8 +179,8 @@ pub struct Parts {
     pub clock: Arc<dyn Clock>,
     /// Seed of the jitter. Two participants with the same seed retry at the same moments.
     pub seed: u64,
-    /// Random bits of the generation. They distinguish this start from one on a copy of the same data (R11); two starts with
-    /// the same bits count as one.
+    /// Random bits of the generation. They distinguish this start from one on a copy of the same data (R11); if both starts have the same
+    /// bits, the cluster cannot tell them apart.
     pub random: u32,
     /// How the journal's writer runs.
     pub writing: DiskExecutor,

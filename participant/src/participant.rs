@@ -39,7 +39,7 @@ pub struct Participant {
 
 struct Inner {
     options: Arc<ParticipantOptions>,
-    /// None in plain text.
+    /// None without TLS.
     credentials: Option<Credentials>,
     generation: Generation,
     reach: Position,
@@ -84,7 +84,7 @@ impl Participant {
         self.inner.generation
     }
 
-    /// Counts since the start, and current levels.
+    /// Counters since the participant's start, and the current values of gauges.
     pub fn statistics(&self) -> Statistics {
         let (inner, counters) = (&self.inner, &self.inner.counters);
         let (in_doubt, oldest) = inner.in_doubt.count_and_oldest();

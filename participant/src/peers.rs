@@ -16,7 +16,7 @@ const MAX_CHANNELS: usize = 64;
 pub(crate) enum PeerAnswer {
     /// Its branch has voted.
     Voted(PrepareVote),
-    /// Its branch holds nothing.
+    /// It has acknowledged the Abort: its branch holds nothing.
     Acknowledged,
 }
 

@@ -52,7 +52,7 @@ impl ResourceError {
     }
 }
 
-/// The reason of a No to an operation whose transaction another process holds.
+/// The reason in the No vote when another process holds the operation's transaction.
 pub(crate) const HELD_ELSEWHERE: &str =
     "another process of this service holds the transaction: send all calls of one transaction to one process";
 

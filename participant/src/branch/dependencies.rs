@@ -17,7 +17,7 @@ use crate::storage::Store;
 
 pub(crate) struct Dependencies {
     pub(crate) options: Arc<ParticipantOptions>,
-    /// The generation of this start, and the end of the journal before it.
+    /// The generation of this start, and the journal's end position before this start.
     pub(crate) start: Witness,
     pub(crate) store: Arc<Store>,
     pub(crate) calls: Arc<ResourceCalls>,

@@ -23,7 +23,7 @@ pub(super) async fn describe(
     let (mut state, mut since) = known.unwrap_or((State::Unknown, Duration::ZERO));
     let mut last_error = String::new();
     if let Some(stuck) = stuck.find(transaction) {
-        // While holds are missing, the branch is still in doubt.
+        // A branch that is set aside because its holds cannot be restored is still in doubt, and is reported as such.
         if stuck.set_aside && stuck.call != StuckCall::Restore {
             (state, since) = (State::SetAside, stuck.since);
         }

@@ -31,9 +31,9 @@ pub(crate) struct Entry {
     pub(crate) joiner: Option<oneshot::Sender<Result<JoinAnswer, Refusal>>>,
     /// A call of the resource manager that starts once the shard's lock is free.
     pub(crate) next_call: Option<ResourceCall>,
-    /// The last call of the resource manager with its own task. It may have ended.
+    /// The latest call of the resource manager that got its own task. The task may have ended.
     pub(crate) call: Option<CallTask>,
-    /// Aborts joined work at its deadline. Dropped as soon as the branch has no joined work.
+    /// Timer that aborts the work of an interactive transaction at its deadline. Dropped as soon as the branch has no joined work.
     pub(crate) timer: Option<AbortOnDropHandle<()>>,
 }
 
@@ -66,7 +66,7 @@ impl Entry {
         }
     }
 
-    /// Whether it can be removed from memory without a loss.
+    /// Whether the entry can be removed from memory without losing state.
     pub(crate) fn is_evictable(&self) -> bool {
         match self.branch.phase() {
             BranchPhase::Unknown => true,
@@ -142,7 +142,7 @@ impl Entry {
         }
     }
 
-    /// Number of callers that wait for the same answer. Drops callers that have disconnected.
+    /// Number of callers that wait for the same answer as `requester`. Drops callers that have disconnected.
     pub(crate) fn count_waiters(&mut self, requester: &Requester) -> usize {
         match requester {
             Requester::Vote(_) => drop_abandoned(&mut self.votes),
@@ -175,7 +175,7 @@ impl Entry {
             waiter.reply(Err(stopped()));
         }
         self.joiner = None;
-        // As after a crash, recovery restores the branch.
+        // Cancelling the call has the effect of a crash: recovery restores the branch at the next start.
         if let Some(call) = self.call.take() {
             call.task.abort();
         }
@@ -210,7 +210,7 @@ fn expire_waiters<A>(waiters: &mut Waiters<A>, now: Instant) {
     }
 }
 
-/// Callers that wait for the same answer, almost always one.
+/// Callers that wait for the same answer. There is almost always just one.
 pub(crate) type Waiters<A> = SmallVec<[Waiter<A>; 1]>;
 
 /// A caller that waits for the answer of a branch, with its timeout.
@@ -244,7 +244,7 @@ impl<A> Waiter<A> {
     }
 }
 
-/// The source of an input, and how it gets the answer. A caller that disconnects cancels nothing.
+/// The sender of an input to a branch, with the handle for its answer. A caller that disconnects cancels nothing.
 pub(crate) enum Requester {
     Vote(Waiter<PrepareVote>),
     Acknowledgement(Waiter<()>),

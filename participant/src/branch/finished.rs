@@ -65,8 +65,8 @@ impl FinishedBranches {
             let committed = self.branches.mark_stored(&transactions);
             self.ended.add(&committed);
             if self.calls.shared().is_some() {
-                // Confirmed without waiting for a registration: the cluster accepts a copy of the database that has the promise only if it
-                // also has the mark of the commit.
+                // With a shared journal, the resource manager may forget these commits without waiting for the next registration: the
+                // cluster refuses any copy of the database that has the promise but lacks the commit's mark.
                 self.ended.confirm(self.ended.end());
             }
         }
@@ -115,7 +115,7 @@ impl FinishedBranches {
         store
             .close_below(&self.options.cluster, generation, below)
             .await?;
-        // Branches that reach the branch table later would stay there until the next round.
+        // Flushes first, because a closed branch that reached the branch table after the deletion would stay until the next round.
         self.flush_all().await?;
         let mut from = Some(Vec::new());
         while let Some(key) = from {

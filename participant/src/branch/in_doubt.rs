@@ -9,7 +9,7 @@ use unanimo_core::participant::{InquirySchedule, commit_target};
 use unanimo_core::{Timestamp, TransactionId};
 use unanimo_proto::Inquiry;
 
-/// The branches in doubt, and the inquiries that wait for the next call.
+/// The branches in doubt, and the inquiries queued for the next call to the coordinators.
 pub(crate) struct BranchesInDoubt {
     /// Time in doubt before the first inquiry.
     inquiry_after: Duration,

@@ -17,7 +17,7 @@ use crate::resource_manager::{HoldRestorer, ResourceCalls};
 use crate::storage::Store;
 use crate::{ParticipantOptions, StartError};
 
-/// Maximum time for which the aborts of unrecorded branches delay new transactions.
+/// Maximum time for which new transactions wait for the aborts of branches that have no Prepared record.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct BranchRecovery {
@@ -45,8 +45,8 @@ impl BranchRecovery {
         }
     }
 
-    /// Restores prepared branches, their holds first, before any traffic (R3). Returns the transactions that the resource manager
-    /// has prepared, and for which the journal has no promise. None if the participant stops.
+    /// Restores the holds of prepared branches and then the branches, before any traffic (R3). Returns the transactions that the resource
+    /// manager has prepared but for which the journal has no promise. None if the participant stops.
     pub(crate) async fn recover(
         &self,
         promises: Vec<RecoveredBranch>,
@@ -97,8 +97,8 @@ impl BranchRecovery {
         Some(Ok(unpromised))
     }
 
-    /// Aborts branches that the resource manager has prepared without a Prepared record. Only after the cluster has confirmed
-    /// this start (R11): until then the journal may be incomplete, and the vote may have been sent.
+    /// Aborts branches that the resource manager has prepared without a Prepared record. Call it only after the cluster has confirmed this
+    /// start (R11): until then the journal may be incomplete, and the vote may have been sent.
     ///
     /// After the timeout, the aborts continue in the background.
     pub(crate) async fn abort_unpromised(&self, unpromised: &[TransactionId]) {
@@ -114,7 +114,7 @@ impl BranchRecovery {
                 }
             });
             if timeout_at(until, &mut aborting).await.is_err() {
-                // The tombstone refuses new work under this id during the call.
+                // Creates a tombstone, so that new work under this id is refused while the `abort` call is still running.
                 self.branches
                     .step(transaction, BranchInput::Abort, Requester::Internal);
             }

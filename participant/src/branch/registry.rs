@@ -39,10 +39,10 @@ use crate::resource_manager::StuckBranches;
 use crate::statistics::Counters;
 use crate::storage::Store;
 
-/// The lock of a shard serializes the inputs of its branches, and the effects of each input in order. No effect blocks: forced
-/// writes are only queued, calls of the resource manager start after the lock is released, and both return as inputs. So a
-/// record is in the journal's queue before the next effect runs, and messages that depend on a durable record are effects of
-/// the input that reports it durable.
+/// The registry of the branches in memory. A shard's lock serializes the inputs of its branches, and the effects of each input run in order
+/// under that lock. No effect blocks: forced writes are only queued, calls of the resource manager start after the lock is released, and
+/// the results of both come back as new inputs. So a record is in the journal's queue before the next effect runs, and messages that depend
+/// on a durable record are effects of the input that reports it durable.
 pub(crate) struct Branches {
     shards: Shards,
     in_flight: InFlightLimit,
@@ -56,9 +56,9 @@ pub(crate) struct Branches {
     dispatcher: Dispatcher,
     store: Arc<Store>,
     positions: JournalPositions,
-    /// Locked while branches learn that their records are durable.
+    /// Serializes the calls of `confirm_recorded`.
     confirming: Mutex<()>,
-    /// Notified when a caller may wait for a branch.
+    /// Notified when a caller may have begun to wait for a branch.
     waiter_added: Notify,
     participant: ParticipantId,
     lifecycle: Arc<Lifecycle>,
@@ -193,8 +193,8 @@ impl Branches {
         }
     }
 
-    /// Steps the branches whose records are durable. Calls are serialized, so on return the branches that a concurrent call took have been
-    /// stepped, too.
+    /// Steps the branches whose records are durable. Calls are serialized, so when this one returns, any concurrent call has also stepped
+    /// the branches that it took.
     pub(crate) fn confirm_recorded(self: &Arc<Self>) {
         let _turn = self.confirming.lock().unwrap_or_else(PoisonError::into_inner);
         for transaction in self.store.take_recorded() {
@@ -207,12 +207,12 @@ impl Branches {
         self.watermark.raise(received);
     }
 
-    /// The highest watermark that a coordinator has sent, and its changes.
+    /// Subscribes to the highest watermark that a coordinator has sent.
     pub(super) fn watermark(&self) -> watch::Receiver<Watermark> {
         self.watermark.subscribe()
     }
 
-    /// Refuses an application's id whose timestamp is too far in the future.
+    /// Refuses a transaction id from an application if its timestamp is too far in the future.
     pub(crate) fn check_id(&self, transaction: TransactionId) -> Result<(), BadContext> {
         self.watermark.check_id(transaction)
     }
@@ -297,8 +297,8 @@ impl Branches {
         }
     }
 
-    /// Remembers a read-only vote until some seconds after its deadline, so that a new leader that requests it again gets the same vote
-    /// (R6). Past the limit the oldest deadlines are dropped first (R14).
+    /// Remembers a read-only vote until some seconds after its deadline, so that a new leader that repeats the Prepare gets the same vote
+    /// (R6). Above the limit, the votes with the oldest deadlines are dropped first (R14).
     pub(super) fn remember_read_only(&self, transaction: TransactionId, deadline: Timestamp) {
         let now = self.clock.now();
         let mut read_only = self.read_only.lock().unwrap_or_else(PoisonError::into_inner);
@@ -342,7 +342,7 @@ impl Branches {
         self.waiter_added.notify_one();
     }
 
-    /// Resolves when a caller may wait for a branch. Cancel-safe.
+    /// Resolves when a caller may have begun to wait for a branch. Cancel-safe.
     pub(crate) async fn waiter_added(&self) {
         self.waiter_added.notified().await;
     }
@@ -413,7 +413,7 @@ impl Branches {
 
     /// Marks every promise as outdated, so that it is read from the shared journal again before its vote is repeated. Called when a new
     /// cluster replaces a lost one: another process may know a decision that the new cluster lacks, and this process must not vote without
-    /// it.
+    /// knowing that decision.
     pub(crate) fn mark_promises_outdated(&self) {
         for mut shard in self.shards.each() {
             let promises = shard

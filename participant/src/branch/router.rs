@@ -80,8 +80,8 @@ impl MessageRouter {
         describe(&self.branches, &self.calls, &self.stuck, transaction).await
     }
 
-    /// The journal position for the acknowledgement of a commit. The cluster may forget the decision after the acknowledgement, so it needs
-    /// the position to detect an older copy of the journal (R7, R11).
+    /// The witness (generation and journal position) to send with the acknowledgement of a commit. The cluster may forget the decision
+    /// after the acknowledgement, so it needs the position to detect an older copy of the journal (R7, R11).
     pub(crate) fn reached(&self) -> Result<Witness, Refusal> {
         self.positions.reached().ok_or(Refusal::Unconfirmed)
     }

@@ -93,15 +93,15 @@ impl SetAsideBranches {
         }
     }
 
-    /// Retries, once each, the branches that failed in an earlier generation and wait for an operator. This runs only at shutdown, where it
-    /// affects no traffic: after another failure the resource manager must not be called again (R10).
+    /// Retries, once each, the branches that failed in an earlier generation and wait for an operator. After another failure the resource
+    /// manager must not be called again (R10), so this runs only at shutdown, where a failure affects no traffic.
     pub(crate) async fn retry_at_shutdown(&self) {
         // The participant has stopped, perhaps because the resource manager failed.
         if self.lifecycle.check_running().is_err() {
             return;
         }
         let mut untried = self.stuck.untried();
-        // A failure ends the loop, so each generation starts with another branch.
+        // A failure ends the loop, so each generation starts with a different branch, to give every branch a turn.
         let first = self.generation.starts() as usize % untried.len().max(1);
         untried.rotate_left(first);
         for transaction in untried {
@@ -121,7 +121,7 @@ impl SetAsideBranches {
 
     /// Marks the decision of a branch as applied. Returns when the record is durable. None if the participant stops first.
     async fn record_settled(&self, transaction: TransactionId) -> Option<Result<(), StopReason>> {
-        // An Aborted record is usually not synced (R4), but after a crash an operator would have to settle the branch again.
+        // An Aborted record is usually not synced (R4). Here it is, or an operator would have to settle the branch again after a crash.
         if let Some(decision) = self.pending_decision(transaction) {
             self.calls.share_settled(&decision.end).await?;
             if let Err(reason) = self.store.record_end(&decision.end).await {

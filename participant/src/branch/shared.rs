@@ -44,7 +44,7 @@ enum Replacement {
     Done,
     /// The entry stays, because it is newer than the state read.
     Stale,
-    /// The entry stays, because this process still works on the branch. It may vote No although the journal has a promise.
+    /// The entry stays, because this process still works on the branch. The local branch may vote No although the journal has a promise.
     Unresolved,
 }
 
@@ -82,12 +82,12 @@ impl SharedBranches {
         }
     }
 
-    /// Whether the shared journal has to be read before the input. A tombstone is a hint of this process only, and a promise may be
-    /// [outdated](Self::is_outdated).
+    /// Whether the shared journal has to be read before the input. A local tombstone says nothing about other processes, and a local
+    /// promise may be [outdated](Self::is_outdated).
     fn needs_lookup(&self, transaction: TransactionId, input: &BranchInput) -> bool {
         let (asks, is_vote) = match input {
             BranchInput::Commit { .. } | BranchInput::Abort => (true, false),
-            // An operation needs no lookup: it locks the transaction in the database.
+            // A Prepare with an operation needs no lookup, because running the operation locks the transaction in the database.
             BranchInput::Prepare(request) => (request.operation.is_none(), true),
             BranchInput::Join(_)
             | BranchInput::DeadlinePassed
@@ -128,8 +128,8 @@ impl SharedBranches {
             };
             match asked {
                 Ok(Some(Some(PeerAnswer::Voted(vote)))) => {
-                    // The voting process has released the transaction. This process caches the vote, because a new leader may request it
-                    // here again (R6).
+                    // The voting process has released the transaction. This process caches the vote, because a new leader may repeat the
+                    // Prepare here (R6).
                     if let (Vote::ReadOnly, BranchInput::Prepare(request)) = (&vote.vote, &input) {
                         let request_hash = request.request_hash;
                         let branch = Branch::finished(transaction, Finish::ReadOnly { request_hash });
@@ -171,7 +171,7 @@ impl SharedBranches {
                     if passed_on.is_some() {
                         return Some(passed_on);
                     }
-                    // The holder is this process, or has not answered. If it has died, the lock lasts until the server ends its session.
+                    // The holder is this process, or has not answered. If it has died, its lock lasts until the database ends its session.
                     self.supervisor.wait(POLL_INTERVAL).await?;
                 }
                 JournaledBranch::Committed { request_hash } => {
@@ -249,7 +249,7 @@ impl SharedBranches {
         vetoed.unwrap_or(Replacement::Done)
     }
 
-    /// Whether the shared journal may have a newer state.
+    /// Whether the local entry is only a hint, because the shared journal may have a newer state.
     fn is_hint(&self, entry: &Entry) -> bool {
         match entry.branch.phase() {
             BranchPhase::Unknown => true,
@@ -260,7 +260,7 @@ impl SharedBranches {
     }
 
     /// Whether a promise has to be read again before a vote. A promise of an earlier generation may be missing from the database, and a
-    /// promise from before a [restore](Branches::mark_promises_outdated) may be decided.
+    /// promise from before a [restore](Branches::mark_promises_outdated) may already have a decision that this process has not seen.
     fn is_outdated(&self, entry: &Entry) -> bool {
         let generation = entry.promised_at.map(|witness| witness.generation);
         generation != Some(self.shared.generation())
@@ -274,7 +274,7 @@ impl SharedBranches {
             if self.is_in_flight(transaction) {
                 continue;
             }
-            // The next round retries a failed lookup, which may succeed only after a later promise of this list has ended.
+            // A failed lookup is skipped until the next round, because it may keep failing until a later promise in this list has ended.
             if let Some(JournaledBranch::Promised { promise, witness }) =
                 self.calls.try_find(&self.shared, transaction).await?
                 && self.adopt(transaction, promise, witness) == Replacement::Done

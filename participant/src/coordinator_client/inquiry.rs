@@ -18,8 +18,8 @@ use unanimo_core::participant::{Backoff, FIRST_INQUIRY_PAUSE, MAX_INQUIRIES};
 /// Timeout of one call. The client tries all nodes within it, and the next round retries.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum backoff of a branch whose inquiries are refused. An operator has to act first, and should not wait
-/// long for the effect.
+/// Maximum backoff of a branch whose inquiries are refused. The refusals last until an operator removes their cause, and the next inquiry
+/// should follow soon after that.
 const MAX_REFUSED_BACKOFF: Duration = Duration::from_secs(30);
 
 pub(crate) struct Inquirer {
@@ -43,7 +43,7 @@ impl Inquirer {
                 () = rounds.until_due(&self.in_doubt) => {}
             }
             let pause = self.jitter.of(rounds.backoff.next_pause());
-            // A cancelled round has handled every answer that it received; the other branches inquire at the next start.
+            // A cancelled round has handled every answer that it received; the other branches inquire after the participant's restart.
             let asked = tokio::select! {
                 () = self.lifecycle.stopping() => return,
                 asked = self.ask_round(pause, rounds.failures) => asked,
@@ -156,8 +156,9 @@ impl Rounds {
         }
     }
 
-    /// Waits until a branch is due. After a long wait an outage is over: the coordinators have delivered the decisions of all branches
-    /// that had inquired. Refused inquiries have a backoff of their own.
+    /// Waits until a branch is due. A wait longer than the maximum backoff ends an outage, because it shows that the coordinators have
+    /// delivered the decisions of all branches that had inquired. Branches whose inquiries were refused do not count: they have a backoff
+    /// of their own.
     async fn until_due(&mut self, in_doubt: &BranchesInDoubt) {
         let begun = Instant::now();
         in_doubt.wait_until_due().await;

@@ -27,8 +27,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval of the checks that this process is still the registered one, in multiples of the maximum backoff.
 pub(super) const CHECK_INTERVAL_FACTOR: u32 = 30;
 
-/// Number of refusals since the last successful registration that stops the participant. Fewer may come from a race, or from one
-/// misconfigured node. With the backoff they take some seconds.
+/// The participant stops after this many refusals since its last successful registration. Fewer refusals may come from a race, or from one
+/// misconfigured node. With the backoff, reaching the limit takes some seconds.
 const MAX_REFUSALS: u32 = 10;
 
 /// The stop reason if the participant has recorded a cluster identity, but the answering cluster has none.
@@ -55,7 +55,8 @@ impl Refusals {
         self.0 >= MAX_REFUSALS
     }
 
-    /// Whether a refusal for this reason stops the participant. A single node may be misconfigured.
+    /// Whether a refusal for this reason stops the participant. One node's refusal is not always enough, because that node may be
+    /// misconfigured.
     pub(super) fn are_permanent(&self, reason: ErrorReason, client: &Client) -> bool {
         match reason {
             ErrorReason::WrongCluster => client.reaches_only_other_clusters(),
@@ -78,8 +79,8 @@ pub(super) async fn register_once(
     Ok(identity)
 }
 
-/// Waits for a call from a cluster with another identity. After a restore the caller is the participant's own cluster, which gets no votes
-/// until the participant has registered with it. A foreign cluster may call forever, hence the backoff.
+/// Waits for a call from a cluster with another identity. The caller may be the participant's own cluster after a restore, which gets no
+/// votes until the participant has registered with it. It may also be a foreign cluster that keeps calling, hence the backoff.
 pub(super) async fn called_by_other_cluster(lifecycle: &Lifecycle, backoff: &mut Backoff, jitter: &Jitter) {
     lifecycle.called_by_other_cluster().await;
     tokio::time::sleep(jitter.of(backoff.next_pause())).await;
@@ -104,9 +105,10 @@ pub(super) fn log_cluster_replacement(
 /// Registers the participant's address and journal position until the cluster has confirmed them (R11). Then checks
 /// periodically whether another process has registered under the same name.
 ///
-/// No branch is prepared before the confirmation. Otherwise the branch's position could overtake the registration, which would then seem to
-/// come from an old copy of the data; and a real old copy could prepare branches until it is detected. For the same reason, transactions
-/// that only the resource manager has are aborted after the confirmation.
+/// No branch is prepared before the confirmation. Otherwise a vote could report a later journal position before the registration arrives,
+/// and the registration would seem to come from an old copy of the data. A real old copy could also prepare branches until it is detected.
+/// For the same reason, transactions that the resource manager has prepared without a Prepared record are aborted only after the
+/// confirmation.
 pub(crate) struct Registrar {
     pub(crate) client: Client,
     pub(crate) credentials: Option<Credentials>,
@@ -211,8 +213,8 @@ impl Registrar {
                 registered = self.register(Position(reached.get())) => registered,
             };
             match registered {
-                // The cluster can only have seen durable positions of this generation. So a higher position comes from another
-                // generation, unless this process has written records since.
+                // The cluster knows a higher position than the one just sent. This process reports only durable positions, so if its
+                // durable position has not advanced since, the higher one comes from another generation.
                 Err(CallError::Refused {
                     reason: ErrorReason::Outdated,
                     message,

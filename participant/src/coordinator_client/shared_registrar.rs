@@ -122,10 +122,10 @@ impl SharedRegistrar {
                 // The sync yields a new position, so that a late registration cannot restore an earlier list of addresses.
                 true => match self.with_heartbeats(self.shared.journal.sync()).await {
                     Ok(witness) => witness,
-                    // The server is restarting.
+                    // The database server is restarting.
                     Err(_) => return HeartbeatOutcome::Failed,
                 },
-                // Registers the position at the server's start, because a newer position would hide missing records.
+                // Registers the position from when the database server started, because a newer position would hide missing records.
                 false => state.witness,
             };
             match self.with_heartbeats(self.register(&state, witness)).await {
@@ -147,7 +147,7 @@ impl SharedRegistrar {
         HeartbeatOutcome::Registered
     }
 
-    /// Waits for a call or a backoff, and keeps sending heartbeats.
+    /// Awaits a call or a backoff, and sends heartbeats meanwhile.
     async fn with_heartbeats<T>(&self, call: impl Future<Output = T>) -> T {
         let mut call = pin!(call);
         loop {
@@ -211,7 +211,7 @@ impl SharedRegistrar {
         self.supervisor.retry_until_done("confirm", confirm).await?;
         log_cluster_replacement(&self.options, &self.identity, identity);
         self.belong_to(identity);
-        // The server may have restarted meanwhile. Then the next round registers its data again.
+        // The database server may have restarted meanwhile. Then the next round registers its data again.
         let is_current = self.shared.generation() == generation;
         if is_current && !self.lifecycle.is_registered() {
             let participant = &self.options.name;

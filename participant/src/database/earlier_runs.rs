@@ -1,4 +1,5 @@
-//! What earlier runs of a participant with a data folder have left at its database server: connections, promises and marks.
+//! Cleans up after earlier runs of a participant with a data folder, which leave connections, promises and marks at its database server. A
+//! mark is a row that records a commit, so that a repeated commit is recognised.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -14,7 +14,7 @@ use crate::ResourceError;
 /// The attempts of a process to release expired holds. Each attempt is a separate task, so that a release that hangs delays the others only
 /// briefly.
 pub(super) struct ExpiredHolds {
-    /// The last attempt at each hold, unless it is known to have succeeded. Locked during a search.
+    /// The last attempt to release each hold, unless it is known to have succeeded. Locked during a search.
     attempts: Mutex<BTreeMap<HoldId, ExpiryTask>>,
     /// Maximum attempts that run at a time.
     parallel: usize,
@@ -33,7 +33,8 @@ pub enum HoldSearch {
 }
 
 impl HoldSearch {
-    /// The reason of a refusal after the search. If an expired hold may have caused it, a retry may succeed.
+    /// The reason to report for a refusal that follows this search. If an expired hold may have caused the refusal, the reason gets the
+    /// prefix `busy:`, which tells the caller that a retry may succeed.
     pub fn refusal(self, reason: String) -> String {
         match self {
             Self::Incomplete if !reason.starts_with(BUSY) => format!("{BUSY} {reason}"),
@@ -72,7 +73,7 @@ impl ExpiredHolds {
         Arc::strong_count(database) <= 1 + running
     }
 
-    /// Starts an attempt for each hold that `find` returns, as far as slots are free.
+    /// Starts an attempt for each hold that `find` returns, as long as slots are free.
     pub(super) async fn release<R>(
         &self,
         participant: &ParticipantId,

@@ -1,7 +1,7 @@
-//! Passes the queries of a handler to the SQL transaction of its branch.
+//! Passes the queries of a service's request handler to the SQL transaction of its branch.
 //!
-//! The participant calls the resource manager in the order of the branch's operations, and passes only bytes. So the operation of a handler
-//! is a ticket, and its queries wait here until the ticket arrives.
+//! The participant calls the resource manager in the order of the branch's operations, and passes only bytes. So a handler joins with a
+//! ticket as its operation, and its queries wait here until the resource manager receives that ticket.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,7 +16,7 @@ pub struct Handlers<Q>(Mutex<HashMap<Bytes, Q>>);
 
 /// Drop guard: removes the waiting queries.
 pub struct Ticket<'a, Q> {
-    /// The operation with which the enlistment has to join.
+    /// The ticket's bytes, which the handler has to pass to `Enlistment::join` as its operation.
     pub operation: Bytes,
     handlers: &'a Handlers<Q>,
 }

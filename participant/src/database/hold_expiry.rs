@@ -1,4 +1,4 @@
-//! When a process searches for expired holds: periodically, and after a refusal that they may have caused.
+//! Schedules the searches for expired holds: periodically, and after a refusal that such holds may have caused.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -20,7 +20,8 @@ pub struct HoldExpiry {
 }
 
 impl HoldExpiry {
-    /// Releases use half of `connections`, the size of the pool for holds. Callers of the service wait for at most `operation_timeout`.
+    /// `connections` is the size of the pool for holds, and releasing expired holds uses half of it. Callers of the service wait for at
+    /// most `operation_timeout`.
     pub fn new(
         participant: ParticipantId,
         connections: usize,

@@ -1,4 +1,4 @@
-//! Code that the database adapters share, beside the [shared journal](crate::shared_journal).
+//! Code that the database adapters share, in addition to the [shared journal](crate::shared_journal).
 
 mod earlier_runs;
 mod expired_holds;

@@ -268,7 +268,7 @@ fn shared_calls(
     parts: &Parts,
     manager: &dyn AnyResourceManager,
 ) -> Option<Arc<SharedCalls>> {
-    // The options decide this and not the parts, because a simulation injects its own parts.
+    // The options, not `parts`, determine whether the journal is shared, because a simulation injects its own parts.
     if options.has_folder() {
         return None;
     }

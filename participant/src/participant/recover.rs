@@ -24,7 +24,7 @@ impl Participant {
         self.begin_recovery();
         let inner = &self.inner;
         let mut recovered = inner.recovered.subscribe();
-        // Both are cancel-safe. Recovery comes first: a participant may have recovered and stopped since.
+        // Both are cancel-safe. Recovery is checked first, so that a participant that has recovered and then stopped returns `Ok`.
         let reason = tokio::select! {
             biased;
             _ = recovered.wait_for(|recovered| *recovered) => return Ok(()),

@@ -20,19 +20,19 @@ impl Participant {
     }
 
     /// Refuses new transactions, and waits until the branches in flight have their decisions, for
-    /// [`shutdown_patience`](crate::ParticipantOptions::shutdown_patience) at most. Otherwise other members would wait for branches in
-    /// doubt here. The server has to continue serving meanwhile. [`shutdown`](Self::shutdown) drains first.
+    /// [`shutdown_patience`](crate::ParticipantOptions::shutdown_patience) at most. Without a drain, branches would stay in doubt here, and
+    /// other members would wait for them. The server has to continue serving meanwhile. [`shutdown`](Self::shutdown) drains first.
     pub async fn drain(&self) {
         self.inner
             .drain(Instant::now() + self.inner.options.shutdown_patience)
             .await;
     }
 
-    /// The shutdown signal for a server that the service runs itself, with the participant's [`service`](Self::service) among
-    /// others: when `signal` resolves, or the participant has failed, it shuts the participant down, and then resolves.
+    /// The shutdown signal for an application that runs its own server, with the participant's [`service`](Self::service) among its gRPC
+    /// services. When `signal` resolves or the participant fails, the returned future shuts the participant down, and then resolves.
     ///
-    /// A server waits for its connections to close, and coordinators keep theirs open until the participant has stopped. So a
-    /// server that is stopped first never ends.
+    /// A server waits for its connections to close, and coordinators keep theirs open until the participant has stopped. So a server that
+    /// is told to stop before the participant never finishes its shutdown.
     ///
     /// ```no_run
     /// # async fn serve(participant: unanimo_participant::Participant) -> Result<(), tonic::transport::Error> {

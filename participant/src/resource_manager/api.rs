@@ -15,8 +15,8 @@ use crate::shared_journal::SharedJournal;
 /// The answer of a resource manager to `prepare`, `extend` and `vote`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Preparation {
-    /// All resources that the transaction needs are held. As the answer to `vote`: it can be committed with this redo even after a
-    /// restart.
+    /// All resources that the transaction needs are held. As the answer to `vote`, it means that the transaction can be committed with this
+    /// redo even after a restart.
     Yes {
         /// The data that later calls for the transaction need, in a format that only the resource manager reads. Each Yes replaces it. The
         /// redo of `vote` is written to the journal before the Yes is sent.
@@ -72,10 +72,10 @@ pub enum LockHolder {
 /// A crash before the Yes of `vote` loses the transaction. So `prepare` and `extend` may leave their work in memory, or in an open
 /// transaction of a database, and `vote` makes it durable.
 ///
-/// `commit`, `sync`, `abort` and `restore` are retried after [`ResourceError::Unavailable`] and after a panic, with backoff and without a
-/// limit, except for panics of `restore`: a promise cannot be given up. They are also called again after a crash between their return and
-/// the journal record of the result, so they have to be idempotent. When the participant stops, it drops a running call at its next await,
-/// which has the effect of a crash.
+/// `commit`, `sync`, `abort` and `restore` are retried after [`ResourceError::Unavailable`] and after a panic, with backoff. Because a
+/// promise cannot be given up, the retries have no limit, except for panics of `restore`. They are also called again after a crash between
+/// their return and the journal record of the result, so they have to be idempotent. When the participant stops, it drops a running call at
+/// its next await, which has the effect of a crash.
 ///
 /// # Waiting for locks
 ///
@@ -102,8 +102,8 @@ pub enum LockHolder {
 /// acknowledged until it is applied, or until an operator confirms that it is: [`stuck_branches`](crate::Participant::stuck_branches) lists
 /// such branches, and `docs/operations/runbook.md` has the procedure.
 ///
-/// [`ResourceError::failed`] says that the storage is broken, and the participant stops (R10). If that happens for a branch of an earlier
-/// start, the next start sets the branch aside.
+/// [`ResourceError::failed`] says that the storage is broken, and the participant stops (R10). If the failed call was for a branch
+/// recovered from an earlier start, the next start sets that branch aside.
 ///
 /// # PostgreSQL: `PREPARE TRANSACTION`
 ///
@@ -272,10 +272,10 @@ pub trait ResourceManager: Send + Sync + 'static {
         redo: Option<Bytes>,
     ) -> impl Future<Output = Result<(), ResourceError>> + Send;
 
-    /// Takes the holds of a promise again after a restart, without checking whether the promise could still be made. If the effects have
+    /// Reacquires the holds of a promise after a restart, without checking whether the promise could still be made. If the effects have
     /// happened already, because a crash came between a `commit` and its record, there is nothing to hold: `commit` will be called again.
-    /// Calls come in the order of the promises. A promise that was aborted just before a crash may be among them, beside a newer one for
-    /// the same data: aborts are not forced to disk (R4).
+    /// Calls come in the order of the promises. Because aborts are not forced to disk (R4), a promise that was aborted just before a crash
+    /// may be restored along with a newer promise for the same data.
     ///
     /// # Errors
     ///
@@ -290,7 +290,7 @@ pub trait ResourceManager: Send + Sync + 'static {
 
     /// Transactions that the resource manager itself keeps prepared over a restart. A listed transaction that has no promise in the
     /// participant's journal is aborted, once the cluster has confirmed that the journal is complete. Before that the journal may be
-    /// missing or old, and other members may have committed. The participant also asks when a `commit` or `abort` has
+    /// missing or old, and other members may have committed. The participant also calls this method when a `commit` or `abort` has
     /// [failed](ResourceError::Failed): a transaction that is missing from the list was ended outside the participant.
     ///
     /// **An adapter for a database needs this.** Only a resource manager whose holds are in memory has nothing to list, and can leave this
@@ -312,8 +312,8 @@ pub trait ResourceManager: Send + Sync + 'static {
     /// these marks. Called about every [30 times `retry_pause_max`](crate::ParticipantOptions::retry_pause_max). No other call waits for
     /// it.
     ///
-    /// Transactions that end just before a crash or a shutdown are left out. So delete the marks of earlier starts at the first call after
-    /// a start, except the marks of transactions that [`restore`](Self::restore) has named.
+    /// Transactions that end just before a crash or a shutdown are left out. So at the first call after a restart, delete all marks from
+    /// earlier runs, except those of transactions that were passed to [`restore`](Self::restore).
     ///
     /// # Errors
     ///
@@ -333,7 +333,7 @@ pub trait ResourceManager: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// The holders count as unknown.
+    /// After any error the holders are reported as unknown.
     fn lock_holders(
         &self,
         transaction: TransactionId,
@@ -351,7 +351,7 @@ pub trait ResourceManager: Send + Sync + 'static {
 }
 
 thread_local! {
-    /// Set when the default implementation of [`ResourceManager::prepared`] has run, whose result is meaningless.
+    /// Set by the default implementation of [`ResourceManager::prepared`], to show that its empty list is meaningless.
     static USED_DEFAULT: Cell<bool> = const { Cell::new(false) };
 }
 

@@ -44,7 +44,7 @@ impl Dispatcher {
         if self.lifecycle.check_running().is_err() {
             return ControlFlow::Break(None);
         }
-        // The service's own spans, calls and messages continue the trace.
+        // Runs the call in the current span, so that the service's own spans, calls and messages continue the trace.
         let mut call = Span::current().scope_boxed(call);
         if self.polls_inline {
             // A no-op waker suffices, because the spawned task polls a pending call again.
@@ -65,7 +65,7 @@ impl Dispatcher {
     ) {
         // The shard stays locked until the entry has the task, because the branch's next input may replace that task.
         let mut shard = shards.lock(transaction);
-        // A participant that has stopped meanwhile would not cancel the task.
+        // Checks the lifecycle again: if the participant has stopped meanwhile, nothing would cancel the new task.
         if let (Ok(()), Some(entry)) = (self.lifecycle.check_running(), shard.get_mut(&transaction)) {
             entry.call = Some(CallTask {
                 task: self.tasks.spawn(watched(&self.lifecycle, call)),

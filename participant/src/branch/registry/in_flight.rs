@@ -39,7 +39,7 @@ impl InFlightLimit {
         self.count.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Updates the count after an input. `was_in_flight` if the branch was counted, or a slot was just reserved for it.
+    /// Updates the count after an input. `was_in_flight` is true if the branch was already counted, or a slot was just reserved for it.
     pub(super) fn update(&self, was_in_flight: bool, branch: &Branch) {
         match (was_in_flight, branch.is_in_flight()) {
             (true, false) => {

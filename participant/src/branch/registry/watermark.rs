@@ -59,7 +59,7 @@ impl SharedWatermark {
         }
     }
 
-    /// Refuses an application's id whose timestamp is too far in the future.
+    /// Refuses a transaction id from an application if its timestamp is too far in the future.
     pub(super) fn check_id(&self, transaction: TransactionId) -> Result<(), BadContext> {
         let highest = *self.highest.borrow();
         if highest.is_far_ahead(transaction, self.clock.now()) {
@@ -82,7 +82,7 @@ impl SharedWatermark {
         highest.admit(transaction, input, now, || Watermark::new(durable()))
     }
 
-    /// The watermark and its changes.
+    /// Subscribes to the watermark.
     pub(super) fn subscribe(&self) -> watch::Receiver<Watermark> {
         self.highest.subscribe()
     }
