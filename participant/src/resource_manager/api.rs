@@ -333,7 +333,7 @@ pub trait ResourceManager: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// After any error the holders are reported as unknown.
+    /// After an error the holders are unknown, and none is reported.
     fn lock_holders(
         &self,
         transaction: TransactionId,
