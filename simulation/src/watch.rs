@@ -1,4 +1,4 @@
-//! Observes all events: checks the invariants, counts, and writes the transcript if requested.
+//! Observes all events: checks the invariants, updates the counters, and writes the transcript if requested.
 
 use std::fmt::{self, Write as _};
 

@@ -1,4 +1,4 @@
-//! Runs of drawn schedules and of scripts, and the command.
+//! Tests of random schedules, of scripts, and of the `unanimo-simulate` command.
 
 #![allow(clippy::unwrap_used)] // A test reports its failure by a panic.
 
@@ -47,7 +47,7 @@ fn the_rules_hold_and_transactions_commit_and_abort() {
 fn a_seed_gives_the_same_transcript_in_every_process() {
     let hashes = || stdout(&program(&["--seeds", "100", "--hashes", "--jobs", "1"]));
     let (first, second) = (hashes(), hashes());
-    // The last line has the real duration.
+    // Skips the last line, which has the wall-clock duration.
     let lines = |text: &str| text.lines().take(100).map(str::to_owned).collect::<Vec<_>>();
     assert_eq!(lines(&first), lines(&second));
     let hash = |line: String| line.split_once(' ').unwrap().1.to_owned();
@@ -129,7 +129,7 @@ fn a_failure_is_shrunk_to_a_reproducing_script() {
     std::fs::remove_dir_all(folder).unwrap();
 }
 
-/// All old transactions finish here, because none ever starts.
+/// No transaction ever starts here, so none is left unfinished. Only the check that new transactions commit detects the failure.
 #[test]
 fn refusing_all_new_work_violates_progress() {
     for knob in ["in_flight", "branches_in_flight"] {
@@ -151,7 +151,7 @@ fn a_participant_clock_days_behind_does_not_block_progress() {
     assert_eq!(broken, None, "{transcript}");
 }
 
-/// The first call commits. The second one finds coordinators without a leader until its timeout.
+/// The first call commits. The second one times out, because the cluster has no leader.
 #[test]
 fn an_unanswered_retry_has_an_unknown_outcome() {
     let cut = |ends: &str| format!("fault 2500 cut {ends} for=5000\n");
@@ -250,7 +250,8 @@ fn an_unknown_or_omitted_mutant_is_refused() {
     }
 }
 
-/// A script named after a planted bug was shrunk from a run with that bug, and detects it. The other scripts are regression tests.
+/// A script named after a mutant (a planted bug) was shrunk from a run with that mutant, and must detect it. The other scripts are
+/// regression tests.
 #[cfg(feature = "mutants")]
 #[test]
 fn scripts_find_the_bugs_that_they_are_named_after() {

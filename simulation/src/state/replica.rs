@@ -32,7 +32,7 @@ pub(crate) struct Replica {
     pub(crate) commit: u64,
     pub(crate) applied: u64,
     pub(crate) table: DecisionTable,
-    /// The election deadline. Every message of a leader extends it.
+    /// The election deadline. Every message from a leader extends it.
     pub(crate) election_at: Time,
     pub(crate) apply_scheduled: bool,
 }
@@ -41,7 +41,7 @@ pub(crate) struct Replica {
 #[derive(Clone, Debug)]
 pub(crate) enum Role {
     Follower,
-    /// The received votes, as bits.
+    /// The nodes that have voted for this candidate, as a bit set.
     Candidate {
         votes: u32,
     },
@@ -50,9 +50,9 @@ pub(crate) enum Role {
 
 #[derive(Clone, Debug)]
 pub(crate) struct LeaderState {
-    /// The next entry for each node.
+    /// The index of the next entry to send to each node.
     pub(crate) next: Vec<u64>,
-    /// The confirmed durable index of each node.
+    /// The last index that each node has acknowledged as durable.
     pub(crate) matched: Vec<u64>,
     /// The time of each node's last reply.
     pub(crate) last_reply_at: Vec<Time>,
@@ -130,7 +130,7 @@ impl Replica {
         self.entries.get(place as usize)
     }
 
-    /// Up to `most` entries, starting with this one.
+    /// Up to `most` entries, starting at `index`.
     pub(crate) fn entries_from(&self, index: u64, most: usize) -> Vec<Rc<Entry>> {
         let skipped = index.saturating_sub(self.snapshot.index + 1) as usize;
         self.entries.iter().skip(skipped).take(most).cloned().collect()
@@ -140,7 +140,7 @@ impl Replica {
         self.entries.push_back(entry);
     }
 
-    /// The number of keys that this leader is binding for transactions that start afterwards.
+    /// The number of this leader's pending proposals that bind an idempotency key to a transaction that has yet to start.
     pub(crate) fn binding(&self) -> u64 {
         let Role::Leader(leading) = &self.role else {
             return 0;
@@ -149,7 +149,7 @@ impl Replica {
         leading.waiting.values().filter(starts).count() as u64
     }
 
-    /// Truncates the log after this entry; returns the number of removed entries.
+    /// Truncates the log after `index`; returns the number of removed entries.
     pub(crate) fn truncate_after(&mut self, index: u64) -> usize {
         let kept = index.saturating_sub(self.snapshot.index) as usize;
         let dropped = self.entries.len().saturating_sub(kept);

@@ -9,14 +9,14 @@ use crate::event::Event;
 use crate::node::Node;
 use crate::schedule::MS;
 
-/// A process with its scheduled crash.
+/// The host of a node: its incarnation, its clocks and its pending faults.
 #[derive(Debug)]
 pub(crate) struct Host {
     pub(crate) incarnation: u32,
     pub(crate) is_up: bool,
     pub(crate) clock: Clock,
     pub(super) armed: Option<ScheduledCrash>,
-    /// The next sync fails, and the node is down for this many milliseconds.
+    /// If set, the next sync fails, and the node then stays down for this many milliseconds.
     pub(super) next_sync_fails: Option<u64>,
 }
 
@@ -89,7 +89,7 @@ impl World {
         self.queue.put(at, ScheduledEvent::Start { node, incarnation });
     }
 
-    /// Ends a sync. True if it has failed: the node stops, and is restarted later.
+    /// Called when a sync completes. Returns true if the sync fails; the node then stops, and is restarted later.
     pub(crate) fn sync_fails(&mut self, node: Node) -> bool {
         let host = self.hosts.get_mut(&node);
         let Some(down_ms) = host.and_then(|host| host.next_sync_fails.take()) else {
@@ -104,8 +104,8 @@ impl World {
         true
     }
 
-    /// The registration of a participant. If processes share its journal, each has its own address, and an address change consumes a
-    /// journal position.
+    /// The registration of a participant. If processes share its journal, each process has its own address. A process that continues its
+    /// predecessor's generation writes a journal record for its new address, and so registers with a later position.
     pub(crate) fn registration(&self, place: usize) -> Registration {
         let (me, node) = (Node::Participant(place as u8), &self.participants[place]);
         let mut witness = node.start;

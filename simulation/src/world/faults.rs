@@ -111,7 +111,7 @@ impl World {
         }
     }
 
-    /// Whether the fault has an immediate effect. Crashes at a step and failed syncs count when they occur.
+    /// Whether the fault has an immediate effect. A crash scheduled for a later step and a failed sync are counted later, when they occur.
     fn happens_now(&self, fault_kind: &FaultKind) -> bool {
         let is_up = |node: &Node| self.incarnation(*node).1;
         match fault_kind {
@@ -166,7 +166,7 @@ impl World {
         self.cuts.clear();
         self.isolated.clear();
         self.slow.clear();
-        // Only some runs correct the clocks: transactions have to finish with wrong ones, too (R8).
+        // Only some runs correct the clocks: transactions must finish even if the clocks stay wrong (R8).
         let puts_clocks_right = self.knobs.clocks_put_right != 0;
         for host in self.hosts.values_mut() {
             host.armed = None;

@@ -15,8 +15,8 @@ use crate::state::{Coordinator, Initiator};
 
 /// Interval of the checks.
 const POLL_INTERVAL: Time = 250 * MS;
-/// The time limit: the longest timeout of an initiator, plus the wait of a branch whose id is ahead of cluster time. No
-/// leader takes that branch over until cluster time has caught up.
+/// The time limit for the old transactions to finish. It covers the longest timeout of an initiator, plus the time for cluster time to
+/// catch up with an id that is ahead of it, because no leader takes over such a transaction before then.
 const BOUND: Time = 150_000 * MS;
 /// The additional time limit for new transactions. In a slow cluster with a short voting phase, the first attempts may abort.
 const NEW_TRANSACTION_LIMIT: Time = 60_000 * MS;
@@ -26,7 +26,7 @@ const NEW_TRANSACTION_LIMIT: Time = 60_000 * MS;
 pub(super) struct HealingProgress {
     /// The current deadline.
     due: Time,
-    /// Number of initiators when the faults stopped. Later ones submit the new transactions.
+    /// Number of initiators when the faults stopped. Initiators added after that start the new transactions.
     old: usize,
 }
 
@@ -50,7 +50,7 @@ impl World {
                 .queue
                 .put(self.now + POLL_INTERVAL, ScheduledEvent::PollHealing);
         }
-        // Everything still active belongs to the new transactions.
+        // Whether the old transactions have finished, and the run is waiting for the new ones.
         let is_for_something_new =
             self.initiators.len() > self.healing.old && !self.still_to_commit().is_empty();
         let what = match is_for_something_new {
@@ -60,9 +60,10 @@ impl World {
         self.watch.record_event(&Event::Stuck { what });
     }
 
-    /// Called when everything is finished. Starts the next final step, and returns a description of what it waits for.
+    /// Called when no activity is left. Starts the next step of the final phase, and describes what that step waits for. Returns `None` if
+    /// all steps are done.
     fn start_next_final_step(&mut self) -> Option<String> {
-        // A refusal does not show the outcome of an earlier attempt without an answer, so some initiators retry more than once.
+        // A refused retry does not reveal the outcome of an earlier, unanswered attempt, so some initiators retry more than once.
         if self.initiators.iter().any(Initiator::lacks_outcome) {
             for place in 0..self.initiators.len() {
                 self.retry_call(place);
@@ -87,8 +88,8 @@ impl World {
         (!ends.all(|other| Some(other) == end)).then(|| "a replica is behind".to_owned())
     }
 
-    /// The kinds of new transactions that have not committed yet: each spans all participants and changes nothing. They are
-    /// needed because even a cluster that refuses all new work can finish the old transactions.
+    /// The kinds of new transactions that have not committed yet. Each spans all participants and changes nothing. The run needs new
+    /// transactions because even a cluster that refuses all new work can finish the old transactions.
     fn still_to_commit(&self) -> Vec<RequestKind> {
         let participants = 0..self.participants.len() as u8;
         let moves: Vec<_> = participants.map(|who| (who, Move::By(0))).collect();
@@ -127,7 +128,7 @@ impl World {
         leader.unwrap_or(0)
     }
 
-    /// Starts a transaction outside of the schedule. Its id has a time that matches cluster time, which may differ from
+    /// Starts a transaction outside of the schedule. The timestamp in its id follows cluster time, which may differ from
     /// simulated time.
     fn begin_new(&mut self, want: RequestKind) {
         let node = self.leader();

@@ -48,9 +48,9 @@ pub(crate) struct World {
     cuts: BTreeMap<(Node, Node), u32>,
     isolated: BTreeMap<Node, u32>,
     slow: BTreeMap<Node, u64>,
-    /// Until when all messages to each node are replayed.
+    /// For each node, the time until which all messages to it are replayed.
     replayed: BTreeMap<Node, Time>,
-    /// Number of sent messages of each kind.
+    /// Number of sent messages, by sender, receiver, kind and transaction.
     sent: BTreeMap<(Node, Node, u8, u32), u32>,
     /// The fates of messages, recorded so that the run can be replayed.
     pub(crate) fates: Vec<(MessageKey, Fate)>,
@@ -140,7 +140,7 @@ impl World {
         }
     }
 
-    /// Generates the id of a transaction with this time.
+    /// Generates an id with the timestamp `at` for the transaction.
     pub(crate) fn name_transaction(&mut self, transaction: u32, at: Timestamp) -> TransactionId {
         let id = Rng::of(self.schedule.seed, "id", u64::from(transaction)).transaction_id(at);
         self.watch.names.learn(transaction, id);
@@ -206,8 +206,8 @@ impl World {
         }
     }
 
-    /// How often a node has started, and whether it is up. Unlike the generation, this rises at each start even if processes
-    /// share a journal.
+    /// How often a node has started, and whether it is up. Unlike the generation, this count rises at each start, even if processes share a
+    /// journal.
     pub(crate) fn incarnation(&self, node: Node) -> (u32, bool) {
         let host = self.hosts.get(&node);
         host.map_or((0, true), |host| (host.incarnation, host.is_up))
@@ -245,7 +245,7 @@ impl World {
         self.slow.get(&node).copied().unwrap_or(1)
     }
 
-    /// A random duration between two bounds, for a purpose.
+    /// A random duration between two bounds, determined by the seed, `purpose` and `count`.
     pub(crate) fn duration(&self, purpose: &'static str, count: u64, least: Time, most: Time) -> Time {
         if least >= most {
             return least;

@@ -26,7 +26,7 @@ pub(crate) enum ScheduledEvent {
         node: Node,
         incarnation: u32,
     },
-    /// Ends a cut between two nodes or around one, or a slowdown.
+    /// Ends a network cut between two nodes, the isolation of a node, or a slowdown.
     FaultEnded {
         repair: Repair,
     },
@@ -99,7 +99,8 @@ pub(crate) enum Timer {
 /// Future events; simultaneous ones keep their insertion order.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
-    /// Time, sequence number, and slot of each event: small, because the heap moves them.
+    /// The time, sequence number and slot of each event. The events themselves stay in `happenings`, so that the heap moves only small
+    /// entries.
     heap: BinaryHeap<Reverse<(Time, u64, usize)>>,
     happenings: Vec<Option<ScheduledEvent>>,
     /// Free slots.
