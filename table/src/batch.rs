@@ -25,7 +25,7 @@ pub(crate) fn find<'a>(changes: &'a Changes, key: &[u8]) -> Option<Option<&'a [u
 /// same key removes it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Batch {
-    /// Shared with the memtable from which the batch was made, because it still serves reads.
+    /// Shared with the memtable from which the batch was made, because that memtable still serves reads.
     changes: Arc<Changes>,
     /// Whether a [`PackedTable`](crate::PackedTable) has built this batch from an already validated batch. Such a batch may exceed the
     /// limits.
@@ -91,7 +91,7 @@ impl Batch {
         }
     }
 
-    /// An empty batch of blocks, which is not checked again.
+    /// An empty batch for the blocks of a `PackedTable`. It is exempt from the limits.
     pub(crate) fn packed() -> Self {
         Self {
             changes: Arc::default(),

@@ -62,8 +62,8 @@ impl<'a> Entries<'a> {
     }
 }
 
-/// Applies changes to one block, and adds the resulting block writes and removals to `blocks`. Without a block, the changes go after the
-/// last block.
+/// Applies changes to one block, and adds the resulting block writes and removals to `blocks`. If `block` is `None`, the changes form new
+/// blocks after the last one.
 pub(crate) fn change(
     block: Option<&Entry>,
     changes: &[ChangeRef<'_>],
@@ -82,7 +82,7 @@ pub(crate) fn change(
     Ok(())
 }
 
-/// The entries after these changes. Both are sorted.
+/// Applies `changes` to `entries`, and returns the result. Both inputs must be sorted.
 fn merge<'a>(entries: &[(&'a [u8], &'a [u8])], changes: &[ChangeRef<'a>]) -> Vec<(&'a [u8], &'a [u8])> {
     let mut merged = Vec::with_capacity(entries.len() + changes.len());
     let mut entries = entries.iter().copied().peekable();
@@ -97,8 +97,8 @@ fn merge<'a>(entries: &[(&'a [u8], &'a [u8])], changes: &[ChangeRef<'a>]) -> Vec
     merged
 }
 
-/// Packs entries into blocks of about equal size. A block that has become too large is split into two with space for further entries, and
-/// the many new entries of a large batch nearly fill their blocks.
+/// Packs entries into blocks of about equal size. As a result, an oversized block splits into two halves with room to grow, while a large
+/// batch of new entries yields nearly full blocks.
 fn pack(entries: &[(&[u8], &[u8])], blocks: &mut Batch) {
     let bytes = |(key, value): &(&[u8], &[u8])| key.len() + value.len();
     let total: usize = entries.iter().map(bytes).sum();
@@ -125,7 +125,7 @@ fn put(entries: &[(&[u8], &[u8])], bytes: usize, blocks: &mut Batch) {
     };
     let mut block = Vec::with_capacity(bytes + entries.len() * ENTRY_HEADER_BYTES);
     for (key, value) in others {
-        // The limits of keys and values fit these integers.
+        // The casts cannot truncate, because the sizes of keys and values are limited.
         block.extend_from_slice(&(key.len() as u16).to_le_bytes());
         block.extend_from_slice(&(value.len() as u32).to_le_bytes());
         block.extend_from_slice(key);

@@ -3,7 +3,7 @@
 /// The number of batches and entries of a table, and a sum of the hashes of all entries. The sum does not depend on
 /// their order, so a batch updates it without reading the rest.
 ///
-/// It is stored in the same batch as the entries. If the entries do not match it, sled has lost or corrupted data without an error.
+/// The digest is stored in the same batch as the entries. If the entries do not match it, sled has lost or corrupted data without an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Digest {
     pub(crate) batches: u64,
@@ -19,7 +19,7 @@ impl Digest {
         self.sum = self.sum.wrapping_add(fingerprint(key, value));
     }
 
-    /// Removes an entry that the table has.
+    /// Removes an entry that was added to the digest before.
     pub(crate) fn subtract(&mut self, key: &[u8], value: &[u8]) {
         assert!(self.entries > 0, "cannot subtract an entry from an empty digest");
         self.entries -= 1;

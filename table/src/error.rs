@@ -70,7 +70,7 @@ pub enum TableError {
     },
 
     /// An operation of the operating system failed while the table was opened. This does not mean that the contents are damaged.
-    /// They were left in place, unless damage was found before and they were set aside.
+    /// They are still in place, unless the opening had already found damage and set them aside.
     #[error("cannot {operation} {}: {reason}", path.display())]
     Open {
         /// The verb that follows "cannot" in the message.

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | [`SledTable`] | A directory, kept by sled 0.34.7. |
 //! | [`MemoryTable`] | A table in memory, for simulations; crashes and fails on demand. |
-//! | [`WriteBackTable`] | A write-back cache in front of another table, for values that are soon overwritten and that a log or journal has anyway. |
+//! | [`WriteBackTable`] | A write-back cache in front of another table, for short-lived values that are also in a log or journal. |
 //! | [`PackedTable`] | Packs many small entries into each entry of another table, for keys that arrive in order. |
 //!
 //! ```
@@ -33,10 +33,10 @@
 //! gap. Changes that must not be lost also have to be in a journal or in the Raft log until a checkpoint covers them. For this, the owner
 //! stores its log position (the last applied entry) in the same batch as the changes of that entry, and replays the log from there.
 //!
-//! So use a table as the only copy only for data that you can lose or restore. The last checkpoint survives crashes and power failures,
-//! but it is not replicated: after damage to a single sector the whole table is set aside, and a service that cannot rebuild it does not
-//! start until its directory is restored from a backup. Keep money and stock in a database, or keep a journal (`unanimo-journal`) beside
-//! the table.
+//! So do not keep the only copy of data in a table, unless you can afford to lose the data or can restore it. The last checkpoint survives
+//! crashes and power failures, but it is not replicated: after damage to a single sector the whole table is set aside, and a service that
+//! cannot rebuild it does not start until its directory is restored from a backup. Keep money and stock in a database, or keep a journal
+//! (`unanimo-journal`) beside the table.
 //!
 //! # What is added to sled
 //!
@@ -46,17 +46,17 @@
 //! - *Checkpoints by size.* sled reuses disk space as if its earlier writes were durable. So whenever its log reaches another segment of
 //!   8 MiB, the next batch first writes a checkpoint.
 //! - *Files are read before sled opens them.* sled treats a read error as the end of its log, and overwrites what follows. So the table
-//!   first reads each file to its end, and an error fails the opening with [`TableError::Open`]. If only sled's own read fails
-//!   afterwards, sled still truncates its log, which the verification detects.
+//!   first reads each file to its end, and an error fails the opening with [`TableError::Open`]. If this read succeeds but sled's own read
+//!   then fails, sled still truncates its log; the verification detects that.
 //! - *A watchdog.* After some failed writes sled never wakes a waiting `flush`. The watchdog wakes the `flush`, which then returns
 //!   the error. If that does not help within ten seconds, or if a `flush` or a batch takes five minutes, the process ends with a message.
 //! - *A bounded cache.* sled evicts pages late, by the gigabyte. The table forces earlier evictions: see [`SledOptions::cache_bytes`].
-//! - *No side files.* sled writes pages above a quarter of a segment to files that it never syncs. Segments of 8 MiB, and the limits of
-//!   keys and values, keep all pages smaller than that.
+//! - *No side files.* sled writes pages larger than a quarter of a segment to files that it never syncs. Segments of 8 MiB, and the limits
+//!   of keys and values, keep all pages smaller than that.
 //! - *Verification.* sled silently drops unreadable data at the end of its log, so a table that opens may have lost durable data.
 //!   Therefore each batch stores a digest of the whole table. When a table is opened, it reads every entry, compares the digest, and
-//!   compares the number of batches with the count at the last checkpoint, which is in a separate file.
-//! - *Set aside, not repaired.* A table that does not open (by an error or a panic) or fails the verification is renamed, and an
+//!   compares the number of batches with the count that the last checkpoint wrote to a separate file.
+//! - *Set aside, not repaired.* If sled cannot open a table (an error or a panic), or the verification fails, the table is renamed, and an
 //!   empty one takes its place. The owner rebuilds it: see [`OpenedTable::set_aside`].
 //! - *Fail stop.* After its first error a table returns only that error (R10).
 //!

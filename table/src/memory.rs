@@ -11,8 +11,8 @@ use crate::{Batch, Entry, Table, TableError};
 
 const NAME: &str = "simulated";
 
-/// A table in memory that crashes and fails on demand, for simulations. Clones are handles of the same table: the simulation keeps one,
-/// and the simulated process loses the other in a crash.
+/// A table in memory that crashes and fails on demand, for simulations. Clones are handles of the same table: the simulation keeps its own
+/// handle, so the table outlives a crash of the simulated process.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryTable {
     state: Arc<Mutex<State>>,

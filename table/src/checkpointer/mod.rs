@@ -15,8 +15,8 @@ use crate::{CheckpointWriter, Table, TableError};
 /// Group commit: while one checkpoint is being written, all further callers wait for the next one, and share it.
 ///
 /// Clones are handles of the same checkpointer. The [`CheckpointWriter`] has to run, on a separate thread
-/// ([`spawn`](CheckpointWriter::spawn)) or step by step in a simulation. The queue itself is unbounded: it has one callback for each
-/// applied change whose caller waits, so the callers have to limit their number.
+/// ([`spawn`](CheckpointWriter::spawn)) or step by step in a simulation. The queue of callbacks is unbounded, so the callers have to limit
+/// how many of their requests are waiting.
 ///
 /// The first failed checkpoint is final (R10): every waiting and every later caller gets the same error.
 #[derive(Clone)]
@@ -24,7 +24,7 @@ pub struct Checkpointer {
     handle: Arc<CloseOnDrop>,
 }
 
-/// Closes the queue with the last handle, so that the writer ends.
+/// Drop guard: closes the queue when the last handle is dropped, so that the writer ends.
 struct CloseOnDrop {
     queue: Arc<CheckpointQueue>,
 }
@@ -55,8 +55,8 @@ impl Checkpointer {
         self.handle.queue.enqueue(Box::new(callback), false);
     }
 
-    /// As [`durable`](Self::durable), but returns a future, which may be dropped at any time. The call itself adds the caller to the
-    /// queue, not the first poll of the future.
+    /// As [`durable`](Self::durable), but returns a future, which may be dropped at any time. The request is queued by this call, before
+    /// the future is first polled.
     ///
     /// # Errors
     ///

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::TableError;
 
-/// Linger: how long the writer delays a checkpoint without urgent callers, so that more callers share it. A checkpoint costs the same for
+/// Linger: how long the writer delays a checkpoint if no caller is urgent, so that more callers share it. A checkpoint costs the same for
 /// one caller as for hundreds.
 const LINGER: Duration = Duration::from_millis(100);
 
@@ -146,7 +146,7 @@ impl CheckpointQueue {
         late
     }
 
-    /// Ends the queue without its writer, and returns the callers that are left.
+    /// Ends the queue when its writer is dropped, and returns the callers that are still waiting.
     pub(crate) fn abandon(&self) -> VecDeque<Waiter> {
         let mut state = self.lock();
         if !matches!(state.phase, Phase::Ended(_)) {

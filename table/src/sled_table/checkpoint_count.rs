@@ -45,7 +45,7 @@ impl CheckpointCount {
             .open(directory.join(CHECKPOINT_COUNT_FILE))?;
         let mut bytes = [0; BYTES];
         file.read_exact_at(&mut bytes, 0)?;
-        // Overwritten in place and within one sector, so no crash can tear it.
+        // The count is overwritten in place within one sector, so a crash cannot tear it, and a checksum mismatch means damage.
         let (batches, check) = (
             u128::from_le_bytes(bytes) as u64,
             (u128::from_le_bytes(bytes) >> 64) as u64,

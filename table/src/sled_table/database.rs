@@ -7,8 +7,9 @@ use crate::sled_table::call::catch;
 use crate::sled_table::handle::SledHandle;
 use crate::sled_table::watchdog::watch;
 
-/// Held for writing by each batch, and for reading by each flush, of all tables in the process. sled itself has such a lock. But a batch
-/// that waits for sled's lock blocks further flushes, and [`SledHandle::wake`] needs a second flush to wake a flush that hangs.
+/// One lock for all tables in the process: each batch holds it for writing, and each flush for reading. It makes batches wait here instead
+/// of on sled's own such lock, where a waiting batch would block further flushes. That includes the second flush with which
+/// [`SledHandle::wake`] wakes a flush that hangs.
 static BATCH_LOCK: RwLock<()> = RwLock::new(());
 
 pub(crate) struct Database(SledHandle);

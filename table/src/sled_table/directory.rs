@@ -133,8 +133,8 @@ impl Directory {
         })
     }
 
-    /// Waits until the threads of an earlier owner release sled's own lock. If they do not, another program that ignores our lock file
-    /// has the table open, so it must be neither opened nor moved.
+    /// Waits until the threads of an earlier owner release sled's own lock. A timeout means that another program, which ignores our lock
+    /// file, has the table open. The table must then be neither opened nor moved.
     pub(crate) fn await_release(&self) -> Result<(), TableError> {
         let path = self.path.join(DATABASE_FILE);
         let file = match File::open(&path) {
@@ -180,7 +180,7 @@ impl Directory {
 
     /// Reads every file to its end: sled treats a read error as the end of its log, and overwrites what follows.
     ///
-    /// The pages stay in the page cache as far as there is room, so sled hardly reads them from the disk again.
+    /// The data stays in the page cache if it fits, so sled rarely has to read it from the disk again.
     pub(crate) fn read_through(&self) -> Result<(), TableError> {
         let mut block = vec![0; READ_BYTES];
         for path in self.tree()?.files {
@@ -243,7 +243,7 @@ impl Directory {
         create_durably(&self.path)
     }
 
-    /// Syncs every file and directory of the table, because sled omits some when it creates or recovers a database.
+    /// Syncs every file and directory of the table, because sled omits some of these syncs when it creates or recovers a database.
     pub(crate) fn sync_everything(&self) -> Result<(), TableError> {
         let tree = self.tree()?;
         tree.files
@@ -283,7 +283,7 @@ impl Directory {
         sync(&self.path)
     }
 
-    /// The path of a directory that was set aside, by the name in the marker.
+    /// The path of a directory that was set aside, given its name from the marker.
     pub(crate) fn beside(&self, name: &str) -> PathBuf {
         self.parent.join(name)
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// Forces an eviction whenever this many bytes of pages may have been loaded.
 const EVICT_AFTER_BYTES: usize = 256 * 1024;
 
-/// The number of accesses that make sled check the size of a cache shard: it does so at the first access after every 64.
+/// The number of accesses that make sled check the size of a cache shard: sled checks at the first access after each group of 64.
 const ACCESSES: usize = 65;
 
 /// The maximum number of entries in a leaf, which sled loads as a whole.

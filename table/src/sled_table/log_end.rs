@@ -11,23 +11,23 @@ use crate::Batch;
 /// the limits allow fit into the log.
 pub(crate) const SEGMENT_BYTES: usize = 8 * 1024 * 1024;
 
-/// Bytes by which the log may grow between two checks. Less than a segment, so that no segment is missed, but enough for many small
-/// batches, because a check makes sled write its buffers.
+/// Bytes by which the log may grow between two checks. The value is less than a segment, so that no segment is missed. It is large enough
+/// for many small batches, because each check makes sled write its buffers.
 const CHECK_BYTES: usize = SEGMENT_BYTES / 2;
 
 /// The overhead of a change in the log, in bytes.
 const CHANGE_BYTES: usize = 64;
 
-/// The average number of entries that sled writes for each change, because it also rewrites whole pages, and moves pages to free
-/// segments.
+/// Write amplification: the average number of entries that sled writes for each change. It exceeds one because sled also rewrites whole
+/// pages, and relocates pages to reclaim segments.
 const ENTRIES: usize = 4;
 
-/// The last segment of sled's log.
+/// Tracks the last segment of sled's log, so that the table writes a checkpoint for each segment.
 ///
 /// sled treats all of its writes as durable: the header of each segment declares the earlier segments durable, and sled reuses segments
-/// whose pages it has written elsewhere. If a power loss then destroys a segment on which others depend, sled recovers only the state of
-/// its last opening. sled depends on no unsynced segment until it has filled the segment that follows the last checkpoint's segment, so one
-/// checkpoint for each segment is enough.
+/// whose pages it has written elsewhere. If a power loss then destroys a segment on which others depend, sled recovers only the state that
+/// it had when it was last opened. One checkpoint for each segment is enough: after a checkpoint in segment n, sled does not depend on
+/// unsynced data until it has filled segment n + 1.
 #[derive(Debug)]
 pub(crate) struct LogEnd {
     segment: u64,
@@ -38,7 +38,7 @@ pub(crate) struct LogEnd {
 }
 
 impl LogEnd {
-    /// Reads the end of the log, all of which has to be durable.
+    /// Reads the end of the log. The whole log must already be durable.
     pub(crate) fn of(file: &File, largest: usize) -> io::Result<Self> {
         Ok(Self {
             segment: last_segment(file)?,
@@ -47,7 +47,7 @@ impl LogEnd {
         })
     }
 
-    /// Counts the next batch. True if [`has_moved`](Self::has_moved) has to be called before the batch is applied.
+    /// Adds the next batch to the estimated growth. True if [`has_moved`](Self::has_moved) has to be called before the batch is applied.
     pub(crate) fn is_due(&mut self, batch: &Batch) -> bool {
         let values = batch.changes().filter_map(|(_, value)| value);
         self.largest = values.map(<[u8]>::len).fold(self.largest, usize::max);

@@ -18,7 +18,7 @@ pub(crate) struct Marker {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ParsedMarker {
     Marker(Marker),
-    /// A marker of another format version, of which this build knows nothing else.
+    /// A marker of another format version. This build can read only its version number.
     OtherFormat(String),
     /// Not a marker.
     Unreadable,

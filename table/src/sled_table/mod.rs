@@ -36,13 +36,13 @@ use crate::{Batch, Entry, Table, TableError};
 /// A table in a separate directory. The documentation of the [crate] lists what is added to sled.
 pub struct SledTable {
     name: &'static str,
-    /// `None` only while the table is dropped.
+    /// `None` only while the table is being dropped.
     database: Option<Database>,
     file: File,
     /// Serialises `apply`.
     applying: Mutex<LogEnd>,
-    /// The digest of everything that is visible. Held for writing while a batch becomes visible, and for reading by
-    /// `scan`, which in sled alone could see half a batch.
+    /// The digest of everything that is visible. Held for writing while a batch becomes visible, and for reading by `scan`, because sled's
+    /// own scans can see half a batch.
     digest: RwLock<Digest>,
     /// Serialises checkpoints.
     checkpoint_count: Mutex<CheckpointCount>,
@@ -119,8 +119,8 @@ impl SledTable {
         })
     }
 
-    /// Ends a rebuild. The caller has restored all contents of the directory in [`OpenedTable::set_aside`]. Writes a checkpoint, after
-    /// which openings do not return that path.
+    /// Ends a rebuild. Call it after restoring all data that was set aside. Writes a checkpoint; later openings return no path in
+    /// [`OpenedTable::set_aside`].
     ///
     /// # Errors
     ///
@@ -208,7 +208,8 @@ impl Table for SledTable {
                 );
                 self.eviction
                     .after_read(database, &key, old_bytes.max(new_bytes))?;
-                // Skips changes without effect, because sled would write them. Owners also remove keys that may not exist.
+                // Skips changes without effect, because sled would write them. They occur, for example, when an owner removes a key that
+                // does not exist.
                 if old.as_deref() == value.as_deref() {
                     continue;
                 }
@@ -302,8 +303,8 @@ mod tests {
 
     use super::*;
 
-    /// Opens a table that was just closed. Threads of the last owner hold its lock until they have written, which may take long if the
-    /// disk stalls.
+    /// Opens a table that was just closed. Retries, because sled's threads from the previous opening hold the lock until their writes
+    /// finish, which may take long if the disk stalls.
     fn open(directory: &Path) -> OpenedTable {
         let options = SledOptions {
             name: "test",

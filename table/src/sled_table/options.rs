@@ -3,14 +3,14 @@
 /// How to open a [`SledTable`](crate::SledTable).
 #[derive(Debug, Clone)]
 pub struct SledOptions {
-    /// The purpose of the table, such as `"decision"`. It names the table in messages, and is stored and compared, so
-    /// that two directories cannot be mixed up. One line.
+    /// The purpose of the table, such as `"decision"`. It names the table in messages, and is stored in the directory and checked at each
+    /// opening, so that two directories cannot be mixed up. Must not contain a line break.
     pub name: &'static str,
     /// The size of sled's cache in bytes, at least 64 KiB.
     ///
     /// The process needs additional memory: up to 64 MiB of pages that await eviction, some buffers of 8 MiB, and a page of up to sixteen
-    /// entries for each of the 256 shards of the cache, even of a small one. With the default cache, a table of 800 MB with values of 4
-    /// KiB took 125 MiB; one of 360 MB with values of 60 KB took 300 MiB.
+    /// entries for each of the 256 shards of the cache, however small the cache is. With the default cache, a table of 800 MB with values
+    /// of 4 KiB took 125 MiB; one of 360 MB with values of 60 KB took 300 MiB.
     pub cache_bytes: u64,
 }
 

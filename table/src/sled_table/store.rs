@@ -110,8 +110,8 @@ fn config(directory: &Directory, options: &SledOptions) -> sled::Config {
         .path(directory.path())
         .cache_capacity(options.cache_bytes.max(SledOptions::MIN_CACHE_BYTES))
         .segment_size(SEGMENT_BYTES)
-        // No periodic flush: checkpoints make changes durable, and writes also trigger the clean-up of half-empty segments. In addition,
-        // sled only logs a failed sync of the flush thread.
+        // No periodic flush: checkpoints make changes durable, and writes also trigger the clean-up of half-empty segments. In addition, if
+        // a sync failed on sled's flush thread, sled would log the error but not return it.
         .flush_every_ms(None)
 }
 

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use crate::sled_table::handle::SledHandle;
 
-/// The time limit of a call. Disks of virtual machines stall for tens of seconds and recover, and a large batch
+/// The time limit of a call. It is long because disks of virtual machines stall for tens of seconds and recover, and a large batch
 /// takes minutes on a slow disk.
 const LIMIT: Duration = Duration::from_secs(300);
 
@@ -23,7 +23,7 @@ const LIMIT_AFTER_ERROR: Duration = Duration::from_secs(10);
 
 const TICK: Duration = Duration::from_secs(1);
 
-/// The batches and flushes of all tables, because sled has one thread pool and one lock for the process.
+/// The running batches and flushes of all tables. The list is global because sled has one thread pool and one lock for the process.
 static CALLS: Mutex<Calls> = Mutex::new(Calls {
     next: 0,
     pending: BTreeMap::new(),
@@ -94,7 +94,7 @@ fn run() {
     }
 }
 
-/// Flushes on a separate thread, because a batch may block the flush.
+/// Wakes a hanging flush with a second flush. Uses a separate thread, because a batch may block the second flush.
 fn wake(database: SledHandle) {
     let thread = thread::Builder::new().name("table-wake".to_owned());
     if let Err(error) = thread.spawn(move || database.wake()) {

@@ -13,8 +13,8 @@ use crate::write_back::state::{WriteBack, WriterAccess};
 /// Maximum interval between write-backs. Most short-lived values are overwritten within it, and need not be written.
 const WRITE_BACK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long the oldest write-back waits for a checkpoint. A long interval, because the syncs of checkpoints compete with those of the
-/// log. After a crash the owner replays the changes since the last checkpoint, which is much faster than making them was.
+/// How long written-back changes may wait for a checkpoint. The interval is long because the syncs of checkpoints compete with those of the
+/// owner's log. After a crash the owner replays the changes since the last checkpoint, which takes much less time than the original work.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Writes the changes of a [`WriteBackTable`](crate::WriteBackTable) to its base table, on a separate thread ([`spawn`](Self::spawn)) or

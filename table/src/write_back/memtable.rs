@@ -58,7 +58,7 @@ impl Memtable {
         changes.map(|(key, value)| (key.as_slice(), value.as_deref()))
     }
 
-    /// The changes in this range, in key order, up to the `limit`-th value. Removals do not count towards the limit.
+    /// The changes in this range, in key order, with at most `limit` values. Removals do not count towards the limit.
     pub(crate) fn range(&self, from: &[u8], until: Option<&[u8]>, limit: usize) -> Vec<Change> {
         let mut values = 0;
         let mut found = Vec::new();
@@ -106,7 +106,7 @@ impl KeyFilter {
         self.0[word] & bit != 0
     }
 
-    /// Hashes the last bytes, in which keys differ most: those of ids are random.
+    /// Hashes the last eight bytes of the key. Keys differ most there, because transaction ids end in random bytes.
     fn slot(key: &[u8]) -> (usize, u64) {
         let mut last = [0; 8];
         let count = key.len().min(last.len());

@@ -21,10 +21,10 @@ const WRITE_BACK_BYTES: usize = MAX_BATCH_BYTES / 2;
 /// background. Changes, and reads of recent values, do not wait for the disk, and a value that is soon overwritten is never
 /// written at all.
 ///
-/// Consecutive batches are merged into a *memtable*, which is applied to the base table as one batch. So a crash loses the latest
-/// batches, which were only in memory, but never a part of one, as the trait guarantees. Memory is limited to two memtables of
-/// [`MAX_BATCH_BYTES`](crate::MAX_BATCH_BYTES), the batch that is made from one, and a read cache of 4 MiB. If the memtables are full,
-/// callers wait.
+/// Consecutive batches are merged into a *memtable*, which is applied to the base table as one batch. So a crash loses the latest batches,
+/// which were only in memory, but never splits a batch. This meets the contract of the trait. Memory is limited to two memtables of
+/// [`MAX_BATCH_BYTES`](crate::MAX_BATCH_BYTES), the batch that is made from one of them, and a read cache of 4 MiB. If the memtables are
+/// full, callers wait.
 ///
 /// The [`BackgroundWriter`] writes back memtables that are large or old. Without the writer this happens only when the memtable is full,
 /// at a [`checkpoint`](Table::checkpoint), and when the table is dropped.
@@ -81,8 +81,8 @@ impl Table for WriteBackTable {
 impl Drop for WriteBackTable {
     fn drop(&mut self) {
         *self.access.lock().unwrap_or_else(PoisonError::into_inner) = Weak::new();
-        // Not needed for durability, but reduces the replay at the next start. If there was an error before, it was reported already, and
-        // another message would distract from it.
+        // This last write-back is not needed for durability, but shortens the replay at the next start. If the table had already failed,
+        // that error was reported, and another message would distract from it.
         let had_failed = self.write_back.has_failed();
         if let Err(error) = self.write_back.write_back()
             && !had_failed

@@ -25,8 +25,8 @@ pub(crate) struct ReadCache {
     values: Values,
     /// The memory of `values`.
     bytes: usize,
-    /// The highest known gap for each first byte of the keys. Owners distinguish kinds of keys by their first byte, and each kind needs
-    /// its own gap.
+    /// For each first byte of a key, the highest known gap: a key range without entries. Owners distinguish kinds of keys by their first
+    /// byte, and each kind needs its own gap.
     gaps: BTreeMap<u8, Gap>,
 }
 
@@ -53,7 +53,7 @@ impl Gap {
 }
 
 impl ReadCache {
-    /// The value of a key, or `Some(None)` if it has none. `None` on a cache miss.
+    /// The value of a key, or `Some(None)` if the key is known not to exist. `None` on a cache miss.
     pub(crate) fn find(&self, key: &[u8]) -> Option<Option<&[u8]>> {
         // Checks the gaps first, because most of the keys that reach the cache do not exist.
         if self.gaps.get(key.first()?).is_some_and(|gap| gap.has(key)) {

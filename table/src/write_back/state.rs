@@ -10,8 +10,8 @@ use crate::write_back::memtable::{Change, Memtable};
 use crate::write_back::read_cache::ReadCache;
 use crate::{Batch, Entry, MAX_BATCH_BYTES, Table, TableError};
 
-/// The writer's reference to the table. It is locked during a write-back and emptied when the table is dropped, so that the
-/// base table is free when the drop returns.
+/// The writer's reference to the table. The writer holds the mutex during a write-back, and dropping the table clears the reference. So
+/// when the drop returns, the writer holds no reference to the base table.
 pub(crate) type WriterAccess = Arc<Mutex<Weak<WriteBack>>>;
 
 pub(crate) struct WriteBack {
@@ -23,7 +23,7 @@ pub(crate) struct WriteBack {
     failure: OnceLock<TableError>,
 }
 
-/// Never locked while the base table is called.
+/// The in-memory state. Its lock is never held during a call to the base table.
 #[derive(Default)]
 struct Memory {
     active: Memtable,
@@ -142,8 +142,8 @@ impl WriteBack {
             .filter(|(found, _)| found == key)
             .map(|(_, value)| value.clone());
         let mut memory = self.write();
-        // A write-back during this read may have changed the key. It has updated the cache already, so the value that was read must not
-        // replace the newer one.
+        // A write-back during this read may have changed the key. In that case the value that was read may be stale, and must not be
+        // cached, because the write-back has already updated the cache.
         let evicted = (memory.written_back == written_back).then(|| memory.cache.insert(key, next));
         drop(memory);
         drop(evicted);
@@ -185,7 +185,7 @@ impl Memory {
     }
 }
 
-/// The first `limit` entries after these changes. Both are sorted.
+/// Applies `changes` to `entries`, and returns the first `limit` resulting entries. Both inputs must be sorted.
 fn merge(entries: Vec<Entry>, changes: Vec<Change>, limit: usize) -> Vec<Entry> {
     let mut merged = Vec::with_capacity(limit.min(entries.len() + changes.len()));
     let mut entries = entries.into_iter().peekable();

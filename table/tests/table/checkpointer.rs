@@ -65,7 +65,7 @@ fn put(key: &[u8]) -> Batch {
     batch
 }
 
-/// Requests a checkpoint. The returned channel receives the number with the result.
+/// Requests a checkpoint. The returned channel receives `number` and the result.
 fn request_checkpoint(checkpointer: &Checkpointer, number: u32) -> Receiver<(u32, Result<(), TableError>)> {
     let (sender, receiver) = mpsc::channel();
     checkpointer.durable(move |result| sender.send((number, result)).unwrap());

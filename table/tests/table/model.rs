@@ -189,7 +189,7 @@ proptest! {
                 Step::Restart(seed) => {
                     let killed = seed % 2 == 0;
                     if killed {
-                        // Forgotten instead of dropped, because a drop would write back.
+                        // Leaks the table, because dropping it would write back its changes.
                         std::mem::forget(table);
                         base.crash(*seed);
                     } else {

@@ -25,7 +25,7 @@ impl Disk {
         Self::mount(image)
     }
 
-    /// The disk after a power loss at this time.
+    /// A copy of the disk as a power loss at this moment would leave it.
     fn after_power_loss(&self) -> Self {
         let image = self.image.with_extension("lost");
         // Preserves the holes of the sparse file.
@@ -35,7 +35,7 @@ impl Disk {
     }
 
     fn mount(image: PathBuf) -> Self {
-        // With its default settings ext4 commits the lengths of files every five seconds.
+        // Postpones ext4's periodic commit, which by default makes the lengths of files durable every five seconds.
         let options = "loop,commit=3600";
         let mounted = MountedDisk::new(&["-t", "ext4", "-o", options, image.to_str().unwrap()]);
         Self { image, mounted }

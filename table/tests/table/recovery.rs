@@ -158,7 +158,7 @@ fn a_damaged_table_is_reported_until_it_is_rebuilt() {
     assert_eq!(open(&directory).set_aside, aside(2), "damaged-1 still exists");
 }
 
-/// Opens the sled database of a closed table. Threads of the last owner may hold its lock for a moment, and so may
+/// Opens the sled database of a closed table. sled's threads from the previous opening may hold the lock for a moment, and so may
 /// a child process that inherited the handle.
 fn open_database(directory: &Path) -> sled::Db {
     let config = sled::Config::new().path(directory).segment_size(8 * 1024 * 1024);
@@ -230,7 +230,7 @@ fn a_table_that_lost_a_checkpoint_is_damaged() {
     table.checkpoint().unwrap();
     drop(table);
     assert_eq!(open(&old).set_aside, None, "an intact copy was set aside");
-    // The file with the checkpoint count is the newer one.
+    // Combines the old database with the newer checkpoint count.
     fs::copy(directory.join("table.floor"), old.join("table.floor")).unwrap();
     assert!(open(&old).set_aside.is_some());
 }
@@ -259,12 +259,12 @@ fn worn_table(directory: &Path) -> Model {
     model
 }
 
-/// Damages copies of a closed table, and checks that each is either set aside or has exactly its former contents. Returns the numbers of
-/// both outcomes.
+/// Damages copies of a closed table, and checks that each is either set aside or has exactly its former contents. Returns how many copies
+/// were set aside, and how many were intact.
 fn damage(file: &str, cases: usize, corrupt: impl Fn(&File, u64, usize)) -> (usize, usize) {
     let parent = tempfile::tempdir().unwrap();
-    // sled writes a snapshot at each opening. It reads the data before the snapshot only on demand. The data after it is the end of the
-    // log, where sled silently drops what it cannot read. So the test damages a table with a snapshot, and one without.
+    // sled writes a snapshot at each opening. It reads data older than the snapshot only on demand. Newer data is the end of the log, where
+    // sled silently drops what it cannot read. So the test damages a table with a snapshot, and one without.
     let young = parent.path().join("young");
     let model = worn_table(&young);
     let old = parent.path().join("old");
