@@ -32,7 +32,7 @@ impl Connector for InMemoryConnector {
             let serving = Server::builder()
                 .add_service(CoordinatorServer::new(UndecidedCoordinator))
                 .serve_with_incoming(incoming);
-            // Ends with the participant that it serves.
+            // This task ends together with the participant that it serves.
             tokio::spawn(serving);
             ready(Ok::<_, io::Error>(TokioIo::new(client)))
         });
@@ -103,7 +103,7 @@ impl Coordinator for UndecidedCoordinator {
         reject_unimplemented()
     }
 
-    /// Without streams, the participant uses unary calls.
+    /// Refuses the stream, so that the participant falls back to unary calls.
     async fn exchange(
         &self,
         _: Request<Streaming<v1::InitiatorCalls>>,

@@ -15,7 +15,8 @@ type PowerCut<S> = fn(&mut Run<S>, u64);
 ///
 /// # Panics
 ///
-/// If the service cannot commit its `operation`, so that there is nothing to compare with.
+/// If the service cannot commit its `operation` even without a fault, because the rules compare their results with the effects of that
+/// commit.
 pub fn test<S: Service>(fresh: impl Fn() -> S) -> Matrix {
     let expected = match expected(&fresh) {
         Ok(expected) => expected,
@@ -50,10 +51,10 @@ fn expected<S: Service>(fresh: &impl Fn() -> S) -> Result<ExpectedEffects, Strin
     Ok(ExpectedEffects { before, after })
 }
 
-/// The run of a rule without an intervention.
+/// The run of a rule without crashes or duplicate messages.
 struct BaselineRun {
     cell: Cell,
-    /// The number of writes: of the participant, and of the service.
+    /// The participant's number of writes, and the service's.
     writes: (u64, u64),
 }
 
@@ -89,7 +90,7 @@ fn evaluate_cell<S: Service>(
     let cut_at_each = |writes: u64, cuts: &[PowerCut<S>]| match &undisturbed.cell {
         Cell::Passed if writes > 0 => at_every_write(fresh, rule, schedule, expected, writes, cuts),
         Cell::Passed | Cell::NotApplicable => Cell::NotApplicable,
-        // A failure without a crash is reported in another column.
+        // The baseline column already reports what happens without a crash.
         Cell::Failed(_) | Cell::NotReached => Cell::NotReached,
     };
     match schedule {

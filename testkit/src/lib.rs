@@ -3,7 +3,7 @@
 //! The author of a service implements [`Service`]: how to reopen the data after a crash, how to describe its effects, and a few
 //! operations. [`test()`] runs the real participant library around it, duplicates, delays and reorders messages, and cuts the
 //! power before and after the calls `prepare`, `vote`, `commit`, `abort`, `restore` and `prepared`, and at every write. It also
-//! commits while many operations run, which finds pools that deadlock. The result is a [`Matrix`] of rules and schedules. The
+//! commits while many operations run, which detects connection pools that deadlock. The result is a [`Matrix`] of rules and schedules. The
 //! readme has the rules, and the results of a faulty implementation.
 //!
 //! ```
@@ -61,8 +61,8 @@
 //! ```
 //!
 //! Every run has a simulated disk for the participant's journal. Each start has its own runtime, which a crash drops with all
-//! its tasks. [`Storage`] is a table for services that want power cuts at their own writes, too; a service with other storage
-//! is crashed only around its calls.
+//! its tasks. If a service keeps its data in the table of [`Storage`], the kit also cuts the power at the service's own writes. With other
+//! storage, the kit can crash the service around its calls, but not at its writes.
 //!
 //! Left out: interactive transactions (`extend`), isolation between committed transactions and readers, and timing.
 //!

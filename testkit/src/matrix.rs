@@ -48,7 +48,7 @@ impl Matrix {
         rows.map(|row| row.rule).collect()
     }
 
-    /// Panics unless every rule was reached under some schedule, and holds under each that reached it. Rules for which the service
+    /// Asserts that no rule is violated, and that at least one schedule has put each rule to the test. Rules for which the service
     /// has no operation are ignored.
     ///
     /// # Panics

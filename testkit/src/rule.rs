@@ -5,7 +5,7 @@ use crate::run::Run;
 use crate::schedule::Schedule;
 use crate::watched::{Call, Point};
 
-/// The effects of fresh data, and after one `operation`.
+/// The result of `Service::effects` with fresh data, and after one committed `operation`.
 pub(crate) struct ExpectedEffects {
     pub(crate) before: String,
     pub(crate) after: String,
@@ -190,11 +190,11 @@ fn commit_durable<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects) -> R
     run.stop_crashes_after_answers();
     run.commit(1)?;
     let acknowledged = run.effects()?;
-    // The participant has recorded the commit and does not repeat it, but the service has lost it in a crash.
+    // Detects a commit that the service has lost in a crash after the participant recorded it; the participant does not repeat it.
     if acknowledged == expected.before && !run.has_committed() {
         effects_are(run, &expected.after, "a crash that followed the commit")?;
     }
-    // Other rules check that a commit has an effect, and only one.
+    // Other rules check that a commit takes effect exactly once.
     run.crash();
     effects_are(run, &acknowledged, "a crash after the acknowledgement")
 }

@@ -26,9 +26,9 @@ pub(crate) struct Run<S: Service> {
     world: World<S>,
     running: Option<RunningService<S::Manager>>,
     schedule: Schedule,
-    /// Whether the power is still cut after replies, if the schedule does that.
+    /// Whether the schedule may cut the power after replies. A rule can turn this off.
     cuts_answers: bool,
-    /// How often the schedule has intervened.
+    /// How many power cuts and duplicate messages the schedule has injected.
     interventions: u32,
     /// The write of the participant's disk at which the power will be cut.
     journal_cut: Option<u64>,
@@ -101,12 +101,12 @@ impl<S: Service> Run<S> {
         self.world.storage.power_off_at(write);
     }
 
-    /// The number of writes so far: of the participant, and of the service.
+    /// The participant's number of writes so far, and the service's.
     pub(crate) fn writes(&self) -> (u64, u64) {
         (self.world.disk.operations(), self.world.storage.writes())
     }
 
-    /// Whether the tested situation occurred, and the schedule has intervened, at least once.
+    /// Whether the situation under test occurred and the schedule, unless it is the baseline, has injected at least one fault.
     pub(crate) fn was_reached(&self) -> bool {
         !self.missed && (self.schedule == Schedule::Baseline || self.interventions > 0)
     }
@@ -159,7 +159,7 @@ impl<S: Service> Run<S> {
                     self.answer_inquiries();
                 }
                 CallResult::Crashed => self.crash(),
-                // The power may have been cut during the start; otherwise the error is permanent.
+                // A start may fail because the power was cut during it, so the error counts as permanent only after five attempts.
                 CallResult::Refused(why) if attempts >= 5 => return Err(why),
                 CallResult::Refused(_) => self.crash(),
             }
@@ -241,12 +241,13 @@ impl<S: Service> Run<S> {
         Ok(answer)
     }
 
-    /// Whether this is the first prepared branch, and the schedule cuts the power at the next start.
+    /// Whether a Yes vote has to arm the crash trigger: the schedule waits for the first prepared branch, and then cuts the power at the
+    /// next start.
     fn waits_for_this_promise(&self) -> bool {
         self.schedule.waits_for_a_promise() && !self.trigger_armed && self.interventions == 0
     }
 
-    /// Prepares, and aborts while the resource manager is held at this point of the call. The abort is retried until it is
+    /// Sends a Prepare, blocks the resource manager at `point`, and meanwhile sends the Abort. The abort is retried until it is
     /// acknowledged, whatever the result of the Prepare.
     pub(crate) fn abort_during_call(
         &mut self,
@@ -356,7 +357,7 @@ impl<S: Service> Run<S> {
         self.running.as_ref().is_some_and(RunningService::has_committed)
     }
 
-    /// Calls the resource manager directly, for an unknown transaction.
+    /// Calls the resource manager's `abort` directly, for a transaction that it does not know.
     pub(crate) fn abort_unknown(&mut self, number: u8) -> Result<(), String> {
         let running = self.ensure_running()?;
         let aborted = running.call("abort", running.manager.abort(transaction(number), None))?;

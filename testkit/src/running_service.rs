@@ -35,7 +35,7 @@ const CONTENDED_COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The n-th transaction of a run.
 pub(crate) fn transaction(number: u8) -> TransactionId {
-    // The time is in the past of every clock, and the random part has the distribution of real ids.
+    // The timestamp is earlier than any real clock's time, and the random part has the distribution of real ids.
     let at = Timestamp::from_unix_ms(1_700_000_000_000 + u64::from(number));
     TransactionId::new(at, u128::from(number).wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
@@ -145,7 +145,8 @@ impl<M: ResourceManager> RunningService<M> {
     }
 
     /// Sends a Prepare, and its Abort once the resource manager has reached the gate. The gate opens after the reply to the
-    /// Prepare. That reply does not wait for the resource manager, unlike the reply to the Abort.
+    /// Prepare. After the Abort, the participant sends that reply without waiting for the resource manager, whereas the reply to the Abort
+    /// does wait.
     pub(crate) fn send_overtaking(
         &mut self,
         prepare: &Message,
@@ -181,8 +182,8 @@ impl<M: ResourceManager> RunningService<M> {
         self.runtime.block_on(until_crashed(crashed, participant, both))
     }
 
-    /// Sends a Commit while other transactions run, each with a Prepare and an Abort after its vote. Returns whether it was
-    /// acknowledged in time. If not, it drops the calls of the other transactions, and waits for the acknowledgement.
+    /// Sends a Commit while other transactions run; each of them gets a Prepare, and an Abort after its vote. Returns whether the Commit
+    /// was acknowledged in time. If it was not, first cancels the other transactions' `prepare` calls and waits for the acknowledgement.
     pub(crate) fn commit_beside(
         &mut self,
         commit: &Message,
@@ -202,7 +203,7 @@ impl<M: ResourceManager> RunningService<M> {
                     answer(client, &abort).await
                 });
             }
-            // Calls that the participant refuses never reach the resource manager.
+            // The wait needs a timeout, because calls that the participant refuses never reach the resource manager.
             let _ = timeout(
                 CONTENDED_COMMIT_TIMEOUT,
                 prepares.wait_for(|prepares| *prepares >= expected),
@@ -273,9 +274,9 @@ fn options() -> Result<ParticipantOptions, String> {
     // The kit sends decisions itself.
     options.inquiry_after = Duration::from_secs(3600);
     options.retry_pause_max = Duration::from_millis(5);
-    // No other commit would share the sync.
+    // No linger, because no other commit would share the sync.
     options.sync_after = Duration::ZERO;
-    // The power is cut between writes, so the calls of the resource manager are serialised with them.
+    // The power is cut between writes. Each call of the resource manager gets its own task, so that it is scheduled among the writes.
     options.calls_at_once = false;
     Ok(options)
 }

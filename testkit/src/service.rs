@@ -12,7 +12,7 @@ pub type OpenError = Box<dyn Error + Send + Sync>;
 
 /// A service under test. The kit creates one with fresh data for every run, and reopens it after each crash.
 ///
-/// Durable state belongs to the value itself or to the [`Storage`]; state in memory belongs to the [`Manager`](Self::Manager),
+/// Keep durable state in the `Service` value itself or in the [`Storage`]. Keep volatile state in the [`Manager`](Self::Manager),
 /// which a crash drops.
 pub trait Service: Send + Sync + 'static {
     /// The resource manager under test, which a crash drops.
@@ -22,7 +22,7 @@ pub trait Service: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// The data cannot be opened. During power cuts the kit retries at the next start.
+    /// The data cannot be opened. The kit retries the start, because a power cut may have caused the error.
     fn open(&self, storage: &Storage) -> impl Future<Output = Result<Self::Manager, OpenError>> + Send;
 
     /// The durable effects on the data as text: balances, stock, bookings. Holds are not part of it. Equal effects have equal

@@ -9,7 +9,7 @@ use unanimo_table::{
     Batch, CheckpointStep, CheckpointWriter, Checkpointer, Entry, MemoryTable, Table, TableError,
 };
 
-/// Optional storage for a service, with which the kit can cut the power at each of its writes. A clone is another handle.
+/// Optional storage for a service. It lets the kit cut the power at each of the service's writes. A clone is another handle.
 #[derive(Clone, Debug, Default)]
 pub struct Storage {
     table: MemoryTable,
@@ -33,13 +33,13 @@ struct Power {
 }
 
 impl Storage {
-    /// The table of the service. A crash may lose all changes from any point after the last checkpoint on.
+    /// The table of the service. A crash may lose any suffix of the changes since the last checkpoint.
     pub fn table(&self) -> Arc<dyn Table> {
         Arc::new(self.clone())
     }
 
-    /// The table's checkpointer, for services that wait for durability before they acknowledge. Its writer runs as a task of
-    /// the current start and ends with it. Has to be called in [`Service::open`](crate::Service::open).
+    /// The table's checkpointer, for services that wait for durability before they acknowledge. Its writer runs as a task until the next
+    /// crash. Call this method in [`Service::open`](crate::Service::open).
     pub fn checkpointer(&self) -> Checkpointer {
         let (checkpointer, writer) = Checkpointer::new(self.table());
         tokio::spawn(write_checkpoints(writer));

@@ -90,7 +90,7 @@ impl CrashTrigger {
         self.drops_prepares.send_replace(true);
     }
 
-    /// Takes the gate at this point.
+    /// Removes and returns the gate, if it is set at `point`.
     fn gate(&self, point: Point) -> Option<Arc<Gate>> {
         let mut gate = self.gate.lock().unwrap_or_else(PoisonError::into_inner);
         gate.take_if(|gate| gate.point == point)
@@ -111,7 +111,7 @@ impl CrashTrigger {
     }
 }
 
-/// The resource manager between two crashes.
+/// Wraps one incarnation of the resource manager, and adds crash points and gates to its calls.
 pub(crate) struct WatchedManager<M> {
     pub(crate) manager: Arc<M>,
     pub(crate) crash_trigger: Arc<CrashTrigger>,

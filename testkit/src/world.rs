@@ -12,7 +12,7 @@ use crate::watched::CrashTrigger;
 pub(crate) struct World<S> {
     pub(crate) service: S,
     pub(crate) storage: Storage,
-    /// The participant's journal and its branch table.
+    /// The disk of the participant's journal. `branches` is the participant's branch table.
     pub(crate) disk: SimulatedDisk,
     pub(crate) branches: MemoryTable,
     pub(crate) crash_trigger: Arc<CrashTrigger>,

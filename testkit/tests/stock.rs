@@ -1,4 +1,4 @@
-//! A stock of goods, correct and with faults: the matrix shows which rule a fault violates.
+//! Tests a stock-keeping service in correct and faulty variants. The matrix shows which rule each fault violates.
 
 #![allow(clippy::unwrap_used)]
 
@@ -16,9 +16,9 @@ enum StockFault {
     NoFault,
     /// No fault, with grouped syncs of commits.
     NoFaultGroupCommit,
-    /// No fault, and refuses in `vote` what no stock could satisfy.
+    /// No fault. An order that exceeds the whole stock is refused in `vote` instead of `prepare`.
     NoFaultRefusesInVote,
-    /// As `NoFaultRefusesInVote`, but `abort` releases only what `vote` has promised.
+    /// As `NoFaultRefusesInVote`, but `abort` releases a hold only if `vote` has returned Yes.
     ReleasesPromisesOnly,
     /// Does not check whether a commit was applied already.
     CommitsTwice,
@@ -67,7 +67,7 @@ impl Shop {
         Ok(self.table.get(&mark(transaction))?.is_some())
     }
 
-    /// The only connection, of a shop that needs one.
+    /// Acquires the only connection of the `OneConnection` variant; `None` for the other variants.
     async fn connection(&self) -> Option<SemaphorePermit<'_>> {
         match self.fault {
             StockFault::OneConnection => self.connection.acquire().await.ok(),
@@ -137,7 +137,7 @@ impl ResourceManager for Shop {
         }
         held.insert(transaction, wanted.min(free));
         let redo = match self.fault {
-            // Holds are restored with the maximum quantity, so that only the commit reveals a missing redo.
+            // With an empty redo, `restore` holds the whole stock, so only the commit reveals that the redo is missing.
             StockFault::VotesTooEarly => Bytes::new(),
             _ => operation,
         };
@@ -333,7 +333,7 @@ fn a_commit_kept_only_in_memory_is_detected() {
     );
 }
 
-/// No read occurs between the acknowledgement and the crash, and later reads change nothing.
+/// A read would make this variant's commit durable. The kit detects the fault by crashing after the acknowledgement, before any read.
 #[test]
 fn a_commit_without_a_sync_is_detected() {
     assert_matrix(
