@@ -40,7 +40,7 @@ struct Position {
 }
 
 impl TraceContext {
-    /// A malformed state is dropped.
+    /// Creates a context. Drops `state` if it is malformed.
     pub(crate) fn new(trace_id: u128, parent_id: u64, flags: u8, state: &str) -> Self {
         Self(Arc::new(Position {
             trace_id,

@@ -12,8 +12,8 @@
 //! assert_eq!(passed_on, span.context());
 //! ```
 //!
-//! With the feature `otlp` spans are recorded by OpenTelemetry's global tracer provider, and [`Span::current`] finds those of other
-//! libraries, too. Without the feature or a provider nothing is recorded, and the context is propagated unchanged.
+//! With the feature `otlp` spans are recorded by OpenTelemetry's global tracer provider, and [`Span::current`] also finds the spans of
+//! other libraries. Without the feature or a provider nothing is recorded, and the context is propagated unchanged.
 //!
 //! Attributes are ids and names, never payloads, keys or other content of callers.
 
@@ -49,7 +49,7 @@ impl Span {
         }
     }
 
-    /// As [`scope`](Self::scope), for a boxed future, which is returned unchanged outside of any trace.
+    /// As [`scope`](Self::scope), for a boxed future. If this span belongs to no trace, returns the future unchanged.
     pub fn scope_boxed<T: 'static>(
         &self,
         future: Pin<Box<dyn Future<Output = T> + Send>>,
