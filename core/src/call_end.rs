@@ -9,7 +9,7 @@ pub enum EarlierCall {
     None,
     /// This is the first commit call, but the application has already used the id in calls that joined participants.
     Join,
-    /// An earlier call used the same idempotency key, but another id.
+    /// The id is new, but an earlier call may have used the same idempotency key.
     SameKey,
     /// A call with the same id.
     SameId,

@@ -18,8 +18,8 @@ pub struct AuditClock {
 }
 
 impl AuditClock {
-    /// The timestamp of an entry: `now`, or just after the latest earlier entry if that is later. A retry gets the same timestamp, so the
-    /// trail deduplicates it. `recorded` has the ids of the entries in the trail.
+    /// The timestamp of an entry: `now`, or just after the latest earlier entry if that is later. Entries that are `SKEW` or more ahead of
+    /// `now` are ignored. A retry gets the same timestamp, so the trail deduplicates it. `recorded` has the ids of the trail's entries.
     pub fn date(&mut self, entry: AuditId, now: Timestamp, recorded: &BTreeSet<AuditId>) -> Timestamp {
         let known = || recorded.iter().chain(&self.recent);
         let is_same = |known: &&AuditId| (known.outcome, known.number) == (entry.outcome, entry.number);

@@ -43,7 +43,7 @@ pub fn bind_key<N: Node>(
         others: BTreeSet::new(),
     };
     if let Lookup::Bound(known) = look_up(node.table(), key, &binding)? {
-        // For a caller without TLS, the lookup falls back to another client's binding. That result is uncertain before a read barrier,
+        // For a caller without TLS, the lookup may fall back to another client's binding. That result is uncertain before a read barrier,
         // because a deposed leader's stale table may lack the caller's own binding.
         let is_certain = known.request_hash == request_hash || known.owner.is_none() || client.is_some();
         return Ok(match freshness {
