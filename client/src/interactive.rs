@@ -178,7 +178,7 @@ impl InteractiveTransaction {
         committed
     }
 
-    /// Aborts the transaction. The participants release their work. A participant whose reply has not arrived is unknown to the client, and
+    /// Aborts the transaction. The participants release their work. A participant that no reply has named is unknown to the client, and
     /// releases its work at the deadline. Returns the decision, which is Commit only if another process has committed the same id.
     ///
     /// # Errors
