@@ -213,8 +213,8 @@ impl Registrar {
                 registered = self.register(Position(reached.get())) => registered,
             };
             match registered {
-                // The cluster knows a higher position than the one just sent. This process reports only durable positions, so if its
-                // durable position has not advanced since, the higher one comes from another generation.
+                // This process reports only durable positions. So if its durable position has not advanced since the call, its own votes
+                // cannot have overtaken the registration: the cluster knows another generation or another copy of the data.
                 Err(CallError::Refused {
                     reason: ErrorReason::Outdated,
                     message,
