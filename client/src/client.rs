@@ -125,8 +125,8 @@ impl Client {
         &self.options.cluster
     }
 
-    /// A new transaction id, from the local clock and random bits. Do not let another process submit the id in the next five seconds:
-    /// during that time, this process's first [`submit`](Self::submit) with the id assumes that there was no earlier call.
+    /// A new transaction id, from the local clock and random bits. For five seconds, only this process may submit the id. Otherwise
+    /// [`submit`](Self::submit), which assumes a first call, may return a definite error although another process's call has committed.
     pub fn new_transaction(&self) -> TransactionId {
         NEW_IDS.make()
     }

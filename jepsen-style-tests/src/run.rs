@@ -34,7 +34,7 @@ const ATTEMPTS: u64 = 3;
 /// Maximum wait for a commit before the next fault: longer than the limit of `checker/availability.rs`.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(16);
 
-/// The end of the message that reports a process exit for which no fault accounts.
+/// Suffix of the message for an unexpected process exit.
 pub(crate) const UNEXPLAINED: &str = "and no fault explains it";
 
 /// The plan of a run.
@@ -47,7 +47,7 @@ pub struct Plan {
     pub clients: usize,
     /// Number of nodes and participants.
     pub layout: Layout,
-    /// The databases of the first participants.
+    /// The database of each participant, in order from p1. The remaining participants have none.
     pub databases: Vec<Product>,
     /// Whether each participant with a database runs as two processes without data folders: see
     /// [`nemesis::without_folders`](crate::nemesis::without_folders).

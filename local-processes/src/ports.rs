@@ -85,8 +85,8 @@ fn bind(port: u16) -> io::Result<TcpListener> {
     TcpListener::bind((Ipv4Addr::LOCALHOST, port))
 }
 
-/// Fails if a port is in use. The socket binds but does not listen: a child forked by another thread may hold it until `exec`, and a
-/// listening socket would keep a server from binding the port. One that is only bound does not, given `SO_REUSEADDR`.
+/// Fails if a port is in use. The probe does not listen, because a child forked by another thread may hold the socket until `exec`. With
+/// `SO_REUSEADDR`, only a listening socket keeps a server from binding the port.
 fn probe(port: u16) -> io::Result<TcpSocket> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;

@@ -44,7 +44,7 @@ impl FromStr for SagaId {
             return Ok(Self::Saga { name, id });
         }
         let letter = text.parse().map(Self::Letter);
-        letter.map_err(|_| "`list` shows the ids of messages, such as inbox/7; a saga is saga/SAGA/ID, as in the columns of `sagas`")
+        letter.map_err(|_| "expected a message id such as inbox/7 (see `list`), or saga/SAGA/ID with the columns of `sagas`")
     }
 }
 

@@ -63,9 +63,10 @@ const POSTGRES_COMPACT: &str =
     "delete from unanimo_inbox_offsets where consumer = $1 and log = $2 and next_offset between 0 and $3";
 
 /// Deletes only one run of adjacent ranges, because a gap between ranges may contain an uncommitted, locked row: that of a dead letter
-/// whose branch is in doubt. The limit is the number of ranges in the run: without it the statement would lock the next row, too. Without
-/// the hints, which a plain `delete` does not accept, MariaDB 11 scans the table for a long run, and fails at the locked row of any
-/// handler.
+/// whose branch is in doubt. The limit is the number of ranges in the run: without it the statement would lock the next row, too.
+///
+/// The statement is a join because a plain `delete` accepts no index hints. Without `force index`, MariaDB 11 uses a full table scan when
+/// the run is long, and fails on any row that a handler has locked.
 const MARIADB_COMPACT: &str = "set statement innodb_lock_wait_timeout = 0, sql_safe_updates = 0 for delete o from \
      (select consumer, log, next_offset from unanimo_inbox_offsets force index (primary) \
      where consumer = ? and log = ? and next_offset between ? and ? limit ? for update) run \

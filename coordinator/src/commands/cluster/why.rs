@@ -37,7 +37,7 @@ impl ClusterOperator {
         Ok(explanation)
     }
 
-    /// Names the end of the chain if the transaction waits for a lock whose holder waits, too.
+    /// If the lock's holder is blocked too, follows the wait-for chain to the root blocker.
     pub(super) async fn explain_locks(&self, view: &ClusterView, explanation: &mut Explanation) {
         let Explanation { known, diagnosis, .. } = &*explanation;
         if let Some(known) = known
@@ -208,7 +208,7 @@ fn branch_state(branch: &v1::BranchStatus) -> String {
         Branch::Joined => "has joined and awaits Prepare".to_owned(),
         Branch::Promised => "has promised".to_owned(),
         Branch::Applying => "applies the decision".to_owned(),
-        Branch::SetAside => format!("has set it aside for {:?}", rounded(branch.since_ms)),
+        Branch::SetAside => format!("set its branch aside {:?} ago", rounded(branch.since_ms)),
         Branch::Finished => "has finished".to_owned(),
     }
 }

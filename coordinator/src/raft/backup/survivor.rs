@@ -25,7 +25,7 @@ const CACHED_BYTES: usize = 4 * 1024 * 1024;
 
 /// The state of a node whose cluster has lost its majority, with its whole log applied.
 ///
-/// The last entries may never have reached a majority, and later leaders may have decided otherwise. So entries after the commit position
+/// The last entries may never have reached a majority, and later leaders may have decided otherwise. So entries after the commit index
 /// are applied without their decisions, and the participants determine the outcomes of those transactions.
 pub(crate) struct Survivor {
     /// A backup of the state.

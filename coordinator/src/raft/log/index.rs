@@ -1,4 +1,4 @@
-//! The log's state in memory: vote, commit position, where each entry is in the journal, and a cache of the newest entries.
+//! The log's state in memory: vote, commit index, where each entry is in the journal, and a cache of the newest entries.
 //!
 //! Replay builds it from the records of the journal, and the store keeps it up to date. It does no IO.
 
@@ -118,7 +118,7 @@ impl LogIndex {
         if first.is_some_and(|first| first != self.first_index()) {
             return Err(corrupt("the first entries are missing"));
         }
-        // openraft applies up to the commit position, so it must not exceed the log.
+        // openraft applies up to the commit index, so it must not exceed the log.
         self.committed = self.committed.min(self.last());
         Ok(false)
     }

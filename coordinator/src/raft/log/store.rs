@@ -1,13 +1,13 @@
 //! openraft's log storage, on a journal.
 //!
-//! Every entry, vote and commit position is one record, in the order in which openraft wrote them.
+//! Every entry, vote and commit index is one record, in the order in which openraft wrote them.
 //!
 //! * Entries are readable when `append` returns and durable when its callback runs. Appends share forced writes (group
 //!   commit).
 //! * A vote and a truncation are durable on return.
-//! * Truncating the journal also removes votes and commit positions after the last kept entry, and purging removes those
+//! * Truncating the journal also removes votes and commit indexes after the last kept entry, and purging removes those
 //!   before the first entry. So the records of truncations and purges repeat that state.
-//! * The commit position is not forced to disk: losing it only delays the next start.
+//! * The commit index is not forced to disk: losing it only delays the next start.
 //!
 //! The newest entries are cached in memory; older ones are read from the journal.
 

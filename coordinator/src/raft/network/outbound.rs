@@ -1,7 +1,7 @@
 //! State shared by all clients of this node: its cluster, identity and vote, the addresses of other nodes, and connections to them.
 //!
 //! A request is sent only under this node's current vote. A replication task of openraft may outlive this node's
-//! leadership, and puts the current commit position into its next request. If the successor has advanced that position, the
+//! leadership, and puts the current commit index into its next request. If the successor has advanced that index, the
 //! request would claim, under the old vote, that entries of a later term are committed, and a follower that still knows the old
 //! vote would commit whatever entries it has there.
 

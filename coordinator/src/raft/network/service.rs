@@ -112,13 +112,13 @@ impl RaftService {
         self.check_target(&request.cluster, request.target)?;
         self.leader_contact.note_message();
         let request = append::from_wire(request)?;
-        // Refuses a commit position from a later term than the sender's vote. It could make this node apply uncommitted entries: see
+        // Refuses a commit index from a later term than the sender's vote. It could make this node apply uncommitted entries: see
         // `outbound`.
         if let Some(committed) = request.leader_commit
             && **committed.committed_leader_id() > request.vote.leader_id.term
         {
             let message = format!(
-                "leader's vote {} has a lower term than its commit position {committed}",
+                "leader's vote {} has a lower term than its commit index {committed}",
                 request.vote
             );
             return Err(refusal(ErrorReason::Malformed, message));

@@ -1,4 +1,4 @@
-//! Requests that only advance the commit position are merged into the next entries, or sent after a short delay.
+//! The leader piggybacks the commit index on the next entries, or sends it alone after a short linger.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ fn with_an_entry(index: u64) -> AppendEntriesRequest<TypeConfig> {
     }
 }
 
-/// The number of entries and the commit position of a request.
+/// The number of entries and the commit index of a request.
 fn summary(request: &AppendEntriesRequest<TypeConfig>) -> (usize, Option<u64>) {
     let committed = request.leader_commit.map(|log_id| log_id.index);
     (request.entries.len(), committed)
@@ -43,7 +43,7 @@ async fn commit_positions_wait_briefly_for_entries() {
         sender.send(request).unwrap();
     }
     let next = coalesced.next().now_or_never().flatten();
-    assert_eq!(next, Some((1, Some(7))), "the entries carry the position");
+    assert_eq!(next, Some((1, Some(7))), "the entries lack the commit index");
 
     sender.send(committed(8)).unwrap();
     assert!(coalesced.next().now_or_never().is_none(), "sent without a delay");
@@ -53,7 +53,7 @@ async fn commit_positions_wait_briefly_for_entries() {
     assert_eq!(
         coalesced.next().await,
         Some((0, Some(9))),
-        "not the latest position"
+        "not the latest commit index"
     );
     let waited = begun.elapsed();
     assert!(waited <= Duration::from_millis(6), "{waited:?}");

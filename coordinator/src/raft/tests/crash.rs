@@ -180,7 +180,7 @@ async fn contents(log: &mut LogStore) -> LogContents {
     );
     assert!(
         log.read_committed().await.unwrap() <= last,
-        "the commit position exceeds the log"
+        "the commit index exceeds the log"
     );
     found
 }

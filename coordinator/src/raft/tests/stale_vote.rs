@@ -50,7 +50,7 @@ async fn a_deposed_leader_sends_nothing_under_its_old_vote() {
     let sent_before = [("vote", 1), ("snapshot", 1), ("append", 1)];
     assert_eq!(*other.received.lock().unwrap(), sent_before);
 
-    // Another node leads and has advanced the commit position.
+    // Another node leads and has advanced the commit index.
     caller.log.save_vote(&Vote::new_committed(2, 2)).await.unwrap();
     requests.send(append(6, log_id(2, 9))).unwrap();
     let ended = timeout(DEADLINE, answers.next()).await.unwrap();
