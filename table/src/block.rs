@@ -9,7 +9,7 @@
 
 use crate::{Batch, Entry, TableError};
 
-/// The target size of a block. A leaf in sled has sixteen blocks, and sled rewrites whole leaves from time to time.
+/// The target size of a block. A leaf in sled has up to about sixteen blocks, and sled rewrites whole leaves from time to time.
 const BLOCK_BYTES: usize = 4096;
 
 const ENTRY_HEADER_BYTES: usize = 6;

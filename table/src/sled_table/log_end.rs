@@ -6,9 +6,9 @@ use std::os::unix::fs::FileExt;
 
 use crate::Batch;
 
-/// The size of a segment of sled's log. sled writes whole pages: leaves with about twenty values, and index pages with about 260 keys.
-/// Pages larger than a quarter of a segment go to files that it never syncs. With this size, the largest page and the largest batch that
-/// the limits allow fit into the log.
+/// The size of a segment of sled's log. sled writes whole pages: leaves and index pages. It splits a page at the next access after the
+/// page has exceeded 16 values or 256 keys. Pages larger than a quarter of a segment go to files that it never syncs. With this size, the
+/// largest page and the largest batch that the limits allow fit into the log.
 pub(crate) const SEGMENT_BYTES: usize = 8 * 1024 * 1024;
 
 /// Bytes by which the log may grow between two checks. The value is less than a segment, so that no segment is missed. It is large enough

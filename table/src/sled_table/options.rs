@@ -8,7 +8,7 @@ pub struct SledOptions {
     pub name: &'static str,
     /// The size of sled's cache in bytes, at least 64 KiB.
     ///
-    /// The process needs additional memory: up to 64 MiB of pages that await eviction, some buffers of 8 MiB, and a page of up to sixteen
+    /// The process needs additional memory: up to 64 MiB of pages that await eviction, some buffers of 8 MiB, and a page of about sixteen
     /// entries for each of the 256 shards of the cache, however small the cache is. With the default cache, a table of 800 MB with values
     /// of 4 KiB took 125 MiB; one of 360 MB with values of 60 KB took 300 MiB.
     pub cache_bytes: u64,
