@@ -276,7 +276,8 @@ fn options() -> Result<ParticipantOptions, String> {
     options.retry_pause_max = Duration::from_millis(5);
     // No linger, because no other commit would share the sync.
     options.sync_after = Duration::ZERO;
-    // The power is cut between writes. Each call of the resource manager gets its own task, so that it is scheduled among the writes.
+    // The power is cut between writes, which tasks of this single-threaded runtime perform. A call of the resource manager in its own task
+    // queues with those tasks; an inline call would run ahead of them.
     options.calls_at_once = false;
     Ok(options)
 }
