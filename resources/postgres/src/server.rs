@@ -1,19 +1,21 @@
 //! The participant's own statements: commits, aborts and recovery. They have their own connections, because all connections of operations
 //! may wait for locks that only a commit or an abort releases.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout};
+use tokio_postgres::SimpleQueryRow;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{Row, SimpleQueryRow};
 use unanimo_core::error_chain;
 use unanimo_participant::{ResourceError, TransactionId};
 
-use crate::connections::connection::column;
+use crate::connections::connection::{Rows, column};
 use crate::connections::driver::BoxError;
 use crate::connections::failure::has_code;
+use crate::connections::pipeline::{Pipeline, Pipelines};
 use crate::connections::pool::{Lease, NoConnection, Pool};
 use crate::connections::sql::{Sql, TokioPostgres};
 use crate::connections::target::ConnectionError;
@@ -35,6 +37,8 @@ pub(crate) struct Server {
     pub(crate) names: Names,
     /// Used only through [`take`](Self::take), which changes the settings of the connections.
     pool: Pool<TokioPostgres>,
+    /// The connections of `pool` that are ending prepared transactions.
+    pipelines: Pipelines,
     /// The connection for [`query`](Self::query).
     for_records: Pool<TokioPostgres>,
     /// The connection for [`send_heartbeat`](Self::send_heartbeat).
@@ -50,6 +54,7 @@ impl Server {
         Self {
             names,
             pool,
+            pipelines: Pipelines::default(),
             for_records,
             for_heartbeats,
         }
@@ -84,11 +89,13 @@ impl Server {
     }
 
     async fn end(&self, verb: &str, prepared: &str) -> Result<bool, ResourceError> {
-        match self
-            .execute(&format!("{verb} prepared {}", literal(prepared)))
-            .await?
+        let statement = format!("{verb} prepared {}", literal(prepared));
+        let pipeline = self.pipeline().await?;
+        match timeout(TIMEOUT, pipeline.execute(&statement))
+            .await
+            .map_err(no_answer)?
         {
-            Ok(_) => Ok(true),
+            Ok(()) => Ok(true),
             Err(error) if has_code(&error, &SqlState::UNDEFINED_OBJECT) => Ok(false),
             Err(error) if has_code(&error, &SqlState::INSUFFICIENT_PRIVILEGE) => {
                 let remedy = "only the role that prepared a transaction, or a superuser, may end it. If the database user changes, set \
@@ -100,6 +107,16 @@ impl Server {
             }
             Err(error) => Err(ResourceError::unavailable(error)),
         }
+    }
+
+    /// A connection for ending a prepared transaction. Prefers an idle one, because only separate sessions share a forced write.
+    async fn pipeline(&self) -> Result<Arc<Pipeline>, ResourceError> {
+        if self.pool.is_exhausted()
+            && let Some(pipeline) = self.pipelines.join()
+        {
+            return Ok(pipeline);
+        }
+        Ok(self.pipelines.open(Self::take(&self.pool).await?))
     }
 
     /// Whether the transaction's effects are committed.
@@ -198,7 +215,9 @@ impl Server {
     }
 
     pub(crate) async fn rows(&self, sql: &str) -> Result<Vec<SimpleQueryRow>, ResourceError> {
-        self.execute(sql).await?.map_err(ResourceError::unavailable)
+        Self::execute_on(&self.pool, sql)
+            .await?
+            .map_err(ResourceError::unavailable)
     }
 
     /// Like [`rows`](Self::rows), but on the connection for heartbeats. If a heartbeat had to wait for commits, it could be so late that
@@ -217,7 +236,7 @@ impl Server {
         &self,
         sql: &str,
         parameters: &[(&(dyn ToSql + Sync), Type)],
-    ) -> Result<Vec<Row>, ResourceError> {
+    ) -> Result<Rows, ResourceError> {
         let lease = Self::take(&self.for_records).await?;
         let querying = async {
             if lease.is_pooled {
@@ -229,20 +248,16 @@ impl Server {
         };
         let queried = timeout(TIMEOUT, querying).await.map_err(no_answer)?;
         lease.give_back();
-        queried.map_err(ResourceError::unavailable)
+        Ok(queried)
     }
 
     /// Runs a statement that leaves no transaction open.
-    async fn execute(&self, sql: &str) -> Result<QueryResult, ResourceError> {
-        Self::execute_on(&self.pool, sql).await
-    }
-
     async fn execute_on(pool: &Pool<TokioPostgres>, sql: &str) -> Result<QueryResult, ResourceError> {
         let lease = Self::take(pool).await?;
         let executed = timeout(TIMEOUT, lease.connection.connection.rows(sql)).await;
         let executed = executed.map_err(no_answer)?;
         // After an error in statements that start with `begin`, a transaction may be open, so the connection is closed. Single
-        // statements, such as a repeated commit, leave no transaction open.
+        // statements leave no transaction open.
         if executed.is_ok() || !sql.starts_with("begin") {
             lease.give_back();
         }

@@ -79,7 +79,8 @@ impl Pool {
         let connection = match idle {
             Some(idle) => idle.connection,
             None => {
-                let connected = self.target.connect_named(&self.names, &self.settings).await;
+                // Boxed, because the future of a login is large, and every statement would copy it.
+                let connected = Box::pin(self.target.connect_named(&self.names, &self.settings)).await;
                 connected.map_err(NoConnection::Failed)?
             }
         };

@@ -4,6 +4,7 @@ pub(crate) mod connection;
 pub(crate) mod connection_string;
 pub(crate) mod driver;
 pub(crate) mod failure;
+pub(crate) mod pipeline;
 pub(crate) mod pool;
 pub(crate) mod sql;
 pub(crate) mod statements;

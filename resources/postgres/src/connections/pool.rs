@@ -127,6 +127,11 @@ impl<D: Driver> Pool<D> {
         self.target.is_pooled
     }
 
+    /// Whether all connections are in use.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.permits.available_permits() == 0
+    }
+
     /// Waits until fewer than `size` connections are in use, and returns an idle one or opens one.
     pub(crate) async fn take(&self, within: Duration) -> Result<Lease<D::Connection>, NoConnection> {
         let acquired = timeout(within, Arc::clone(&self.permits).acquire_owned()).await;
@@ -142,7 +147,8 @@ impl<D: Driver> Pool<D> {
             is_new,
         } = match idle {
             Some(idle) => idle,
-            None => match timeout(within, self.connect()).await {
+            // Boxed, because the future of a login is large, and every statement would copy it.
+            None => match timeout(within, Box::pin(self.connect())).await {
                 Ok(connected) => IdleConnection {
                     connection: connected.map_err(NoConnection::Failed)?,
                     application: None,
@@ -185,8 +191,7 @@ impl<D: Driver> Pool<D> {
     /// Last in, first out, so that the same few connections are reused, and the others stay idle.
     fn idle_connection(&self) -> Option<IdleConnection<D::Connection>> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        idle.retain(|idle| !D::is_closed(&idle.connection));
-        idle.pop()
+        std::iter::from_fn(|| idle.pop()).find(|idle| !D::is_closed(&idle.connection))
     }
 }
 

@@ -6,21 +6,26 @@ use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout_at};
 use tokio_postgres::Row;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
 use unanimo_core::table::Witness;
 use unanimo_core::{BUSY, Generation, Position};
 use unanimo_participant::shared_journal::CLOSED;
-use unanimo_participant::{Bytes, TransactionId};
+use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
 use super::tables;
+use crate::connections::failure::has_code;
 use crate::server::Server;
 
 /// Maximum records in a batch.
 const MAX_BATCH: usize = 256;
 
-/// Linger: how long a record waits for the records of other branches. A batch costs the server little more than a single record. The actual
+/// Linger: how long a batch waits for the next record. A batch costs the server little more than a single record. The actual
 /// time is up to three milliseconds, because tokio's timers have a resolution of one millisecond.
 const LINGER: Duration = Duration::from_millis(2);
+
+/// Maximum wait of a batch whose records keep arriving, as they do on a busy server. Branches hold their row locks meanwhile.
+const MAX_LINGER: Duration = Duration::from_millis(8);
 
 /// A record lingers only if at least this many other branches have a running call and no record (like PostgreSQL's
 /// `commit_siblings`). With fewer, the wait would cost more than the batch saves.
@@ -89,11 +94,9 @@ impl Records {
                 Err(oneshot::error::TryRecvError::Closed) => return interrupted(),
                 Err(oneshot::error::TryRecvError::Empty) => {}
             }
-            while let Some(until) = self.lingers_until() {
-                // Records that arrive after the linger are written with the next batch.
-                if timeout_at(until, self.complete.notified()).await.is_err() {
-                    break;
-                }
+            while let Some(until) = self.lingers_until().filter(|until| *until > Instant::now()) {
+                // A timeout does not end the loop, because a record may have extended the linger.
+                let _ = timeout_at(until, self.complete.notified()).await;
             }
             let batch: Vec<QueuedRecord> = {
                 let mut queue = self.queue();
@@ -115,9 +118,9 @@ impl Records {
     /// (`others`), or at least `others` more records have been queued since.
     fn lingers_until(&self) -> Option<Instant> {
         let queue = self.queue();
-        let oldest = queue.first()?;
+        let (oldest, newest) = (queue.first()?, queue.last()?);
         let waits = oldest.others >= LINGER_MIN_SIBLINGS && queue.len() <= oldest.others;
-        waits.then(|| oldest.since + LINGER)
+        waits.then(|| (newest.since + LINGER).min(oldest.since + MAX_LINGER))
     }
 
     fn queue(&self) -> MutexGuard<'_, Vec<QueuedRecord>> {
@@ -129,7 +132,12 @@ fn interrupted() -> RecordResult {
     RecordResult::Failed("the call that recorded the promise was interrupted".to_owned())
 }
 
-async fn write(server: &Server, generation: Generation, batch: Vec<QueuedRecord>) {
+/// Stores a batch. None unless the generation is current and confirmed.
+async fn store(
+    server: &Server,
+    generation: Generation,
+    batch: &[QueuedRecord],
+) -> Result<Option<WrittenBatch>, ResourceError> {
     let transactions: Vec<String> = batch
         .iter()
         .map(|queued| queued.transaction.to_string())
@@ -142,8 +150,24 @@ async fn write(server: &Server, generation: Generation, batch: Vec<QueuedRecord>
         (&transactions, Type::TEXT_ARRAY),
         (&records, Type::BYTEA_ARRAY),
     ];
-    let recorded = server.query(&tables::RECORD_PROMISES, &parameters).await;
-    let recorded = recorded.map(|rows| rows.first().and_then(WrittenBatch::read));
+    let insert = match batch {
+        [_] => &tables::INSERT_RECORD,
+        _ => &tables::INSERT_RECORDS,
+    };
+    let rows = match server.query(insert, &parameters).await? {
+        // A repeated Prepare may find a record, for example after a crash before `PREPARE TRANSACTION`.
+        Err(error) if has_code(&error, &SqlState::UNIQUE_VIOLATION) => {
+            server.query(&tables::UPSERT_RECORDS, &parameters).await?
+        }
+        inserted => inserted,
+    };
+    let rows = rows.map_err(ResourceError::unavailable)?;
+    Ok(rows.first().and_then(WrittenBatch::read))
+}
+
+/// Stores a batch, and sends each call its result.
+async fn write(server: &Server, generation: Generation, batch: Vec<QueuedRecord>) {
+    let recorded = store(server, generation, &batch).await;
     let count = batch.len() as u64;
     for (ordinal, queued) in (1..).zip(batch) {
         let result = match &recorded {
@@ -168,7 +192,7 @@ async fn write(server: &Server, generation: Generation, batch: Vec<QueuedRecord>
     }
 }
 
-/// The server's reply to [`tables::RECORD_PROMISES`].
+/// The server's reply to [`tables::UPSERT_RECORDS`].
 struct WrittenBatch {
     /// The position of the last record.
     last: u64,
@@ -213,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_record_lingers_for_concurrent_branches() {
+    fn each_record_extends_the_linger_up_to_its_limit() {
         let since = Instant::now();
         let queued = |number: usize, others| QueuedRecord {
             transaction: TransactionId::new(Timestamp::from_unix_ms(1), number as u128),
@@ -223,13 +247,16 @@ mod tests {
             others,
         };
         let records = Records::default();
-        for number in 0..=LINGER_MIN_SIBLINGS {
-            // Branches that begin during the linger do not extend it.
+        for (number, end_ms) in [Some(2), Some(4), Some(6), Some(8), Some(8), None]
+            .into_iter()
+            .enumerate()
+        {
+            // The batch does not wait for branches that begin during the linger.
             records.push(queued(number, LINGER_MIN_SIBLINGS + number));
-            let is_last = number == LINGER_MIN_SIBLINGS;
-            assert_eq!(records.lingers_until(), (!is_last).then_some(since + LINGER));
+            let end = end_ms.map(|ms| since + Duration::from_millis(ms));
+            assert_eq!(records.lingers_until(), end);
             let notified = records.complete.notified().now_or_never();
-            assert_eq!(notified.is_some(), is_last);
+            assert_eq!(notified.is_some(), end.is_none());
         }
         let few = Records::default();
         few.push(queued(0, LINGER_MIN_SIBLINGS - 1));

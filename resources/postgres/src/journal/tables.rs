@@ -14,11 +14,11 @@ use crate::names::{Incarnation, Names, literal};
 /// system identifier and the timeline, which a copy has in common with the original.
 const RUN: &str = "(extract(epoch from pg_postmaster_start_time()) * 1000000)::bigint";
 
-/// The SQL for the low 32 bits of a new generation: a hash of the server's run and the table's file path. The path reveals a restored dump,
+/// The SQL for the low 32 bits of a generation: a hash of the server's `run` and the table's file path. The path reveals a restored dump,
 /// which needs no server restart but gives the table a new file.
-fn generation_tag() -> String {
+fn generation_tag(run: &str) -> String {
     format!(
-        "(hashtextextended(pg_relation_filepath('unanimo_participants'), {RUN}) & {})",
+        "(hashtextextended(pg_relation_filepath('unanimo_participants'), {run}) & {})",
         u32::MAX
     )
 }
@@ -28,7 +28,7 @@ fn began_here() -> String {
     format!(
         "server_run = {RUN} and (generation & {}) = {}",
         u32::MAX,
-        generation_tag()
+        generation_tag("server_run")
     )
 }
 
@@ -111,7 +111,7 @@ pub(crate) fn heartbeat(names: &Names, address: &str) -> String {
 pub(crate) fn begin_generation(names: &Names, known: Option<u64>) -> String {
     let participant = literal(&names.owner());
     let next = Generation(known.unwrap_or_default()).next(0);
-    let next = format!("{} + {}", next.0, generation_tag());
+    let next = format!("{} + {}", next.0, generation_tag(RUN));
     match known {
         None => format!(
             "insert into unanimo_participants values ({participant}, {next}, 0, {RUN}, false) on conflict do nothing"
@@ -149,21 +149,41 @@ fn is_current(participant: &str, generation: &str) -> String {
 /// Returns no row unless the generation is current and confirmed.
 ///
 /// Parameters: the participant, the generation, the transactions and their records. The commit is asynchronous.
-pub(super) static RECORD_PROMISES: LazyLock<String> = LazyLock::new(|| {
+pub(super) static UPSERT_RECORDS: LazyLock<String> = LazyLock::new(|| {
+    // Only a replaced row has a nonzero `xmax`, because the server locks it before the update.
+    let upsert = format!(
+        "{BATCH_ROWS} on conflict (participant, transaction) do update set position = excluded.position, record = excluded.record \
+         returning transaction, xmax <> 0 as is_replaced"
+    );
+    write_records(
+        &upsert,
+        "array(select transaction::text from recorded where is_replaced)",
+    )
+});
+
+/// Like [`UPSERT_RECORDS`], but cheaper. Fails with a unique violation if a transaction already has a record.
+pub(super) static INSERT_RECORDS: LazyLock<String> =
+    LazyLock::new(|| write_records(BATCH_ROWS, NONE_REPLACED));
+
+/// Like [`INSERT_RECORDS`], for a batch of one record. Avoids the join, whose set-up costs the server more than the insert.
+pub(super) static INSERT_RECORD: LazyLock<String> = LazyLock::new(|| {
+    let row = "select $1, ($3::text[])[1]::uuid, position, ($4::bytea[])[1] from journal";
+    write_records(row, NONE_REPLACED)
+});
+
+const BATCH_ROWS: &str = "select $1, added.transaction::uuid, journal.position - cardinality($3::text[]) + added.place, added.record \
+     from journal, unnest($3::text[], $4::bytea[]) with ordinality as added (transaction, record, place)";
+const NONE_REPLACED: &str = "'{}'::text[]";
+
+fn write_records(rows: &str, replaced: &str) -> String {
     let is_current = is_current("$1", "$2");
-    // An upsert, because a crash may leave the record of a promise that was never prepared. Only a replaced row has a nonzero `xmax`,
-    // because the server locks it before the update.
     format!(
         "with journal as (update unanimo_participants set position = position + cardinality($3::text[]) where {is_current} \
          returning position, closed_below, set_config('synchronous_commit', 'off', true)), \
-         recorded as (insert into unanimo_promises \
-         select $1, added.transaction::uuid, journal.position - cardinality($3::text[]) + added.place, added.record \
-         from journal, unnest($3::text[], $4::bytea[]) with ordinality as added (transaction, record, place) \
-         on conflict (participant, transaction) do update set position = excluded.position, record = excluded.record \
-         returning transaction, xmax <> 0 as is_replaced) \
-         select position, closed_below::text, array(select transaction::text from recorded where is_replaced) from journal"
+         recorded as (insert into unanimo_promises {rows}) \
+         select position, closed_below::text, {replaced} from journal"
     )
-});
+}
 
 /// Increments the position, so that it exceeds the positions of all earlier commits. Then waits until it is durable, without a lock on the
 /// participant's row.
@@ -177,7 +197,7 @@ pub(crate) fn sync(names: &Names, generation: u64) -> String {
 
 /// Takes the advisory lock of a branch, and sets [`SETTING`] to the transaction's id. `PREPARE TRANSACTION` keeps the lock until the
 /// decision. If another transaction has the lock, the statement fails (`22P02`), so that the server refuses the statements that are
-/// pipelined after it.
+/// pipelined after it. Returns no row.
 ///
 /// Parameters: the key of the lock and the transaction.
 pub(crate) static LOCK: Statement = Statement {
@@ -185,8 +205,8 @@ pub(crate) static LOCK: Statement = Statement {
     types: "bigint, text",
     sql: LazyLock::new(|| {
         format!(
-            "select set_config('{SETTING}', $2, true), \
-             replace(pg_try_advisory_xact_lock($1)::text, 'false', 'held by another process')::boolean"
+            "select where set_config('{SETTING}', $2, true) is null \
+             or not replace(pg_try_advisory_xact_lock($1)::text, 'false', 'held by another process')::boolean"
         )
     }),
 };

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use futures::future::join_all;
 use local_processes::PostgresServer;
 use tokio::time::{Instant, sleep};
 use unanimo_core::RequestHash;
@@ -81,6 +82,33 @@ async fn a_promise_is_recorded_despite_a_concurrent_journal_update() {
     changing.commit().await.unwrap();
     let promised = promising.await.unwrap();
     assert!(matches!(promised, Ok(Promise::Yes(_))), "{promised:?}");
+}
+
+/// The first promise is recorded alone, and the others in a batch behind it.
+#[tokio::test]
+async fn records_left_by_a_crash_are_replaced() {
+    let world = World::new("left_records").await;
+    let mut options = world.options();
+    options.shares_journal = true;
+    let postgres = world.start_with(options).await;
+    let journal = journal_of(&postgres).await;
+    let transactions = [1, 2, 3].map(transaction);
+    for left in &transactions[..2] {
+        let insert = format!("insert into unanimo_promises values ('test/left_records', '{left}', 0, 'old')");
+        world.client.batch_execute(&insert).await.unwrap();
+    }
+    for (tx, seat) in transactions.into_iter().zip(1..) {
+        postgres.prepare(tx, take_seat(seat)).await.unwrap();
+    }
+    let promises = transactions.map(|tx| journal.promise(tx, RequestHash::NONE, tx.to_string().into()));
+    for (tx, promised) in transactions.into_iter().zip(join_all(promises).await) {
+        match (promised.unwrap(), journal.find(tx).await.unwrap()) {
+            (Promise::Yes(voted), Lookup::Promised { witness, record }) => {
+                assert_eq!((witness, record), (voted, tx.to_string().into()));
+            }
+            other => panic!("{other:?}"),
+        }
+    }
 }
 
 /// Takes a seat twice. The future of the second statement is polled once, which sends the statement, and dropped.
