@@ -21,7 +21,7 @@ use crate::raft::{ProposeError, Replica};
 const COMMANDS_PER_ENTRY: usize = 256;
 /// Batch size that ends a linger, not counting acknowledgements. A batch of this size amortizes the cost of an entry, and waiting for more
 /// would raise tail latency.
-const ENOUGH_COMMANDS: usize = 8;
+const ENOUGH_COMMANDS: usize = 32;
 /// Maximum number of entries in flight.
 const ENTRIES_IN_FLIGHT: usize = 4;
 /// Capacity of the queue. Callers wait while it is full; admission control bounds their number.
