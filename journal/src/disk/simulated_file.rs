@@ -147,7 +147,8 @@ impl Write {
     fn apply(&self, file: &mut Vec<u8>, length: usize) {
         let end = self.offset + length;
         if length > 0 && file.len() < end {
-            file.resize(end, 0);
+            // Not `resize`, which writes byte by byte in the unoptimised builds that tests use.
+            file.append(&mut vec![0; end - file.len()]);
         }
         if length > 0 {
             file[self.offset..end].copy_from_slice(&self.bytes[..length]);
