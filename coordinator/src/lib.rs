@@ -20,7 +20,6 @@ mod driver;
 mod ids;
 mod metrics;
 mod misdirection;
-#[cfg(feature = "mutants")]
 #[doc(hidden)]
 pub mod mutants;
 mod node;

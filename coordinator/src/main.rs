@@ -72,7 +72,6 @@ impl Identity {
 
 fn main() -> ExitCode {
     let log = LogOutput::open();
-    #[cfg(feature = "mutants")]
     if let Err(error) = unanimo_coordinator::mutants::plant_selected() {
         log.end_with(format_args!("unanimo: {error}"));
         return ExitCode::FAILURE;
@@ -120,7 +119,6 @@ async fn execute(
             let config = Config::load(&file)?;
             log_to(log, config.log_format, LOG_FILTER);
             // Called again to log its warning, because the first call ran before the log subscriber was installed.
-            #[cfg(feature = "mutants")]
             unanimo_coordinator::mutants::plant_selected()?;
             tracing::info!(version = VERSION, commit = COMMIT, config = %file.display(), "unanimo starts");
             let _spans = SpanExport::start();

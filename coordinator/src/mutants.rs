@@ -1,13 +1,17 @@
-//! Planted bugs: see `mutants` of `unanimo-core`. Compiled with the feature `mutants` only.
+//! Planted bugs: see `mutants` of `unanimo-core`.
 
 use unanimo_core::mutants::{CHOICE, MARKER, Mutant, plant};
 
-/// Plants the bug that the environment selects, if any, and logs a warning. To be called at the start of the process. Idempotent.
+/// Plants the bug that the environment selects, if any, and logs a warning. To be called at the start of the process. Idempotent. Does
+/// nothing without the feature `mutants`.
 ///
 /// # Errors
 ///
 /// The selected bug does not exist.
 pub fn plant_selected() -> Result<Option<Mutant>, String> {
+    if !cfg!(feature = "mutants") {
+        return Ok(None);
+    }
     let Some(name) = std::env::var_os(CHOICE) else {
         return Ok(None);
     };

@@ -4,7 +4,6 @@
 //! [`is_on`] is the constant `false`, and no mutant is compiled. With the feature, a program contains all mutants, and `plant` enables at
 //! most one, at the start of the process.
 
-#[cfg(feature = "mutants")]
 use std::sync::OnceLock;
 
 /// A planted bug. `jepsen-style-tests/README.md` covers the M mutants. The F mutants are for the full-stack simulation: see
@@ -66,18 +65,15 @@ pub fn is_on(mutant: Mutant) -> bool {
     PLANTED.get() == Some(&mutant)
 }
 
-#[cfg(feature = "mutants")]
 static PLANTED: OnceLock<Mutant> = OnceLock::new();
 
 /// The environment variable that selects the bug of a process, such as `M4`.
 pub const CHOICE: &str = "UNANIMO_MUTANT";
 
 /// The prefix of the warning that a program with planted bugs prints. No other program contains this text.
-#[cfg(feature = "mutants")]
 pub const MARKER: &str = "unanimo was built with planted bugs";
 
-/// Enables the bug in this process. Later calls have no effect.
-#[cfg(feature = "mutants")]
+/// Enables the bug in this process. Later calls have no effect, and neither has any call without the feature `mutants`.
 pub fn plant(mutant: Mutant) {
     PLANTED.get_or_init(|| mutant);
 }

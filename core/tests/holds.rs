@@ -11,7 +11,6 @@ fn transaction(n: u64) -> TransactionId {
 /// R3: a promised hold does not expire.
 #[test]
 fn only_the_decision_ends_a_hold_that_a_transaction_has_promised() {
-    #[cfg(feature = "mutants")]
     if let Ok(name) = std::env::var("UNANIMO_MUTANT") {
         unanimo_core::mutants::plant(unanimo_core::mutants::Mutant::named(&name).unwrap());
     }

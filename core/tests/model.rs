@@ -205,7 +205,6 @@ fn print_uncaptured(line: &str) {
 
 #[test]
 fn the_rules_hold_in_every_state() {
-    #[cfg(feature = "mutants")]
     plant_selected();
     let only = std::env::var("UNANIMO_MODEL").unwrap_or_default();
     let mut states = 0;
@@ -276,7 +275,6 @@ fn the_rules_hold_in_every_state() {
 }
 
 /// Plants the bug that the environment selects.
-#[cfg(feature = "mutants")]
 fn plant_selected() {
     use unanimo_core::mutants::{Mutant, plant};
     if let Ok(name) = std::env::var("UNANIMO_MUTANT") {

@@ -26,7 +26,6 @@ proptest! {
     /// R3, R4: a No overrides a Yes of the same member, earlier or later.
     #[test]
     fn votes_are_unanimous_only_if_every_member_voted_and_none_ever_voted_no(votes in votes()) {
-        #[cfg(feature = "mutants")]
         if let Ok(name) = std::env::var("UNANIMO_MUTANT") {
             unanimo_core::mutants::plant(unanimo_core::mutants::Mutant::named(&name).unwrap());
         }

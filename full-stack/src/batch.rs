@@ -149,7 +149,6 @@ pub(crate) enum SeedResult {
 }
 
 /// Runs one seed, with this planted bug, if any.
-#[cfg(feature = "mutants")]
 pub(crate) fn run_seed(seed: u64, mutant: Option<&str>) -> io::Result<SeedResult> {
     let mut process = Process::start(seed, mutant, None)?;
     let since = Instant::now();

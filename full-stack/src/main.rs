@@ -6,7 +6,6 @@ mod decided;
 mod draw;
 mod environment;
 mod journals;
-#[cfg(feature = "mutants")]
 mod mutants;
 mod notes;
 mod outcome;
@@ -45,7 +44,6 @@ enum Command {
     /// Run many seeds, each in its own process.
     Seeds(Seeds),
     /// Plant bugs, one at a time, and count the seeds needed to find each.
-    #[cfg(feature = "mutants")]
     Mutants(mutants::MutantsArguments),
 }
 
@@ -89,7 +87,6 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     log_to(io::stderr, LogFormat::Text, "off");
-    #[cfg(feature = "mutants")]
     if let Err(error) = unanimo_coordinator::mutants::plant_selected() {
         let _ = writeln!(io::stderr(), "unanimo-full-stack: {error}");
         return ExitCode::FAILURE;
@@ -97,7 +94,6 @@ fn main() -> ExitCode {
     let result = match arguments.command {
         Command::Seed { seed, trace, folder } => run_and_print(seed, trace, folder.as_deref()),
         Command::Seeds(seeds) => batch::run(&seeds),
-        #[cfg(feature = "mutants")]
         Command::Mutants(options) => mutants::test_mutants(&options),
     };
     result.unwrap_or_else(|error| {

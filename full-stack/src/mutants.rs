@@ -52,6 +52,9 @@ struct Row {
 }
 
 pub(crate) fn test_mutants(arguments: &MutantsArguments) -> Result<ExitCode, Box<dyn std::error::Error>> {
+    if !cfg!(feature = "mutants") {
+        return Err("this program was built without planted bugs; build it with --features mutants".into());
+    }
     let named = |name: &String| Mutant::named(name).ok_or_else(|| format!("unknown mutant {name:?}"));
     let mutants = match arguments.only.as_slice() {
         [] => DEFAULT_MUTANTS.to_vec(),

@@ -24,7 +24,6 @@ pub mod late;
 pub mod machine;
 mod member;
 pub mod messages;
-#[cfg(any(test, feature = "mutants"))]
 pub mod mutants;
 pub mod nemesis;
 pub mod network;

@@ -176,7 +176,6 @@ struct CommonArguments {
 }
 
 #[derive(Debug, Args)]
-#[cfg_attr(not(feature = "mutants"), allow(dead_code))]
 struct MutantsArguments {
     /// Only these mutants, such as M1,M4.
     #[arg(long, value_delimiter = ',')]
@@ -227,7 +226,6 @@ async fn main() -> ExitCode {
     let arguments = CommandLine::parse();
     let log = LogOutput::open();
     log_to(log.lines(), LogFormat::Text, LOG_FILTER);
-    #[cfg(feature = "mutants")]
     if let Err(error) = unanimo_coordinator::mutants::plant_selected() {
         log.end_with(format_args!("jepsen-style-tests: {error}"));
         return ExitCode::FAILURE;
@@ -336,9 +334,14 @@ fn named(mut faults: Vec<Box<dyn Fault>>, asked: &[String]) -> Result<Vec<Box<dy
     Ok(faults)
 }
 
-#[cfg(feature = "mutants")]
 async fn test_mutants(arguments: MutantsArguments) -> Result<ExitCode, AnyError> {
     use jepsen_style_tests::mutants::{Campaign, chosen};
+    if !cfg!(feature = "mutants") {
+        return Err(
+            "this build has no planted bugs: cargo run -p jepsen-style-tests --features mutants -- mutants"
+                .into(),
+        );
+    }
     let campaign = Campaign {
         mutants: chosen(&arguments.only)?,
         timeout: Duration::from_secs(arguments.seconds),
@@ -357,14 +360,6 @@ async fn test_mutants(arguments: MutantsArguments) -> Result<ExitCode, AnyError>
         true => ExitCode::SUCCESS,
         false => ExitCode::FAILURE,
     })
-}
-
-#[cfg(not(feature = "mutants"))]
-async fn test_mutants(_: MutantsArguments) -> Result<ExitCode, AnyError> {
-    Err(
-        "this build has no planted bugs: cargo run -p jepsen-style-tests --features mutants -- mutants"
-            .into(),
-    )
 }
 
 async fn run_once(arguments: RunArguments) -> Result<ExitCode, AnyError> {

@@ -41,7 +41,6 @@ mod tests {
 
     #[test]
     fn the_backoff_doubles_up_to_the_maximum_and_jitter_takes_at_most_half() {
-        #[cfg(feature = "mutants")]
         if std::env::var("UNANIMO_MUTANT").is_ok_and(|name| name == "M27") {
             unanimo_core::mutants::plant(unanimo_core::mutants::Mutant::M27);
         }

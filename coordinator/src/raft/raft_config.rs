@@ -86,7 +86,6 @@ mod tests {
     use crate::raft::NodeId;
 
     fn options() -> ReplicaOptions {
-        #[cfg(feature = "mutants")]
         crate::mutants::plant_selected().unwrap();
         ReplicaOptions::new(ClusterId::new("test").unwrap(), NodeId(1), "127.0.0.1:1")
     }

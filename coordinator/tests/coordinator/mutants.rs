@@ -5,8 +5,7 @@ use std::process::Command;
 use crate::cluster::eventually;
 use crate::process::Node;
 
-/// The value of `unanimo_core::mutants::MARKER`, repeated because it only exists with the feature.
-const MARKER: &[u8] = b"unanimo was built with planted bugs";
+const MARKER: &[u8] = unanimo_core::mutants::MARKER.as_bytes();
 
 /// Cargo builds the program with the features of this test, so each build checks one of the two cases.
 #[test]

@@ -52,7 +52,6 @@ pub(crate) struct World {
 impl World {
     /// A world with every node running and no events.
     pub(crate) fn new(coordinators: usize, participants: usize) -> Self {
-        #[cfg(feature = "mutants")]
         plant_selected();
         Self {
             coordinators: (1..=coordinators).map(Coordinator::new).collect(),
@@ -345,7 +344,6 @@ impl World {
 }
 
 /// Plants the bug that the environment selects.
-#[cfg(feature = "mutants")]
 fn plant_selected() {
     use unanimo_core::mutants::{Mutant, plant};
     if let Ok(name) = std::env::var("UNANIMO_MUTANT") {

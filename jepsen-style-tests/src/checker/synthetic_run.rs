@@ -85,7 +85,6 @@ pub(super) fn transfer(cents: i64) -> Vec<Step> {
 impl SyntheticRun {
     /// Three nodes and two participants, each with 100 in one cell, with complete evidence.
     pub(super) fn new() -> Self {
-        #[cfg(feature = "mutants")]
         unanimo_coordinator::mutants::plant_selected().unwrap();
         let layout = Layout {
             coordinators: 3,

@@ -1,4 +1,4 @@
-//! Mutation testing with planted bugs; the result is the kill table. Only compiled with the feature `mutants`, which includes all bugs in
+//! Mutation testing with planted bugs; the result is the kill table. Needs the feature `mutants`, which includes all bugs in
 //! this program; each process activates at most one, chosen at its start.
 //!
 //! A bug counts as found if it gives a run of real processes the verdict *invalid*, or fails a test that otherwise passes. The verdict

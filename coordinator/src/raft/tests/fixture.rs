@@ -24,7 +24,6 @@ use crate::raft::snapshot::store::SnapshotStore;
 use crate::raft::state_machine::StateMachine;
 
 pub(super) fn cluster_id() -> ClusterId {
-    #[cfg(feature = "mutants")]
     crate::mutants::plant_selected().unwrap();
     ClusterId::new("test").unwrap()
 }

@@ -222,7 +222,6 @@ impl TestCluster {
     }
 
     async fn started(mut self) -> Self {
-        #[cfg(feature = "mutants")]
         unanimo_coordinator::mutants::plant_selected().unwrap();
         for place in 0..self.nodes.len() {
             self.start_node(place);

@@ -109,7 +109,6 @@ impl World {
     }
 
     pub(crate) fn with(coordinator: FakeCoordinator) -> Self {
-        #[cfg(feature = "mutants")]
         if let Ok(name) = std::env::var("UNANIMO_MUTANT") {
             unanimo_core::mutants::plant(unanimo_core::mutants::Mutant::named(&name).unwrap());
         }
