@@ -383,7 +383,7 @@ impl Transaction {
             TransactionPhase::Preparing { tally, deadline } => (tally, deadline),
             phase => unreachable!("decide called outside the voting phase: {phase:?}"),
         };
-        let unacknowledged = tally.bound();
+        let unacknowledged = tally.decision_recipients();
         self.phase = TransactionPhase::Deciding {
             proposed: decision.clone(),
             tally,

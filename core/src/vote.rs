@@ -150,7 +150,7 @@ impl Tally {
 
     /// The members that must get the decision, because they may have promised: all except those that voted No or ReadOnly. A member
     /// without a vote may have promised, too.
-    pub fn bound(&self) -> Members {
+    pub fn decision_recipients(&self) -> Members {
         let bound = |vote: &Option<Vote>| matches!(vote, None | Some(Vote::Yes));
         if self.votes.values().all(bound) {
             // Returns the shared list, which has a fast path for comparisons by pointer.

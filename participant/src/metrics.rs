@@ -293,7 +293,7 @@ impl Metrics {
     }
 
     /// Counts a refused message.
-    pub(crate) fn refused(&self, call: Call, reason: ErrorReason) {
+    pub(crate) fn count_refusal(&self, call: Call, reason: ErrorReason) {
         self.refusals(call, reason).increment(1);
     }
 
@@ -312,7 +312,7 @@ impl Metrics {
     }
 
     /// Counts an operation of an interactive transaction by its result.
-    pub(crate) fn joined(&self, result: &Result<(), JoinError>) {
+    pub(crate) fn count_join(&self, result: &Result<(), JoinError>) {
         let result = match result {
             Ok(()) => "joined",
             Err(JoinError::Refused { .. }) => "refused",

@@ -37,7 +37,7 @@ impl Journal {
     }
 
     /// Records a successful sync up to this position.
-    pub(crate) fn synced(&mut self, upto: u64) {
+    pub(crate) fn note_synced(&mut self, upto: u64) {
         self.durable = self.durable.max(upto);
     }
 
@@ -90,7 +90,7 @@ mod tests {
         for n in 1..=records {
             assert_eq!(journal.append(record(n)), Position(u64::from(n)));
         }
-        journal.synced(durable);
+        journal.note_synced(durable);
         journal
     }
 

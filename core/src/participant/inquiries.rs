@@ -44,12 +44,12 @@ impl InquirySchedule {
     }
 
     /// Schedules the first inquiry of a branch that has just prepared.
-    pub fn prepared(&mut self, transaction: TransactionId, since: Timestamp, now: Duration) {
+    pub fn note_prepared(&mut self, transaction: TransactionId, since: Timestamp, now: Duration) {
         self.insert(transaction, since, now.saturating_add(self.inquiry_after));
     }
 
     /// Recovery found a branch in doubt. It inquires immediately.
-    pub fn recovered(&mut self, transaction: TransactionId, since: Timestamp, now: Duration) {
+    pub fn note_recovered(&mut self, transaction: TransactionId, since: Timestamp, now: Duration) {
         self.insert(transaction, since, now);
     }
 
@@ -63,12 +63,12 @@ impl InquirySchedule {
     }
 
     /// Removes a branch whose decision is known.
-    pub fn resolved(&mut self, transaction: TransactionId) {
+    pub fn note_resolved(&mut self, transaction: TransactionId) {
         self.branches.remove(&transaction);
     }
 
     /// Resets the branch's backoff after refusals, because a coordinator is running the transaction.
-    pub fn adopted(&mut self, transaction: TransactionId) {
+    pub fn note_adopted(&mut self, transaction: TransactionId) {
         if let Some(pending) = self.branches.get_mut(&transaction) {
             pending.refusals = 0;
         }
@@ -76,7 +76,7 @@ impl InquirySchedule {
 
     /// The inquiry was refused: the branch inquires again after a backoff that doubles up to `longest`. Returns whether this is the first
     /// of consecutive refusals.
-    pub fn refused(&mut self, transaction: TransactionId, now: Duration, longest: Duration) -> bool {
+    pub fn note_refused(&mut self, transaction: TransactionId, now: Duration, longest: Duration) -> bool {
         let Some(pending) = self.branches.get_mut(&transaction) else {
             return false;
         };
@@ -139,16 +139,16 @@ mod tests {
     fn a_branch_inquires_after_a_delay_and_a_recovered_one_immediately() {
         let transaction = |n| TransactionId::new(Timestamp::from_unix_ms(n), 0);
         let mut schedule = InquirySchedule::new(MS * 500);
-        schedule.prepared(transaction(1), Timestamp::from_unix_ms(7), MS * 1000);
+        schedule.note_prepared(transaction(1), Timestamp::from_unix_ms(7), MS * 1000);
         assert_eq!(schedule.next_due(), Some(MS * 1500));
-        schedule.recovered(transaction(2), Timestamp::from_unix_ms(3), MS * 1000);
+        schedule.note_recovered(transaction(2), Timestamp::from_unix_ms(3), MS * 1000);
         assert_eq!(schedule.take_due(MS * 1000, MS * 50), [transaction(2)]);
         assert_eq!(schedule.next_due(), Some(MS * 1050));
         assert_eq!(
             (schedule.in_doubt().len(), schedule.oldest()),
             (2, Some(Timestamp::from_unix_ms(3)))
         );
-        schedule.resolved(transaction(2));
+        schedule.note_resolved(transaction(2));
         assert_eq!(schedule.next_due(), Some(MS * 1500));
     }
 
@@ -156,13 +156,16 @@ mod tests {
     fn refused_inquiries_back_off_until_an_answer() {
         let transaction = TransactionId::new(Timestamp::from_unix_ms(1), 0);
         let mut schedule = InquirySchedule::new(MS * 10);
-        schedule.recovered(transaction, Timestamp::default(), Duration::ZERO);
+        schedule.note_recovered(transaction, Timestamp::default(), Duration::ZERO);
         for (pause, is_first) in [(100, true), (200, false), (400, false), (500, false)] {
-            assert_eq!(schedule.refused(transaction, Duration::ZERO, MS * 500), is_first);
+            assert_eq!(
+                schedule.note_refused(transaction, Duration::ZERO, MS * 500),
+                is_first
+            );
             assert_eq!(schedule.next_due(), Some(MS * pause));
         }
-        schedule.adopted(transaction);
-        assert!(schedule.refused(transaction, Duration::ZERO, MS * 500));
+        schedule.note_adopted(transaction);
+        assert!(schedule.note_refused(transaction, Duration::ZERO, MS * 500));
         assert_eq!(schedule.next_due(), Some(MS * 100));
     }
 }

@@ -80,12 +80,12 @@ impl RetentionIndex {
     }
 
     /// Adds a Prepared record that was appended to the journal.
-    pub fn prepared(&mut self, position: Position, transaction: TransactionId) {
+    pub fn note_prepared(&mut self, position: Position, transaction: TransactionId) {
         self.promises.insert(transaction, position);
     }
 
     /// Adds a durable Committed or Aborted record. Must be called in journal order.
-    pub fn ended(&mut self, position: Position, transaction: TransactionId) {
+    pub fn note_ended(&mut self, position: Position, transaction: TransactionId) {
         self.last_end = Some((position, transaction));
         match self.ends.back_mut() {
             Some(extent) if extent.count < self.ends_per_extent => {
@@ -104,7 +104,7 @@ impl RetentionIndex {
     }
 
     /// Drops the branch's Prepared record from the index, once the branch table has its outcome.
-    pub fn stored(&mut self, transaction: TransactionId) {
+    pub fn note_stored(&mut self, transaction: TransactionId) {
         self.promises.remove(&transaction);
     }
 
@@ -173,12 +173,12 @@ mod tests {
         let extent = ENDS_PER_EXTENT;
         for n in 0..2 * extent {
             let id = if n == extent / 2 { 10 * extent } else { n };
-            index.ended(Position(n + 1), transaction(id));
+            index.note_ended(Position(n + 1), transaction(id));
         }
         assert_eq!(index.first_needed(transaction(3 * extent)), Some(Position(1)));
         assert_eq!(index.first_needed(transaction(10 * extent)), Some(Position(1)));
         assert_eq!(index.first_needed(transaction(10 * extent + 1)), None);
-        index.ended(Position(5000), transaction(20 * extent));
+        index.note_ended(Position(5000), transaction(20 * extent));
         assert_eq!(
             index.first_needed(transaction(10 * extent + 1)),
             Some(Position(5000))
@@ -190,7 +190,7 @@ mod tests {
         let mut index = RetentionIndex::new(ENDS_PER_EXTENT);
         let ends = 20 * MAX_EXTENTS as u64 * ENDS_PER_EXTENT;
         for n in 1..=ends {
-            index.ended(Position(n), transaction(n));
+            index.note_ended(Position(n), transaction(n));
         }
         assert!(index.sizes().1 <= MAX_EXTENTS, "{:?}", index.sizes());
         for closed in (1..=10).map(|tenth| tenth * ends / 10) {
@@ -207,12 +207,12 @@ mod tests {
         let open = MAX_BOOKMARK_PROMISES as u64 + 5;
         for n in 1..=open {
             // Later Prepared records have lower ids.
-            index.prepared(Position(n), transaction(10_000 - n));
+            index.note_prepared(Position(n), transaction(10_000 - n));
         }
-        index.ended(Position(open + 1), transaction(10_000 - 1));
-        index.stored(transaction(10_000 - 1));
+        index.note_ended(Position(open + 1), transaction(10_000 - 1));
+        index.note_stored(transaction(10_000 - 1));
         // Replay reads everything after the latest end record anyway.
-        index.prepared(Position(open + 2), transaction(1));
+        index.note_prepared(Position(open + 2), transaction(1));
         let part = index.covered_part().unwrap();
         let named = (2..open - 3).map(Position).collect::<Vec<_>>();
         assert_eq!((part.position, part.promises), (Position(open + 1), named));

@@ -286,7 +286,7 @@ impl World {
             if let Some(promise) = recovered.branch.in_doubt() {
                 participant
                     .in_doubt
-                    .recovered(transaction, promise.prepared_at, participant.uptime);
+                    .note_recovered(transaction, promise.prepared_at, participant.uptime);
             }
             let entry = Entry::new(recovered.branch, promised_at);
             participant.branches.insert(transaction, entry);
@@ -344,9 +344,9 @@ impl World {
             (None, Some(promise)) => {
                 participant
                     .in_doubt
-                    .prepared(id, promise.prepared_at, participant.uptime)
+                    .note_prepared(id, promise.prepared_at, participant.uptime)
             }
-            (Some(_), None) => participant.in_doubt.resolved(id),
+            (Some(_), None) => participant.in_doubt.note_resolved(id),
             (Some(_), Some(_)) | (None, None) => {}
         }
         entry.branch = branch;

@@ -38,15 +38,15 @@ impl BranchesInDoubt {
     }
 
     /// Adds a prepared branch.
-    pub(crate) fn prepared(&self, transaction: TransactionId, since: Timestamp) {
+    pub(crate) fn note_prepared(&self, transaction: TransactionId, since: Timestamp) {
         let now = self.started.elapsed();
-        self.add(|schedule| schedule.prepared(transaction, since, now));
+        self.add(|schedule| schedule.note_prepared(transaction, since, now));
     }
 
     /// Adds a branch in doubt from an earlier generation.
-    pub(crate) fn recovered(&self, transaction: TransactionId, since: Timestamp) {
+    pub(crate) fn note_recovered(&self, transaction: TransactionId, since: Timestamp) {
         let now = self.started.elapsed();
-        self.add(|schedule| schedule.recovered(transaction, since, now));
+        self.add(|schedule| schedule.note_recovered(transaction, since, now));
     }
 
     fn add(&self, add: impl FnOnce(&mut InquirySchedule)) {
@@ -61,14 +61,14 @@ impl BranchesInDoubt {
     }
 
     /// Removes a branch whose decision is known.
-    pub(crate) fn resolved(&self, transaction: TransactionId) {
-        self.lock().schedule.resolved(transaction);
+    pub(crate) fn note_resolved(&self, transaction: TransactionId) {
+        self.lock().schedule.note_resolved(transaction);
     }
 
     /// Notes a refused inquiry, and raises its backoff up to `longest`. True for the first of consecutive refusals.
-    pub(crate) fn refused(&self, transaction: TransactionId, longest: Duration) -> bool {
+    pub(crate) fn note_refused(&self, transaction: TransactionId, longest: Duration) -> bool {
         let now = self.started.elapsed();
-        self.lock().schedule.refused(transaction, now, longest)
+        self.lock().schedule.note_refused(transaction, now, longest)
     }
 
     /// The branch that a Commit for this transaction addresses.
@@ -77,8 +77,8 @@ impl BranchesInDoubt {
     }
 
     /// Resets the backoff after refused inquiries, because a coordinator runs the transaction.
-    pub(crate) fn adopted(&self, transaction: TransactionId) {
-        self.lock().schedule.adopted(transaction);
+    pub(crate) fn note_adopted(&self, transaction: TransactionId) {
+        self.lock().schedule.note_adopted(transaction);
     }
 
     /// Queues an inquiry for the next call.

@@ -4,7 +4,7 @@
 mod dependencies;
 mod describe;
 mod entry;
-mod finished;
+mod finished_branches;
 mod in_doubt;
 mod positions;
 mod recovery;
@@ -16,7 +16,7 @@ mod sync_commits;
 
 pub(crate) use dependencies::Dependencies;
 pub(crate) use entry::{ReplyHandle, Requester, Waiter};
-pub(crate) use finished::FinishedBranches;
+pub(crate) use finished_branches::FinishedBranches;
 pub(crate) use in_doubt::BranchesInDoubt;
 pub(crate) use recovery::BranchRecovery;
 pub(crate) use registry::Branches;

@@ -237,9 +237,9 @@ impl Branches {
         let effects = entry.branch.advance(input, now);
         self.in_flight.update(was_in_flight, &entry.branch);
         match (was_in_doubt, entry.prepared_at()) {
-            (None, Some(since)) => self.in_doubt.prepared(transaction, since),
+            (None, Some(since)) => self.in_doubt.note_prepared(transaction, since),
             (Some(since), None) => {
-                self.in_doubt.resolved(transaction);
+                self.in_doubt.note_resolved(transaction);
                 let committed = matches!(entry.branch.phase(), BranchPhase::Committing(_));
                 self.counters.record_time_in_doubt(now.since(since), committed);
             }
@@ -377,7 +377,7 @@ impl Branches {
         self.shards.lock(transaction).insert(transaction, Box::new(entry));
         self.in_flight.add_recovered();
         self.counters.recovered_in_doubt.increment();
-        self.in_doubt.recovered(transaction, since);
+        self.in_doubt.note_recovered(transaction, since);
     }
 
     /// Replaces or removes the entry of a branch, bypassing its state machine. If `veto` returns a value, the entry stays unchanged and
@@ -397,14 +397,14 @@ impl Branches {
             && let Some(since) = known.prepared_at()
         {
             tracing::debug!(%transaction, %since, "promise outdated; replaced by the state in the shared journal");
-            self.in_doubt.resolved(transaction);
+            self.in_doubt.note_resolved(transaction);
             let unknown = Branch::unknown(transaction);
             self.in_flight.update(known.branch.is_in_flight(), &unknown);
         }
         if let Some(entry) = with(known) {
             if let Some(since) = entry.prepared_at() {
                 self.in_flight.add_recovered();
-                self.in_doubt.prepared(transaction, since);
+                self.in_doubt.note_prepared(transaction, since);
             }
             shard.insert(transaction, Box::new(entry));
         }

@@ -104,11 +104,11 @@ impl Inquirer {
             };
             let input = match answer {
                 InquiryAnswer::Undecided => {
-                    self.in_doubt.adopted(transaction);
+                    self.in_doubt.note_adopted(transaction);
                     continue;
                 }
                 InquiryAnswer::Refused { reason, message } => {
-                    self.refused(transaction, reason, &message);
+                    self.handle_refusal(transaction, reason, &message);
                     continue;
                 }
                 InquiryAnswer::Decided(decision) => BranchInput::Answered {
@@ -123,13 +123,13 @@ impl Inquirer {
     }
 
     /// The branch stays prepared, and retries with a growing backoff (R3). Other branches are not affected.
-    fn refused(&self, transaction: TransactionId, reason: Option<ErrorReason>, message: &str) {
+    fn handle_refusal(&self, transaction: TransactionId, reason: Option<ErrorReason>, message: &str) {
         self.counters.inquiries_refused.increment();
         let (tx, participant) = (transaction, &self.options.name);
         // Only the first of consecutive refusals is logged as an error.
         if self
             .in_doubt
-            .refused(transaction, self.jitter.of(MAX_REFUSED_BACKOFF))
+            .note_refused(transaction, self.jitter.of(MAX_REFUSED_BACKOFF))
         {
             tracing::error!(transaction = %tx, %participant, ?reason, message, "coordinators refused an inquiry; the branch stays in doubt until the cause is removed");
         } else {
@@ -191,7 +191,7 @@ mod tests {
         let in_doubt = BranchesInDoubt::new(FIRST_INQUIRY_PAUSE);
         let mut rounds = Rounds::new(pause_max);
         let failed = Err::<bool, _>("no leader");
-        in_doubt.prepared(first, Timestamp::default());
+        in_doubt.note_prepared(first, Timestamp::default());
         for round in 0..8 {
             rounds.until_due(&in_doubt).await;
             assert_eq!(in_doubt.take_due(rounds.backoff.next_pause()), [first]);
@@ -208,10 +208,10 @@ mod tests {
             "the branch is still in doubt"
         );
 
-        in_doubt.resolved(first);
+        in_doubt.note_resolved(first);
         let next_outage = async {
             sleep(pause_max).await;
-            in_doubt.prepared(second, Timestamp::default());
+            in_doubt.note_prepared(second, Timestamp::default());
         };
         tokio::join!(rounds.until_due(&in_doubt), next_outage);
         assert_eq!(rounds.backoff.next_pause(), FIRST_INQUIRY_PAUSE);

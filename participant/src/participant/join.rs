@@ -26,7 +26,7 @@ impl Participant {
 
     /// Counts an operation by its result.
     pub(crate) fn count_join(&self, joined: &Result<(), JoinError>) {
-        self.inner.counters.metrics.joined(joined);
+        self.inner.counters.metrics.count_join(joined);
         if let Err(JoinError::BadContext(error)) = joined {
             self.count_bad_context(error);
         }

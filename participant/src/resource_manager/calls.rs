@@ -389,9 +389,11 @@ impl ResourceCalls {
                 StuckCall::Abort => self.manager.abort(transaction, Some(redo)).await,
                 StuckCall::Commit | StuckCall::Restore => {
                     match (self.manager.commit(transaction, redo).await?, &self.shared) {
-                        (_, Some(shared)) => {
-                            shared.journal.sync().await.map(|witness| shared.synced(witness))
-                        }
+                        (_, Some(shared)) => shared
+                            .journal
+                            .sync()
+                            .await
+                            .map(|witness| shared.note_synced(witness)),
                         (Durable::Already, None) => Ok(()),
                         (Durable::AfterSync, None) => self.manager.sync().await,
                     }

@@ -3,7 +3,7 @@
 mod any_resource_manager;
 mod api;
 mod calls;
-mod ended;
+mod ended_transactions;
 mod failure_log;
 mod missing_holds;
 mod pending_sync;
@@ -15,7 +15,7 @@ mod supervisor;
 pub(crate) use any_resource_manager::AnyResourceManager;
 pub use api::{Durable, LockHolder, Preparation, ResourceManager};
 pub(crate) use calls::{JournaledBranch, POLL_INTERVAL, ResourceCalls};
-pub(crate) use ended::EndedTransactions;
+pub(crate) use ended_transactions::EndedTransactions;
 pub(crate) use pending_sync::PendingSync;
 pub(crate) use restore::HoldRestorer;
 pub(crate) use shared_calls::SharedCalls;

@@ -82,7 +82,7 @@ impl SharedCalls {
         self.reached().generation
     }
 
-    pub(super) fn synced(&self, witness: Witness) {
+    pub(super) fn note_synced(&self, witness: Witness) {
         let mut progress = self.progress();
         if witness.generation == progress.reached.generation {
             progress.reached = progress.reached.max(witness);

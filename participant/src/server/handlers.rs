@@ -298,7 +298,7 @@ impl EndpointHandlers {
     /// Counts a refusal. An error without an `ErrorReason` is not counted, because the branch continues and its caller retries.
     fn count_refusal<A>(&self, call: metrics::Call, result: Result<A, Status>) -> Result<A, Status> {
         if let Some(reason) = result.as_ref().err().and_then(reason_of) {
-            self.metrics.refused(call, reason);
+            self.metrics.count_refusal(call, reason);
         }
         result
     }

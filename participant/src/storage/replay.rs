@@ -95,14 +95,14 @@ impl<'a> Replay<'a> {
         }
         match &record {
             Record::Started { .. } | Record::Registered { .. } | Record::Closed { .. } => return Ok(()),
-            Record::Prepared(transaction, _) => self.retention.prepared(position, *transaction),
+            Record::Prepared(transaction, _) => self.retention.note_prepared(position, *transaction),
             Record::Committed { transaction, .. } | Record::Aborted { transaction, .. } => {
                 if !is_known {
-                    self.retention.ended(position, *transaction);
+                    self.retention.note_ended(position, *transaction);
                     self.checkpoint_state.advance(sequence);
                 }
                 // The branch counts as stored already, because it is written to the table before the replay ends.
-                self.retention.stored(*transaction);
+                self.retention.note_stored(*transaction);
             }
         }
         self.recovery.take(position, record)?;

@@ -236,7 +236,7 @@ impl Store {
             .map_err(StopReason::storage)?;
         let mut queue = self.lock();
         for branch in &finished {
-            queue.retention.stored(branch.transaction);
+            queue.retention.note_stored(branch.transaction);
         }
         drop(queue);
         if checkpoint {

@@ -44,7 +44,9 @@ impl TableQueue {
         let finish = match record {
             Record::Started { .. } | Record::Registered { .. } | Record::Closed { .. } => return,
             Record::Prepared(transaction, _) => {
-                return self.retention.prepared(Position(sequence.get()), *transaction);
+                return self
+                    .retention
+                    .note_prepared(Position(sequence.get()), *transaction);
             }
             Record::Committed {
                 transaction,
@@ -121,7 +123,7 @@ impl TableQueue {
         let finished: Vec<FinishedBranch> = self.finished.drain(..ready.min(BRANCHES_PER_BATCH)).collect();
         for branch in &finished {
             self.retention
-                .ended(Position(branch.sequence.get()), branch.transaction);
+                .note_ended(Position(branch.sequence.get()), branch.transaction);
             self.checkpoint_state.advance(branch.sequence);
         }
         self.since_checkpoint += finished.len();

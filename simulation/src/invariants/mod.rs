@@ -2,7 +2,6 @@
 
 mod alarm;
 mod atomicity;
-mod bounded;
 mod closing;
 mod conservation;
 mod decide_before_speak;
@@ -13,12 +12,13 @@ mod final_no;
 mod history;
 mod idempotent;
 mod identity;
+mod known_participants;
+mod limits;
 mod log;
 mod one_decision;
 mod presumed_abort;
 mod progress;
 mod promise;
-mod registered;
 mod silence;
 mod takeover;
 mod time;
@@ -90,8 +90,8 @@ invariants! {
     identity: identity::Identity,
     idempotent: idempotent::IdempotentInitiators,
     definite: definite::DefiniteAnswers,
-    registered: registered::RegisteredMembers,
-    bounded: bounded::Bounds,
+    registered: known_participants::RegisteredMembers,
+    bounded: limits::Bounds,
     atomicity: atomicity::Atomicity,
     conservation: conservation::Conservation,
     progress: progress::Progress,

@@ -130,9 +130,9 @@ impl World {
         let node = &mut self.participants[place];
         match (from, to) {
             (_, BranchPhase::Prepared(promise)) => {
-                node.in_doubt.prepared(transaction, promise.prepared_at, now);
+                node.in_doubt.note_prepared(transaction, promise.prepared_at, now);
             }
-            (BranchPhase::Prepared(_), _) => node.in_doubt.resolved(transaction),
+            (BranchPhase::Prepared(_), _) => node.in_doubt.note_resolved(transaction),
             (BranchPhase::Unknown, _) => {
                 let (count, limit) = (node.in_flight(), self.knobs.branches_in_flight);
                 let node = Node::Participant(at);

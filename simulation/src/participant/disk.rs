@@ -64,7 +64,7 @@ impl World {
         node.syncing = None;
         let (before, journal) = (node.durable.state, &mut node.disks.used.journal);
         let from = journal.durable() + 1;
-        journal.synced(upto);
+        journal.note_synced(upto);
         self.watch.record_event(&Event::Synced { at, upto });
         let records = (from..=upto).filter_map(|position| Some((position, journal.record_at(position)?)));
         for (position, record) in records {

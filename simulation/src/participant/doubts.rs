@@ -57,8 +57,8 @@ impl World {
         for (id, request_hash, answer) in answers {
             let node = &mut self.participants[place];
             match answer {
-                InquiryAnswer::Undecided => node.in_doubt.adopted(id),
-                InquiryAnswer::Refused(_) => _ = node.in_doubt.refused(id, now, MAX_REFUSAL_BACKOFF),
+                InquiryAnswer::Undecided => node.in_doubt.note_adopted(id),
+                InquiryAnswer::Refused(_) => _ = node.in_doubt.note_refused(id, now, MAX_REFUSAL_BACKOFF),
                 InquiryAnswer::Decided(decision) => {
                     node.backoff.reset();
                     let input = BranchInput::Answered {

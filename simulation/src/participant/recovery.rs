@@ -108,7 +108,8 @@ impl World {
                 self.watch.record_event(&Event::Restored { at, transaction });
             }
             let promised_at = recovered.branch.in_doubt().map(|promise| {
-                node.in_doubt.recovered(transaction, promise.prepared_at, now);
+                node.in_doubt
+                    .note_recovered(transaction, promise.prepared_at, now);
                 recovered.position
             });
             if promised_at.is_some() || !node.watermark.closes(transaction) {

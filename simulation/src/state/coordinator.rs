@@ -27,7 +27,7 @@ impl Coordinator {
 
     /// The number of transactions in the voting or deciding phase, plus the keys that are being bound for new transactions (R14).
     pub(crate) fn in_flight(&self) -> u64 {
-        self.driver.voting() + self.replica.binding()
+        self.driver.voting() + self.replica.count_pending_bindings()
     }
 }
 

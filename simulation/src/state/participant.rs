@@ -77,10 +77,10 @@ impl DurableState {
     pub(crate) fn apply(&mut self, position: Position, record: &Record) {
         self.state.apply(position, record);
         match record {
-            Record::Prepared(id, _) => self.retention.prepared(position, *id),
+            Record::Prepared(id, _) => self.retention.note_prepared(position, *id),
             Record::Committed { transaction: id, .. } | Record::Aborted { transaction: id, .. } => {
-                self.retention.ended(position, *id);
-                self.retention.stored(*id);
+                self.retention.note_ended(position, *id);
+                self.retention.note_stored(*id);
             }
             Record::Started { .. } | Record::Registered { .. } | Record::Closed { .. } => {}
         }

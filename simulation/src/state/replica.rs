@@ -141,7 +141,7 @@ impl Replica {
     }
 
     /// The number of this leader's pending proposals that bind an idempotency key to a transaction that has yet to start.
-    pub(crate) fn binding(&self) -> u64 {
+    pub(crate) fn count_pending_bindings(&self) -> u64 {
         let Role::Leader(leading) = &self.role else {
             return 0;
         };

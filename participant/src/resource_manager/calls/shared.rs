@@ -326,7 +326,7 @@ impl ResourceCalls {
             .supervisor
             .retry_until_done("sync", || shared.journal.sync())
             .await?;
-        shared.synced(witness);
+        shared.note_synced(witness);
         Some(())
     }
 }
