@@ -6,13 +6,13 @@
 use unanimo_core::table::AuditEntry;
 
 /// Logs an entry that is in the audit trail.
-pub(crate) fn recorded(entry: &AuditEntry) {
+pub(crate) fn log_recorded(entry: &AuditEntry) {
     log(entry, "command of an operator");
 }
 
 /// Logs an entry that is missing from the audit trail, because the cluster has no audit trail yet or could not record the entry. Only the
 /// node that received the command logs it.
-pub(crate) fn unrecorded(entry: &AuditEntry) {
+pub(crate) fn log_unrecorded(entry: &AuditEntry) {
     log(
         entry,
         "command of an operator is missing from the audit trail: this log line is its only record",

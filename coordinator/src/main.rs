@@ -62,7 +62,7 @@ impl Identity {
         let Some(folder) = &self.certificates else {
             return match self.roles {
                 None => Ok(TcpConnector::shared()),
-                Some(_) => Err("--roles is for a certificate: name its folder with --certificates".into()),
+                Some(_) => Err("--roles requires --certificates: name the certificate's folder".into()),
             };
         };
         let roles = self.roles.as_deref().map(Config::load_roles).transpose()?;
@@ -113,7 +113,7 @@ async fn execute(
         Command::Serve { config: file } => {
             if identity.certificates.is_some() {
                 return Err(
-                    "--certificates is for operators: set a node's certificate in its configuration file (key certificates)".into(),
+                    "serve does not accept --certificates: set a node's certificate in its configuration file (key certificates)".into(),
                 );
             }
             let config = Config::load(&file)?;
@@ -131,7 +131,7 @@ async fn execute(
             if identity.certificates.is_some() || identity.roles.is_some() =>
         {
             return Err(
-                "--certificates and --roles are for calls to coordinators, and this command makes none: see its --help".into(),
+                "this command does not accept --certificates or --roles, because it calls no coordinator: see its --help".into(),
             );
         }
         Command::Config { command } => print(&command.run()?)?,
@@ -139,7 +139,7 @@ async fn execute(
             command: Cert::Make(_),
         } if identity.certificates.is_some() => {
             return Err(
-                "--certificates is for calls to coordinators, and this command makes none: name the folder of the authority with --folder"
+                "this command does not accept --certificates, because it calls no coordinator: name the folder of the authority with --folder"
                     .into(),
             );
         }
@@ -251,8 +251,8 @@ async fn execute(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints a result with escapes for control characters, so that text from services cannot control the terminal. A closed pipe is ignored:
-/// the reader, such as `head`, has seen enough.
+/// Prints a result with escapes for control characters, so that text from services cannot control the terminal. Ignores a broken pipe,
+/// because a reader such as `head` may exit early.
 fn print(text: &str) -> io::Result<()> {
     let mut output = io::stdout().lock();
     match output

@@ -109,7 +109,7 @@ impl Driver {
         };
         let entry = entry.bounded();
         if is_only_logged {
-            audit_log::unrecorded(&entry);
+            audit_log::log_unrecorded(&entry);
             return None;
         }
         let driver = self.clone();
@@ -117,7 +117,7 @@ impl Driver {
             let recorded = timeout(RECORDING_TIMEOUT, driver.record_at_leader(&entry));
             let recorded = driver.shared.tasks.until_cancelled(recorded).await;
             if !matches!(recorded, Some(Ok(true))) {
-                audit_log::unrecorded(&entry);
+                audit_log::log_unrecorded(&entry);
             }
         }))
     }

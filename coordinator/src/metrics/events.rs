@@ -51,14 +51,14 @@ impl Call {
 }
 
 /// Counts a refused call. The reason is missing if the refusal is not one of Unanimo's.
-pub(crate) fn refused(call: Call, reason: Option<ErrorReason>) {
+pub(crate) fn count_refusal(call: Call, reason: Option<ErrorReason>) {
     let reason = reason.map_or("OTHER", ErrorReason::as_str);
     counter!(REFUSALS, "call" => call.label(), "reason" => reason).increment(1);
 }
 
 /// Counts a call that is refused because of its caller, such as one with the wrong role or a revoked certificate. `role` is None on a
 /// plain-text connection, and `call` is None for an unknown method.
-pub(crate) fn forbidden(call: Option<access::Call>, role: Option<RoleKind>) {
+pub(crate) fn count_forbidden(call: Option<access::Call>, role: Option<RoleKind>) {
     let call = call.map_or("any".to_owned(), |call| call.to_string());
     let role = role.map_or("none", RoleKind::as_str);
     counter!(FORBIDDEN, "call" => call, "role" => role).increment(1);
@@ -105,7 +105,7 @@ impl InquiryResult {
 }
 
 /// Counts a call with inquiries, and its answers.
-pub(crate) fn inquired(answers: impl IntoIterator<Item = InquiryResult>) {
+pub(crate) fn count_inquiries(answers: impl IntoIterator<Item = InquiryResult>) {
     counter!(INQUIRY_CALLS).increment(1);
     for answer in answers {
         counter!(INQUIRIES, "answer" => answer.label()).increment(1);
@@ -113,7 +113,7 @@ pub(crate) fn inquired(answers: impl IntoIterator<Item = InquiryResult>) {
 }
 
 /// Counts a decision that this leader recorded.
-pub(crate) fn decided(decision: &Decision) {
+pub(crate) fn count_decision(decision: &Decision) {
     let reason = match decision {
         Decision::Commit => "none",
         Decision::Abort(AbortReason::VotedNo { .. }) => "voted_no",
@@ -130,22 +130,22 @@ pub(crate) fn record_decision_time(decision: &Decision, time: Duration) {
 }
 
 /// Records a forced write of Raft's log.
-pub(crate) fn log_synced(time: Duration) {
+pub(crate) fn record_log_sync(time: Duration) {
     histogram!(LOG_SYNC_TIME).record(time);
 }
 
 /// Counts an undecided transaction that is taken over because of an inquiry.
-pub(crate) fn adopted() {
+pub(crate) fn count_adoption() {
     counter!(ADOPTED).increment(1);
 }
 
 /// Sets whether calls to a participant fail.
-pub(crate) fn participant_failing(participant: &ParticipantId, fails: bool) {
+pub(crate) fn set_participant_failing(participant: &ParticipantId, fails: bool) {
     gauge!(PARTICIPANT_FAILING, "participant" => participant.to_string()).set(f64::from(u8::from(fails)));
 }
 
 /// Increments or decrements the number of failing addresses of a participant with several addresses.
-pub(crate) fn address_failing(participant: &ParticipantId, fails: bool) {
+pub(crate) fn set_address_failing(participant: &ParticipantId, fails: bool) {
     let gauge = gauge!(ADDRESSES_FAILING, "participant" => participant.to_string());
     if fails {
         gauge.increment(1.0);
@@ -194,7 +194,7 @@ impl IgnoredReply {
 }
 
 /// Counts ignored replies.
-pub(crate) fn reply_ignored(reply: Reply, why: IgnoredReply, count: usize) {
+pub(crate) fn count_ignored_replies(reply: Reply, why: IgnoredReply, count: usize) {
     counter!(REPLIES_REFUSED, "reply" => reply.label(), "reason" => why.label()).increment(count as u64);
 }
 
@@ -222,11 +222,11 @@ impl Alarm {
 }
 
 /// Counts an event that an operator has to investigate.
-pub(crate) fn alarm(alarm: Alarm) {
+pub(crate) fn count_alarm(alarm: Alarm) {
     counter!(ALARMS, "kind" => alarm.label()).increment(1);
 }
 
 /// Counts a new leader that this node has seen.
-pub(crate) fn leader_changed() {
+pub(crate) fn count_leader_change() {
     counter!(LEADER_CHANGES).increment(1);
 }

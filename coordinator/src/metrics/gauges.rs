@@ -58,7 +58,7 @@ impl NodeGauges {
     clippy::cast_precision_loss,
     reason = "a gauge is a float, and the log has far less than 2^53 entries"
 )]
-pub(crate) fn peer_gauges(node: u64, lag: u64, silent: Duration) {
+pub(crate) fn set_peer_gauges(node: u64, lag: u64, silent: Duration) {
     gauge!(PEER_LAG, "node" => node.to_string()).set(lag as f64);
     gauge!(PEER_SILENT, "node" => node.to_string()).set(silent.as_secs_f64());
 }
@@ -77,12 +77,12 @@ impl ParticipantGauges {
         }
     }
 
-    pub(crate) fn voted(&self, time: Duration) {
+    pub(crate) fn record_vote_time(&self, time: Duration) {
         self.vote_time.record(time);
     }
 
     /// Increments or decrements the number of transactions that wait for an overdue vote.
-    pub(crate) fn vote_overdue(&self, waits: bool) {
+    pub(crate) fn adjust_overdue_votes(&self, waits: bool) {
         if waits {
             self.overdue_votes.increment(1.0);
         } else {
@@ -99,6 +99,6 @@ pub(crate) fn waiting_decisions(participant: &ParticipantId) -> WaitingDecisions
 }
 
 /// Sets whether other machines may call this node in plain text.
-pub(crate) fn plain_text_accepted(is_accepted: bool) {
+pub(crate) fn set_plain_text_accepted(is_accepted: bool) {
     gauge!(PLAIN_TEXT_ACCEPTED).set(f64::from(u8::from(is_accepted)));
 }

@@ -12,12 +12,14 @@ mod process;
 
 pub(crate) use catalogue::describe;
 pub(crate) use events::{
-    Alarm, Call, IgnoredReply, InquiryResult, Reply, address_failing, adopted, alarm, count_forgotten,
-    count_refused_connections, count_tls, decided, forbidden, inquired, leader_changed, log_synced,
-    participant_failing, record_decision_time, refused, reply_ignored,
+    Alarm, Call, IgnoredReply, InquiryResult, Reply, count_adoption, count_alarm, count_decision,
+    count_forbidden, count_forgotten, count_ignored_replies, count_inquiries, count_leader_change,
+    count_refusal, count_refused_connections, count_tls, record_decision_time, record_log_sync,
+    set_address_failing, set_participant_failing,
 };
 pub(crate) use gauges::{
-    NodeGauges, ParticipantGauges, WaitingDecisions, peer_gauges, plain_text_accepted, waiting_decisions,
+    NodeGauges, ParticipantGauges, WaitingDecisions, set_peer_gauges, set_plain_text_accepted,
+    waiting_decisions,
 };
 pub(crate) use names::VOTE_TIME;
 pub(crate) use process::{describe_process, update_process};

@@ -117,7 +117,7 @@ async fn run_node(
     // A rebuilt table can now be marked complete: it records its last applied entry, and the log or the snapshot has all later ones.
     std::mem::replace(&mut parts.rebuilt, Box::new(|| Ok(())))()?;
     crate::metrics::describe();
-    crate::metrics::plain_text_accepted(config.accepts_plain_text());
+    crate::metrics::set_plain_text_accepted(config.accepts_plain_text());
     let driver = Driver::start(
         config.cluster.clone(),
         (limits, config.retention),

@@ -9,7 +9,9 @@ use unanimo_core::Timestamp;
 use unanimo_proto::transport::{Clock, Credentials};
 
 use crate::driver::Driver;
-use crate::metrics::{NodeGauges, count_refused_connections, count_tls, leader_changed, peer_gauges};
+use crate::metrics::{
+    NodeGauges, count_leader_change, count_refused_connections, count_tls, set_peer_gauges,
+};
 use crate::process::DiskSpaceReader;
 use crate::raft::{Leader, NodeId, Replica, ReplicaStatus};
 
@@ -31,7 +33,7 @@ pub(super) async fn observe(
     loop {
         let known = leadership.borrow_and_update().leader.clone();
         if known.is_some() && known != leader {
-            leader_changed();
+            count_leader_change();
             leader.clone_from(&known);
         }
         readiness.borrow_and_update();
@@ -90,12 +92,12 @@ impl Peers {
                 }
                 None => (0, Duration::ZERO),
             };
-            peer_gauges(other.node.0, lag, silent);
+            set_peer_gauges(other.node.0, lag, silent);
             removed.remove(&other.node);
             self.known.insert(other.node);
         }
         for node in removed {
-            peer_gauges(node.0, 0, Duration::ZERO);
+            set_peer_gauges(node.0, 0, Duration::ZERO);
         }
     }
 }

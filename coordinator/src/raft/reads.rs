@@ -14,7 +14,7 @@ use unanimo_core::{ParticipantId, TransactionId};
 
 use super::blocking;
 use super::replica::Replica;
-use super::table::decided::{DecidedPage, scan_decided};
+use super::table::decision_pages::{DecidedPage, scan_decided};
 use super::table::expiry::{self, ClosedKeys, ClosedRecords};
 use super::table::layout::{self, ReadTableError, UNENDED};
 

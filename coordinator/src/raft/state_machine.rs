@@ -226,7 +226,7 @@ impl<'a> ApplyBatch<'a> {
             let (changes, applied) = unanimo_core::table::apply(&self.batch, &command)?;
             for change in changes {
                 if let Change::Audited(entry) = &change {
-                    audit_log::recorded(entry);
+                    audit_log::log_recorded(entry);
                 }
                 self.batch.put(change);
             }

@@ -59,7 +59,7 @@ impl AccessLayer {
         if request.headers().contains_key(FORWARDED) {
             if has_revoked_serial {
                 // The revoked certificate is that of the forwarding node, so the client may retry at another node.
-                metrics::forbidden(call, Some(RoleKind::Node));
+                metrics::count_forbidden(call, Some(RoleKind::Node));
                 return Err(no_leader());
             }
             // Checks the original caller's certificate again, because the forwarding node may not have applied the revocation yet.
@@ -71,7 +71,7 @@ impl AccessLayer {
             let refusal = "an operator has revoked the certificate of the caller: make another one with `unanimo cert`; nothing was \
                            started";
             let kind = principal.as_ref().map(|principal| principal.role().kind());
-            metrics::forbidden(call, kind);
+            metrics::count_forbidden(call, kind);
             if let Some(call) = call {
                 self.audit(call, principal.as_ref(), CommandFailure::Forbidden(refusal));
             }
@@ -85,7 +85,7 @@ impl AccessLayer {
             // Forwarded by a node that still accepts plain text, while the cluster changes to TLS.
             (None, _) if peer.principal().is_some() => warn_of_plain_text_forwarding(&peer),
             (None, call) => {
-                metrics::forbidden(call, None);
+                metrics::count_forbidden(call, None);
                 if let Some(call) = call {
                     let refusal = CommandFailure::NoCertificate("this node accepts TLS only");
                     self.audit(call, None, refusal);
@@ -111,7 +111,7 @@ impl AccessLayer {
             return Ok(());
         }
         let refusal = "only gRPC clients may make this call, and the content type is not application/grpc; nothing was started";
-        metrics::forbidden(Some(call), Some(principal.role().kind()));
+        metrics::count_forbidden(Some(call), Some(principal.role().kind()));
         self.audit(call, Some(principal), CommandFailure::Forbidden(refusal));
         Err(forbidden(refusal))
     }
@@ -231,12 +231,12 @@ pub(super) fn check_node(call: Call, extensions: &Extensions, node: u64) -> Resu
 
 /// Refuses a node that tries to add itself to the cluster. A node may only correct its own address.
 pub(super) fn refuse_new_member(refusal: String) -> Status {
-    metrics::forbidden(Some(Call::AddNode), Some(RoleKind::Node));
+    metrics::count_forbidden(Some(Call::AddNode), Some(RoleKind::Node));
     forbidden(refusal)
 }
 
 fn refuse(error: Forbidden) -> Status {
-    metrics::forbidden(Some(error.call()), Some(error.caller().kind()));
+    metrics::count_forbidden(Some(error.call()), Some(error.caller().kind()));
     forbidden(error.to_string())
 }
 

@@ -409,7 +409,10 @@ fn message_commands_run_unanimo_messages_with_all_their_arguments() {
     let (code, output, _) = run(&["messages", "retry", "--all"]);
     assert_eq!((code, output.as_str()), (Some(0), "beside it: retry --all\n"));
     let (_, _, error) = run(&["--certificates", "operator", "relay"]);
-    assert!(error.contains("are for calls to coordinators"), "{error}");
+    assert!(
+        error.contains("does not accept --certificates or --roles"),
+        "{error}"
+    );
 }
 
 /// The reply to `GET /metrics`, if there is one.

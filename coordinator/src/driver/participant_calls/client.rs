@@ -235,7 +235,7 @@ impl Participants {
         let Some(OtherGeneration { voted, registered }) = other else {
             return Ok(());
         };
-        metrics::reply_ignored(Reply::Vote, IgnoredReply::OtherGeneration, 1);
+        metrics::count_ignored_replies(Reply::Vote, IgnoredReply::OtherGeneration, 1);
         Err(FaultyReply::OtherGeneration { voted, registered }.into())
     }
 
@@ -261,14 +261,14 @@ impl Participants {
                 self.replace(participant, connection);
             }
             if let Some(why) = malformed(error) {
-                metrics::reply_ignored(reply, why, 1);
+                metrics::count_ignored_replies(reply, why, 1);
             }
         })?;
         if (&answer.cluster, &answer.participant) == (&self.cluster, participant) {
             return Ok(answer.reply);
         }
         self.replace_misdirected(participant, connection);
-        metrics::reply_ignored(reply, IgnoredReply::WrongSender, 1);
+        metrics::count_ignored_replies(reply, IgnoredReply::WrongSender, 1);
         Err(FaultyReply::WrongSender {
             cluster: answer.cluster,
             participant: answer.participant,
@@ -321,7 +321,7 @@ impl Participants {
             .participant_channel(participant, address)
             .map_err(|bad| {
                 let error = Status::unavailable(bad.to_string());
-                health.failed(Reply::Vote, address, &error);
+                health.note_failure(Reply::Vote, address, &error);
                 error
             })?;
         let (address, identity) = (address.to_owned(), self.identity.clone());

@@ -114,11 +114,11 @@ impl ParticipantConnection {
         match result {
             Ok(_) => {
                 self.liveness.note_reply();
-                self.health.succeeded(call);
+                self.health.note_success(call);
             }
             // The participant does not count as failing, because it answers at another address.
             Err(error) if can_fail_over(error) => {}
-            Err(error) => self.health.failed(call, &self.address, error),
+            Err(error) => self.health.note_failure(call, &self.address, error),
         }
     }
 

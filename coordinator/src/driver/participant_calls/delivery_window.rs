@@ -213,7 +213,7 @@ impl DeliveryWindow {
 
 impl Permit {
     /// Marks the participant as reachable. Any reply counts, including an error that concerns only this call.
-    pub(super) fn replied(self) {
+    pub(super) fn note_reply(self) {
         let mut state = self.window.state();
         state.replies += 1;
         if state.outage.take().is_none() {
@@ -228,7 +228,7 @@ impl Permit {
     }
 
     /// Records that the call got no reply, or an error that every call would get, such as `STORAGE_FAILED`. The participant counts as
-    /// unreachable unless another call has [`replied`](Self::replied) since this one started.
+    /// unreachable unless another call has [`note_reply`](Self::note_reply) since this one started.
     pub(super) fn no_reply(self) {
         let mut state = self.window.state();
         if state.replies == self.replies_before && state.outage.is_none() {
@@ -264,7 +264,7 @@ mod tests {
             participant.calls.fetch_add(1, Ordering::SeqCst);
             sleep(Duration::from_millis(1)).await;
             if participant.is_reachable.load(Ordering::SeqCst) {
-                permit.replied();
+                permit.note_reply();
                 return true;
             }
             permit.no_reply();

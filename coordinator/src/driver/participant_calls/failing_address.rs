@@ -19,7 +19,7 @@ impl FailingAddress {
     pub(super) fn new(participant: ParticipantId, address: &str, error: &Status) -> Self {
         let error = unanimo_proto::describe(error);
         tracing::warn!(%participant, address, error, "participant address failing; using its other addresses");
-        metrics::address_failing(&participant, true);
+        metrics::set_address_failing(&participant, true);
         let address = address.to_owned();
         Self { participant, address }
     }
@@ -32,7 +32,7 @@ impl FailingAddress {
 
 impl Drop for FailingAddress {
     fn drop(&mut self) {
-        metrics::address_failing(&self.participant, false);
+        metrics::set_address_failing(&self.participant, false);
     }
 }
 

@@ -235,20 +235,20 @@ impl ParticipantHealth {
 
     pub(super) fn add_overdue_vote(&self) {
         self.overdue_votes.fetch_add(1, Ordering::Relaxed);
-        self.gauges.vote_overdue(true);
+        self.gauges.adjust_overdue_votes(true);
     }
 
     pub(super) fn remove_overdue_vote(&self) {
         self.overdue_votes.fetch_sub(1, Ordering::Relaxed);
-        self.gauges.vote_overdue(false);
+        self.gauges.adjust_overdue_votes(false);
     }
 
     /// Records the time between a vote request and the vote.
     pub(super) fn record_vote_latency(&self, time: Duration) {
-        self.gauges.voted(time);
+        self.gauges.record_vote_time(time);
     }
 
-    pub(super) fn succeeded(&self, call: Reply) {
+    pub(super) fn note_success(&self, call: Reply) {
         let mut record = self.lock();
         match &mut record.state {
             HealthState::Retired | HealthState::Answering => return,
@@ -276,7 +276,7 @@ impl ParticipantHealth {
             tracing::info!(%participant, ?failed_for, "participant answers again");
         }
         (record.state, record.since) = (HealthState::Answering, Instant::now());
-        metrics::participant_failing(&self.participant, false);
+        metrics::set_participant_failing(&self.participant, false);
     }
 
     /// Clears an expired missed vote without waiting for a successful one, because the participant may get no further transaction.
@@ -297,7 +297,7 @@ impl ParticipantHealth {
         }
     }
 
-    pub(super) fn failed(&self, call: Reply, address: &str, error: &Status) {
+    pub(super) fn note_failure(&self, call: Reply, address: &str, error: &Status) {
         self.record_failure(Failure::of(error), call, address, &one_line(error));
     }
 
@@ -320,7 +320,7 @@ impl ParticipantHealth {
             HealthState::Failing { .. } => {}
             HealthState::Unknown | HealthState::Answering => {
                 record.since = now;
-                metrics::participant_failing(&self.participant, true);
+                metrics::set_participant_failing(&self.participant, true);
             }
         }
         record.state = HealthState::Failing {
@@ -374,7 +374,7 @@ impl ParticipantHealth {
     fn retire(&self) {
         let mut record = self.lock();
         if matches!(record.state, HealthState::Failing { .. }) {
-            metrics::participant_failing(&self.participant, false);
+            metrics::set_participant_failing(&self.participant, false);
         }
         record.state = HealthState::Retired;
     }
@@ -426,18 +426,18 @@ mod tests {
             (FaultyReply::OtherCall.into(), Failure::FaultyReplies),
         ];
         for (error, expected) in cases {
-            health.failed(Reply::Acknowledgement, ADDRESS, &error);
+            health.note_failure(Reply::Acknowledgement, ADDRESS, &error);
             assert_eq!(failure(), Some(expected), "{error}");
-            health.succeeded(Reply::Vote);
+            health.note_success(Reply::Vote);
             let is_over = expected == Failure::Unavailable;
             assert_eq!(failure().is_none(), is_over, "{error}");
-            health.succeeded(Reply::Acknowledgement);
+            health.note_success(Reply::Acknowledgement);
             assert_eq!(failure(), None, "{error}");
         }
         health.record_missing_vote(ADDRESS, Duration::from_secs(1));
         assert_eq!(failure(), Some(Failure::NoVote));
         registry.clear();
-        health.failed(Reply::Vote, ADDRESS, &Status::unavailable("late"));
+        health.note_failure(Reply::Vote, ADDRESS, &Status::unavailable("late"));
         assert_eq!(registry.report(&name), None, "another node leads");
     }
 
@@ -469,18 +469,18 @@ mod tests {
         tokio::time::advance(MISSED_VOTE_TTL * 10).await;
         assert!(is_failing(), "no reply since the missed vote");
         health.add_overdue_vote();
-        health.succeeded(Reply::Acknowledgement);
+        health.note_success(Reply::Acknowledgement);
         assert!(is_failing(), "a transaction waits for its vote");
         health.remove_overdue_vote();
         assert!(!is_failing());
         // Each transaction aborts, and the participant acknowledges that.
         for _ in 0..10 {
             miss();
-            health.succeeded(Reply::Acknowledgement);
+            health.note_success(Reply::Acknowledgement);
             tokio::time::advance(MISSED_VOTE_TTL * 9 / 10).await;
             assert!(is_failing());
         }
-        health.succeeded(Reply::Vote);
+        health.note_success(Reply::Vote);
         assert!(!is_failing());
     }
 
@@ -492,11 +492,11 @@ mod tests {
             registry.report(&name).unwrap().failure == Some(Failure::Errors)
         };
         for (lasted, is_lasting) in [(Duration::ZERO, false), (BRIEF_ERRORS, true)] {
-            health.failed(Reply::Vote, ADDRESS, &Status::unknown("x"));
+            health.note_failure(Reply::Vote, ADDRESS, &Status::unknown("x"));
             tokio::time::advance(lasted).await;
-            health.failed(Reply::Vote, ADDRESS, &Status::unknown("x"));
+            health.note_failure(Reply::Vote, ADDRESS, &Status::unknown("x"));
             // Another member has voted No, and this one acknowledges the abort.
-            health.succeeded(Reply::Acknowledgement);
+            health.note_success(Reply::Acknowledgement);
             assert!(is_failing());
             tokio::time::advance(MISSED_VOTE_TTL).await;
             assert_eq!(is_failing(), is_lasting, "{lasted:?}");
@@ -506,7 +506,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_missing_vote_does_not_hide_why_calls_fail() {
         let (registry, health, name) = health();
-        health.failed(Reply::Vote, ADDRESS, &Status::unknown("out of memory"));
+        health.note_failure(Reply::Vote, ADDRESS, &Status::unknown("out of memory"));
         tokio::time::advance(Duration::from_secs(7)).await;
         health.record_missing_vote(ADDRESS, Duration::from_secs(1));
         let report = registry.report(&name).unwrap();
@@ -519,7 +519,7 @@ mod tests {
         let recorder = DebuggingRecorder::new();
         let _here = ::metrics::set_default_local_recorder(&recorder);
         let (registry, health, name) = health();
-        health.failed(Reply::Vote, ADDRESS, &Status::unavailable("x"));
+        health.note_failure(Reply::Vote, ADDRESS, &Status::unavailable("x"));
         registry.remove(&name);
         let gauges = recorder.snapshotter().snapshot().into_vec().into_iter();
         let mut failing = gauges.filter(|(key, ..)| key.key().name().ends_with("_participant_failing"));

@@ -78,7 +78,7 @@ impl SentCall {
                         connection.health().record_vote_latency(sent.elapsed());
                     }
                     if let Some(permit) = permit {
-                        permit.replied();
+                        permit.note_reply();
                     }
                     return Ok(input);
                 }

@@ -56,7 +56,7 @@ impl Retry {
                     match called.await {
                         Ok(input) => {
                             if let Some(permit) = permit {
-                                permit.replied();
+                                permit.note_reply();
                             }
                             return Some(input);
                         }
@@ -75,7 +75,7 @@ impl Retry {
                 continue;
             };
             if rejects_only_this_call(&error) {
-                permit.replied();
+                permit.note_reply();
             } else {
                 permit.no_reply();
             }
@@ -99,7 +99,7 @@ impl Retry {
                 tracing::debug!(transaction = %tx, %participant, error = describe(error), "Prepare failed; retrying until the voting deadline");
             }
             MemberCall::Deliver { decision } if reason_of(error) == Some(ErrorReason::Violation) => {
-                metrics::alarm(Alarm::DecisionRefused);
+                metrics::count_alarm(Alarm::DecisionRefused);
                 tracing::error!(
                     transaction = %tx, %participant, %decision, error = describe(error),
                     "participant rejected the recorded decision; retrying. After the loss of a cluster, a refused Commit is harmless if \

@@ -86,7 +86,7 @@ impl Driver {
         let begin = |deadline| Transaction::adopted(transaction, request_hash, members, deadline);
         match self.shared.start_run(&mut new, term, begin) {
             Ok(StartResult::New(_)) => {
-                crate::metrics::adopted();
+                crate::metrics::count_adoption();
                 tracing::info!(%transaction, "adopted an undecided transaction");
             }
             Ok(StartResult::Joined { .. }) => {}

@@ -79,7 +79,7 @@ impl DriverState {
         match self.proposer.propose_within(linger, command).await? {
             CommandResult::Decided(record) => {
                 if (&record.decision, record.decided_at) == (&ours, decided_at) {
-                    crate::metrics::decided(&ours);
+                    crate::metrics::count_decision(&ours);
                 }
                 Ok(ProposalOutcome::Record(record))
             }

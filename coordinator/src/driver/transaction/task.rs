@@ -338,7 +338,7 @@ impl TransactionTask {
                 TransactionEffect::RecordAcknowledged(command) => self.record_acknowledged(command),
                 TransactionEffect::Ignored(why) => tracing::trace!(transaction = %tx, ?why, "ignored"),
                 TransactionEffect::Alarm(violation) => {
-                    metrics::alarm(Alarm::DecisionChanged);
+                    metrics::count_alarm(Alarm::DecisionChanged);
                     tracing::error!(transaction = %tx, %violation, "a rule of the protocol was broken; nothing was changed");
                 }
             }
@@ -372,7 +372,7 @@ impl TransactionTask {
                 }
                 Ok(ProposalOutcome::Expired { watermark }) => TaskEvent::Expired { watermark },
                 Ok(ProposalOutcome::Superseded(participants)) => {
-                    metrics::reply_ignored(Reply::Vote, IgnoredReply::Superseded, participants.len());
+                    metrics::count_ignored_replies(Reply::Vote, IgnoredReply::Superseded, participants.len());
                     tracing::info!(transaction = %tx, ?participants, "participants restarted after voting; requesting their votes again");
                     TaskEvent::Input(TransactionInput::PromisesSuperseded { participants })
                 }

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use unanimo_journal::{Disk, DiskFile};
 
-use crate::metrics::log_synced;
+use crate::metrics::record_log_sync;
 
 pub(in crate::raft) struct CountingDisk {
     disk: Arc<dyn Disk>,
@@ -38,7 +38,7 @@ impl CountingFile {
         self.syncs.fetch_add(1, Ordering::Relaxed);
         let started = Instant::now();
         let synced = sync(&*self.file);
-        log_synced(started.elapsed());
+        record_log_sync(started.elapsed());
         synced
     }
 }

@@ -1,7 +1,7 @@
 //! The decision table in a key-value table: its keys, its caches, and consistent reads while entries are applied.
 
 pub(super) mod applied_state;
-pub(super) mod decided;
+pub(super) mod decision_pages;
 pub(super) mod expiry;
 pub(super) mod indexed_batch;
 pub(super) mod layout;

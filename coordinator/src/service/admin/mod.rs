@@ -1,6 +1,6 @@
 //! The admin service. Each node answers the calls that it receives. If only the leader can execute a call, other nodes refuse it.
 
-mod audited;
+mod command_audit;
 mod recovery;
 mod status;
 mod transactions;
@@ -22,7 +22,7 @@ use super::access::{check_node, is_node, refuse_new_member};
 use crate::cluster::{AddError, ClusterNodes, Requester};
 use crate::driver::{Driver, SettingError};
 use crate::raft::{NodeId, Replica};
-pub(crate) use audited::AuditedAdmin;
+pub(crate) use command_audit::AuditedAdmin;
 pub(crate) use status::StatusReporter;
 use transactions::check_reason;
 

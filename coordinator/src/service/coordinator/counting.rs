@@ -28,14 +28,14 @@ where
     let caller = Span::remote(TraceContext::from_headers(request.metadata().as_ref()));
     let reply: Result<Response<A>, _> = caller.scope(answer(request)).await;
     if let (Err(error), false) = (&reply, is_forwarded) {
-        metrics::refused(call, reason_of(error));
+        metrics::count_refusal(call, reason_of(error));
     }
     reply
 }
 
 /// Counts the answers of a call with inquiries. Refused inquiries also count as refusals.
 pub(super) fn count_answers(answers: &[v1::InquiryAnswer]) {
-    metrics::inquired(answers.iter().map(|answer| match answer.answer {
+    metrics::count_inquiries(answers.iter().map(|answer| match answer.answer {
         Some(Answer::Committed(_)) => InquiryResult::Committed,
         Some(Answer::Aborted(_)) => InquiryResult::Aborted,
         Some(Answer::Refused(_)) => InquiryResult::Refused,
@@ -43,7 +43,7 @@ pub(super) fn count_answers(answers: &[v1::InquiryAnswer]) {
     }));
     for answer in answers {
         if let Some(Answer::Refused(refused)) = &answer.answer {
-            metrics::refused(Call::Inquire, ErrorReason::parse(&refused.reason));
+            metrics::count_refusal(Call::Inquire, ErrorReason::parse(&refused.reason));
         }
     }
 }
