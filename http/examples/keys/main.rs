@@ -13,8 +13,8 @@ use unanimo_http::{Dialect, IdempotencyOptions};
 
 #[path = "../../tests/idempotency/client.rs"]
 mod client;
-#[path = "../../tests/idempotency/killed.rs"]
-mod killed;
+#[path = "../../tests/idempotency/kills.rs"]
+mod kills;
 #[path = "../../tests/idempotency/promises.rs"]
 mod promises;
 #[path = "../../../messages/examples/rates/quartiles.rs"]
@@ -31,7 +31,7 @@ mod shop;
 #[path = "../../../messages/tests/messages/inbox/world.rs"]
 mod world;
 
-use killed::{kill_while_serving, serve_as_child};
+use kills::{kill_while_serving, serve_as_child};
 use promises::{drop_at_each_await, send_concurrently};
 use shop::{Shop, long_timeouts};
 use world::World;

@@ -7,7 +7,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use unanimo_http::{Dialect, IdempotencyOptions};
 
-use crate::killed::{kill_while_serving, serve_as_child};
+use crate::kills::{kill_while_serving, serve_as_child};
 use crate::promises::drop_at_each_await;
 use crate::shop::{Shop, long_timeouts, order, send};
 

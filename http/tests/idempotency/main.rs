@@ -6,7 +6,7 @@ mod bounds;
 mod client;
 mod failures;
 mod interruptions;
-mod killed;
+mod kills;
 #[allow(dead_code, reason = "brokers' tests cut connections without an outage")]
 #[path = "../../../messages/tests/brokers/network.rs"]
 mod network;

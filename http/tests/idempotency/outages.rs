@@ -5,7 +5,7 @@ use local_processes::MariaDbServer;
 use tokio::task::block_in_place;
 use unanimo_http::Dialect;
 
-use crate::network::Network;
+use crate::network::TcpProxy;
 use crate::servers::folder;
 use crate::session::Service;
 use crate::shop::{Shop, long_timeouts, order, send};
@@ -16,7 +16,7 @@ async fn without_its_database_a_service_asks_for_a_retry() {
     for mut world in World::both("outage").await {
         let (_, place) = world.url.split_once('@').unwrap();
         let (server, _) = place.split_once('/').unwrap();
-        let network = Network::to(server.to_owned()).await;
+        let network = TcpProxy::start(server.to_owned()).await;
         world.database = Service::new(&world.url.replace(server, &network.address)).await;
         let shop = Shop::new(world).await;
         let process = shop.start(long_timeouts());

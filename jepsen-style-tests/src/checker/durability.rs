@@ -2,7 +2,7 @@
 //! and each reported commit is in the journal of every member.
 
 use super::transactions::{DecisionKind, Transactions, decision_of};
-use super::{Case, Checker, Findings, expired, needs};
+use super::{Case, Checker, Findings, expiry, needs};
 use crate::history::{Answer, Tx};
 
 pub(super) struct Durability;
@@ -23,7 +23,7 @@ impl Checker for Durability {
         for (node, outcomes) in &case.evidence.outcomes {
             for (tx, _) in outcomes.iter().filter(|(_, answer)| **answer == Answer::Expired) {
                 let at = case.evidence.asked_unix_ms;
-                expired::judge(*tx, &format!("node c{node}"), at, None, case, &mut findings);
+                expiry::judge(*tx, &format!("node c{node}"), at, None, case, &mut findings);
             }
         }
         for (tx, transaction) in &Transactions::of(case).known {
@@ -85,7 +85,7 @@ fn node_knows(
 ) {
     match answer {
         None => findings.miss(format!("the answer of node c{node} about {tx}")),
-        // `expired::judge` checks this answer.
+        // `expiry::judge` checks this answer.
         Some(Answer::Expired) => {}
         Some(Answer::Undecided) => {
             let what = format!("a client received {reported} for {tx}; node c{node} has no decision");

@@ -3,8 +3,8 @@
 
 use unanimo_proto::ErrorReason;
 
-use super::answered::ReplyClass;
 use super::quiet::restores;
+use super::reply_classes::ReplyClass;
 use super::{Case, Checker, Findings, needs};
 use crate::late::{DeliveryKind, LateAnswers, Reaction};
 use crate::nemesis::Response;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::answered::ReplyClass;
 use super::quiet::{delays_messages, is_one_of};
+use super::reply_classes::ReplyClass;
 use super::transactions::{DecisionKind, Transactions};
 use super::{Case, Checker, Findings, needs};
 use crate::history::Tx;

@@ -23,14 +23,13 @@
 //! A fault's evidence may quote the log line of a panic that the fault caused. Each such quote excuses one occurrence of that panic.
 
 mod agreement;
-mod answered;
 mod append;
 mod availability;
 mod conservation;
 mod corruption;
 mod durability;
 mod exactly_once;
-mod expired;
+mod expiry;
 mod fail_stop;
 mod fencing;
 mod honest_unknowns;
@@ -48,6 +47,7 @@ mod promises;
 mod quiet;
 mod raft_log;
 mod register;
+mod reply_classes;
 #[cfg(test)]
 mod synthetic_run;
 #[cfg(test)]

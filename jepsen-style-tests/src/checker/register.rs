@@ -1,7 +1,7 @@
 //! V9: the decision of each transaction is a write-once linearizable register.
 
 use super::transactions::{Attempt, DecisionKind, Transaction, Transactions};
-use super::{Case, Checker, Findings, expired, needs};
+use super::{Case, Checker, Findings, expiry, needs};
 use crate::history::{Answer, Call, Tx};
 
 /// A write-once register can be checked in linear time. The first operation to complete with a decision fixes the register's value. Any
@@ -52,9 +52,9 @@ fn judge(tx: Tx, transaction: &Transaction<'_>, named: bool, case: &Case<'_>, fi
     findings.count("answers", answered as u64);
     for operation in &operations {
         if let Some((Answer::Expired, event)) = operation.answer() {
-            let at = expired::unix_ms(case, event.time_ns);
+            let at = expiry::unix_ms(case, event.time_ns);
             let whose = format!("line {}", event.index);
-            expired::judge(tx, &whose, at, Some(event.index), case, findings);
+            expiry::judge(tx, &whose, at, Some(event.index), case, findings);
         }
     }
     let Some(&(first, value)) = read.first() else {

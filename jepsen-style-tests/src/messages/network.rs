@@ -12,16 +12,16 @@ use super::servers::Server;
 /// A proxy for the connections of all processes.
 pub(super) enum BrokerProxy {
     /// Kafka advertises the addresses of its brokers, which this proxy rewrites.
-    Kafka(kafka::Network),
-    Tcp(tcp::Network),
+    Kafka(kafka::KafkaProxy),
+    Tcp(tcp::TcpProxy),
 }
 
 impl BrokerProxy {
     /// Starts a proxy in front of this server. None if a run can kill the server.
     pub(super) async fn to(server: &Server) -> Option<Self> {
         match server {
-            Server::Kafka(server) => Some(Self::Kafka(kafka::Network::to(server, None).await)),
-            Server::Sqs(server) => Some(Self::Tcp(tcp::Network::to(server.address()).await)),
+            Server::Kafka(server) => Some(Self::Kafka(kafka::KafkaProxy::start(server, None).await)),
+            Server::Sqs(server) => Some(Self::Tcp(tcp::TcpProxy::start(server.address()).await)),
             Server::Postgres(_) | Server::RabbitMq(_) | Server::Nats(_) | Server::Redis(_) => None,
         }
     }

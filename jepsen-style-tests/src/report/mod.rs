@@ -13,7 +13,7 @@ mod plot;
 mod plots;
 mod run_view;
 mod shapes;
-mod stored;
+mod stored_run;
 mod style;
 mod summary;
 #[cfg(test)]
@@ -27,7 +27,7 @@ use crate::checker::{Findings, Verdict};
 use crate::cluster::Layout;
 use crate::nemesis::InjectedFault;
 
-pub use stored::{ReportError, StoredRun};
+pub use stored_run::{ReportError, StoredRun};
 pub use summary::{Quantiles, ReportedViolation, Summary};
 
 /// The parameters and result of a run: `result.json`.

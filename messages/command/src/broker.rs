@@ -91,7 +91,7 @@ impl BrokerArguments {
             return Err("--broker-certificates is not for RabbitMQ: add cacertfile=FILE to its URL".into());
         }
         if feature != "rabbitmq" && self.exchange.is_some() {
-            return Err("--exchange is for RabbitMQ only".into());
+            return Err("--exchange requires a RabbitMQ URL".into());
         }
         if feature == "sqs" && certificates.is_some() {
             return Err(

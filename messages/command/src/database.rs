@@ -30,7 +30,7 @@ impl DatabaseArguments {
             _ => return Err("the database's URL begins with neither postgres:// nor mariadb://".into()),
         };
         if dialect == Dialect::Postgres && self.issuers.is_some() {
-            return Err("--issuers is for MariaDB: add sslrootcert=FILE to PostgreSQL's URL".into());
+            return Err("--issuers requires MariaDB: add sslrootcert=FILE to PostgreSQL's URL".into());
         }
         // If a password contains a question mark, MariaDB's parser takes the rest of it for an unknown setting, and quotes it.
         let settings = url.split_once('?').map_or("", |(_, settings)| settings);

@@ -23,12 +23,16 @@ pub(crate) fn options(url: &str, password_file: Option<PathBuf>) -> Result<Kafka
     let Ok(servers) = servers.collect::<Result<Vec<_>, _>>() else {
         return Err("invalid Kafka URL: write kafkas://USER@HOST:PORT,HOST:PORT".into());
     };
-    if user.is_some() != password_file.is_some() || user.is_some_and(|user| user.contains(':')) {
-        return Err(
-            "Kafka's user belongs in the URL, and the password in a file: write kafkas://USER@HOST:PORT, and name \
-             the file with --broker-password-file"
-                .into(),
-        );
+    let problem = match (user, &password_file) {
+        (Some(user), _) if user.contains(':') => Some("contains a password"),
+        (Some(_), None) => Some("has a user, but the password file is missing"),
+        (None, Some(_)) => Some("lacks a user"),
+        (Some(_), Some(_)) | (None, None) => None,
+    };
+    if let Some(problem) = problem {
+        let remedy =
+            "write kafkas://USER@HOST:PORT, and name the password's file with --broker-password-file";
+        return Err(format!("the Kafka URL {problem}: {remedy}").into());
     }
     let mechanism = match settings {
         "" | "sasl.mechanism=SCRAM-SHA-512" => SaslMechanism::ScramSha512,

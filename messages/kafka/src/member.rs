@@ -12,7 +12,7 @@ use krafka::{CloseOptions, ConsumerRecord, KrafkaError};
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 use unanimo_messages::Offset;
-use unanimo_messages::broker::Failure;
+use unanimo_messages::broker::{Failure, error_chain};
 
 use crate::client::connect;
 use crate::failure::{check_topic, connect_failure, is_lost, is_rebalance, no_topic, topic_failure};
@@ -82,7 +82,7 @@ impl Drop for ConsumerGuard {
         runtime.spawn(async move {
             let options = CloseOptions::new().timeout(CLOSE_TIMEOUT);
             if let Err(error) = consumer.close_with(options).await {
-                tracing::debug!(%error, "cannot leave the consumer group");
+                tracing::debug!(error = %error_chain(&error), "cannot leave the consumer group");
             }
         });
     }
@@ -106,8 +106,13 @@ impl ConsumerRebalanceListener for Handover {
     async fn on_partitions_revoked(&self, partitions: &[TopicPartition]) {
         if let Some(consumer) = self.consumer.get().and_then(Weak::upgrade) {
             let commit = commit(&consumer, &self.topic, &self.progress, self.stored.as_deref());
-            if !matches!(timeout(COMMIT_TIMEOUT, commit).await, Ok(Ok(()))) {
+            let committed = match timeout(COMMIT_TIMEOUT, commit).await {
+                Ok(committed) => committed.map_err(|error| error_chain(&error)),
+                Err(_) => Err(format!("timed out after {COMMIT_TIMEOUT:?}")),
+            };
+            if let Err(error) = committed {
                 tracing::debug!(
+                    %error,
                     topic = self.topic,
                     "cannot commit the final offsets; messages will be redelivered"
                 );
@@ -247,7 +252,7 @@ impl<'a> Member<'a> {
                 && let Err(error) =
                     commit_offsets(&self.consumer, &self.source.topic, &[(partition, next)]).await
             {
-                tracing::debug!(%error, partition, "cannot commit the stored offset to the group");
+                tracing::debug!(error = %error_chain(&error), partition, "cannot commit the stored offset to the group");
             }
         }
         Ok(())

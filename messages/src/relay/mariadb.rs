@@ -25,7 +25,7 @@ use crate::outbox::tables::{Table, tables};
 use crate::relay::gaps::{Gaps, RowUse};
 use crate::relay::options::{RelayError, RelayOptions};
 use crate::relay::queues::{OutboxRow, Refusal};
-use crate::relay::refused::RefusedMessage;
+use crate::relay::refused_messages::RefusedMessage;
 use crate::relay::store::{OutboxDatabase, Page, Store};
 use crate::sql::{BoxError, Dialect};
 

@@ -12,7 +12,7 @@ mod options;
 mod postgres;
 mod queues;
 mod refusals;
-mod refused;
+mod refused_messages;
 mod session;
 mod store;
 
@@ -34,7 +34,7 @@ use crate::sql::BoxError;
 
 pub use options::{RelayError, RelayOptions};
 pub use refusals::Refusals;
-pub use refused::RefusedMessage;
+pub use refused_messages::RefusedMessage;
 
 /// Initial and maximum backoff before the relay reopens the outbox.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);

@@ -24,7 +24,7 @@ use crate::pool::POSTGRES_READ_COMMITTED;
 use crate::relay::log::Log;
 use crate::relay::options::{RelayError, RelayOptions};
 use crate::relay::queues::{OutboxRow, Refusal};
-use crate::relay::refused::RefusedMessage;
+use crate::relay::refused_messages::RefusedMessage;
 use crate::relay::store::{OutboxDatabase, Page, Store};
 use crate::schema;
 use crate::sql::{BoxError, Dialect};

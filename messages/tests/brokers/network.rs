@@ -4,14 +4,14 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-pub(crate) struct Network {
+pub(crate) struct TcpProxy {
     /// The address of the proxy.
     pub(crate) address: String,
     is_up: watch::Sender<bool>,
 }
 
-impl Network {
-    pub(crate) async fn to(server: String) -> Self {
+impl TcpProxy {
+    pub(crate) async fn start(server: String) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let this = Self {

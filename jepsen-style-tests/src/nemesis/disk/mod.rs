@@ -5,18 +5,18 @@
 
 mod command;
 mod damage;
-mod damaged;
-mod full;
+mod data_loss;
+mod file_damage;
+mod full_disk;
 mod old_copy;
 mod power_loss;
-mod saved;
+mod saved_files;
 mod shutdown;
 mod start;
 mod strace;
 mod syncs;
-mod wiped;
 
-pub(super) use full::{fill, is_full, remove};
+pub(super) use full_disk::{fill, is_full, remove};
 use rand::rngs::StdRng;
 use tokio::time::Instant;
 
@@ -29,10 +29,10 @@ pub(super) fn all() -> Vec<Box<dyn Fault>> {
     let mut faults: Vec<Box<dyn Fault>> = Vec::new();
     faults.extend(power_loss::all());
     faults.extend(syncs::all());
-    faults.push(Box::new(full::DiskFull::new()));
-    faults.extend(damaged::all());
+    faults.push(Box::new(full_disk::DiskFull::new()));
+    faults.extend(file_damage::all());
     faults.extend(old_copy::all());
-    faults.extend(wiped::all());
+    faults.extend(data_loss::all());
     faults
 }
 

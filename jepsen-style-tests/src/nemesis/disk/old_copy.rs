@@ -11,7 +11,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep};
 
-use super::saved::FolderCopy;
+use super::saved_files::FolderCopy;
 use super::start::{Start, StartOutcome, TIMEOUT};
 use super::{
     ELECTION, Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, Response, Target, failed, one_of,

@@ -3,7 +3,7 @@
 
 mod mariadb;
 mod postgres;
-mod reserved;
+mod reserved_cells;
 
 use prost::Message as _;
 
@@ -12,7 +12,7 @@ use crate::wire::{Effect, Steps};
 
 pub(super) use mariadb::MariaDbCells;
 pub(super) use postgres::PostgresCells;
-pub(super) use reserved::ReservedCells;
+pub(super) use reserved_cells::ReservedCells;
 
 /// The SQL that creates the tables in an empty database, one script for each database product.
 pub(crate) const POSTGRES: &str = include_str!("postgres.sql");

@@ -44,7 +44,7 @@ async fn errors_name_the_remedy_and_no_password() {
             &unreachable,
             "relay --source shop --broker nats://db --exchange a",
             1,
-            "for RabbitMQ only",
+            "requires a RabbitMQ URL",
         ),
         (
             "mariadb://ann:hidden@db/shop",

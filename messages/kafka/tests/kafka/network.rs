@@ -21,7 +21,7 @@ const JOIN_GROUP: [u8; 2] = [0, 11];
 /// loop.
 const FETCH_PAUSE: Duration = Duration::from_millis(5);
 
-pub(crate) struct Network {
+pub(crate) struct KafkaProxy {
     /// The address of the proxy.
     pub(crate) address: String,
     pub(crate) groups: Arc<JoinGate>,
@@ -46,8 +46,8 @@ struct Route {
     groups: Arc<JoinGate>,
 }
 
-impl Network {
-    pub(crate) async fn to(broker: &KafkaServer, tls: Option<TlsAcceptor>) -> Self {
+impl KafkaProxy {
+    pub(crate) async fn start(broker: &KafkaServer, tls: Option<TlsAcceptor>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let groups = Arc::new(JoinGate::default());

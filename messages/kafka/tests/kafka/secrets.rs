@@ -8,7 +8,7 @@ use local_processes::make_certificates;
 use unanimo_messages::{PublishError, Publisher as _};
 use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, SaslMechanism, Start};
 
-use crate::network::Network;
+use crate::network::KafkaProxy;
 use crate::outcomes::publish_until;
 use crate::passwords::{wait_for_delivery, wait_for_error};
 use crate::server::{SERVER, create_topic, subscribe};
@@ -75,7 +75,7 @@ async fn brokers_and_clients_authenticate_with_certificates() {
         ),
     ] {
         let tls = acceptor(folder_of_all, asks_clients);
-        let network = Network::to(&SERVER, Some(tls)).await;
+        let network = KafkaProxy::start(&SERVER, Some(tls)).await;
         for (host, folder, expected) in cases {
             let mut options = KafkaOptions::new(network.address.replace("localhost", host));
             options.tls = true;

@@ -10,7 +10,7 @@ use local_processes::KafkaServer;
 use tokio::time::{Instant, sleep};
 use unanimo_messages_kafka::{KafkaOptions, KafkaSubscriber, Start};
 
-use crate::network::Network;
+use crate::network::KafkaProxy;
 use crate::support::{TIMEOUT, fresh_folder};
 
 /// The broker of most tests. It ends with this process.
@@ -20,11 +20,11 @@ pub(crate) static SERVER: LazyLock<KafkaServer> = LazyLock::new(|| {
 });
 
 /// A proxy in front of this broker, for one test.
-pub(crate) async fn network() -> Network {
-    Network::to(&SERVER, None).await
+pub(crate) async fn network() -> KafkaProxy {
+    KafkaProxy::start(&SERVER, None).await
 }
 
-pub(crate) fn options(network: &Network) -> KafkaOptions {
+pub(crate) fn options(network: &KafkaProxy) -> KafkaOptions {
     let mut options = KafkaOptions::new(&network.address);
     // The minimum that brokers accept.
     options.redeliver_after = Duration::from_secs(6);

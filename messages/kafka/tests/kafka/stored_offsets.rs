@@ -12,7 +12,7 @@ use unanimo_messages::{
 use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, KafkaReceipt, KafkaSubscriber};
 
 use crate::log;
-use crate::network::Network;
+use crate::network::KafkaProxy;
 use crate::outcomes::publish;
 use crate::server::{client, create_topic, network, options, until_committed};
 use crate::support::{TIMEOUT, fresh_folder, message, number, receive};
@@ -26,7 +26,7 @@ struct Service {
     database: PostgresConnector,
     inbox: Inbox,
     options: KafkaOptions,
-    _network: Network,
+    _network: KafkaProxy,
 }
 
 impl Service {

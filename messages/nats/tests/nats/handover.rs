@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use unanimo_messages::Subscriber as _;
 use unanimo_messages_nats::{NatsPublisher, NatsSubscriber};
 
-use crate::network::Network;
+use crate::network::TcpProxy;
 use crate::outcomes::publish;
 use crate::promises;
 use crate::server::{SERVER, create_stream, redelivering};
@@ -17,7 +17,7 @@ use crate::support::{message, receive};
 async fn a_late_acknowledgement_of_the_former_reader_does_not_reorder() {
     let (url, topic) = (SERVER.url(), "handover");
     let stream = create_stream(&url, topic, Config::default()).await;
-    let network = Network::to(SERVER.address()).await;
+    let network = TcpProxy::start(SERVER.address()).await;
     let publisher = NatsPublisher::new(redelivering(&url));
     let far = redelivering(&format!("nats://{}", network.address));
     let (mut former, mut receipts) = (NatsSubscriber::new(far, topic, "billing"), Vec::new());
@@ -56,7 +56,7 @@ async fn a_late_acknowledgement_of_the_former_reader_does_not_reorder() {
 async fn nothing_confirmed_is_lost_or_out_of_order_when_connections_are_cut() {
     let topic = "cut";
     create_stream(&SERVER.url(), topic, Config::default()).await;
-    let network = Network::to(SERVER.address()).await;
+    let network = TcpProxy::start(SERVER.address()).await;
     let options = redelivering(&format!("nats://{}", network.address));
     let publisher = NatsPublisher::new(options.clone());
     let subscriber = NatsSubscriber::new(options, topic, "billing");

@@ -5,7 +5,7 @@ use tokio::time::sleep;
 use unanimo_messages::{Publisher as _, Subscriber as _};
 use unanimo_messages_sqs::{SqsOptions, SqsPublisher, SqsSubscriber};
 
-use crate::network::Network;
+use crate::network::TcpProxy;
 use crate::promises;
 use crate::server::{SERVER, attribute, client, create_queue, options, redelivering_after};
 use crate::support::{message, number, receive};
@@ -116,7 +116,7 @@ async fn a_dropped_receipt_causes_redelivery() {
 async fn nothing_confirmed_is_lost_or_out_of_order_when_connections_are_cut() {
     let topic = "cut";
     create_queue(topic, &[]).await;
-    let network = Network::to(SERVER.address()).await;
+    let network = TcpProxy::start(SERVER.address()).await;
     let options = redelivering_after(&network.address, 1);
     let publisher = SqsPublisher::new(options.clone());
     let subscriber = SqsSubscriber::new(options, topic);

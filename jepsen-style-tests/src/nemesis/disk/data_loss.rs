@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::saved::{FolderCopy, clear, sync};
+use super::saved_files::{FolderCopy, clear, sync};
 use super::start::Start;
 use super::{Fault, FaultEffect, NemesisError, Target, failed, old_copy, one_of, restore_health};
 use crate::cluster::{Cluster, Member};

@@ -10,7 +10,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 
 use super::damage::{Damage, DamageKind};
-use super::saved::{FolderCopy, sync};
+use super::saved_files::{FolderCopy, sync};
 use super::start::{NO_REASON, Start, StartOutcome};
 use super::{Fault, FaultEffect, NemesisError, Response, failed, one_process, restore_health};
 use crate::cluster::{Cluster, Member};
