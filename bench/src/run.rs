@@ -8,7 +8,7 @@ use thiserror::Error;
 use crate::cluster::stage::StageError;
 use crate::experiments::in_turns::measure_members;
 use crate::experiments::leader_kill::{self, LeaderKills};
-use crate::experiments::{alone, tls_cost};
+use crate::experiments::{single_transaction, tls_cost};
 use crate::summary::find;
 use crate::system::cpu_steal::ProcessorTime;
 use crate::{
@@ -149,7 +149,7 @@ pub async fn run(place: &Place, plan: &Plan, say: impl Fn(&str)) -> Result<Resul
     let (mut alone, mut members, mut measured) = (Vec::new(), Vec::new(), Vec::new());
     for points in plan.points.chunks(plan.points.len().div_ceil(plan.groups.get())) {
         say("1 in flight, with the hardware floor");
-        alone.extend(alone::measure(place, plan.turns).await?);
+        alone.extend(single_transaction::measure(place, plan.turns).await?);
         if plan.members {
             say("16 in flight, 2 and 10 members in turns");
             members.extend(measure_members(place, plan.turns).await?);

@@ -2,9 +2,9 @@
 
 use serde::Serialize;
 
-use crate::experiments::alone::over_floor;
 use crate::experiments::in_turns::ten_over_two;
 use crate::experiments::leader_kill::LeaderKills;
+use crate::experiments::single_transaction::over_floor;
 use crate::experiments::tls_cost::TlsCost;
 use crate::figures::median;
 use crate::{Figures, Floor, MembersTurn, Pace, PaymentMode, PointResult, SingleTransactionTurn, Size};

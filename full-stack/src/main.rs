@@ -2,7 +2,7 @@
 
 mod batch;
 mod cluster;
-mod decided;
+mod decision_observer;
 mod draw;
 mod environment;
 mod journals;

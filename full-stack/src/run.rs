@@ -15,7 +15,7 @@ use crate::cluster::initiator::{Initiator, Signals};
 use crate::cluster::ledger::Ledger;
 use crate::cluster::machine::Machine;
 use crate::cluster::observer::observe;
-use crate::decided::DecisionObserver;
+use crate::decision_observer::DecisionObserver;
 use crate::draw::SeededRng;
 use crate::environment::clock::EPOCH;
 use crate::environment::failure::Part;

@@ -14,7 +14,7 @@ use crate::cluster::history::Answer;
 use crate::cluster::history::{Evidence, ParticipantState};
 use crate::cluster::ledger::{Ledger, RequestedTransaction};
 use crate::cluster::machine::Machine;
-use crate::decided::{DecisionObserver, transaction_of};
+use crate::decision_observer::{DecisionObserver, transaction_of};
 use crate::environment::clock::EPOCH;
 use crate::journals::Promises;
 use crate::notes::Notes;

@@ -18,7 +18,7 @@ mod error;
 mod participant_version;
 #[cfg(feature = "reflection")]
 mod reflection;
-mod settled;
+mod settlement;
 
 pub use context::{BRANCH_KEY, BadContext, BranchReport, BranchState, CONTEXT_KEY, Context, HOLD_KEY};
 pub use convert::{
@@ -36,7 +36,7 @@ pub use participant_version::{add_version, forward_version, version_in};
 
 #[cfg(feature = "reflection")]
 pub use reflection::with_reflection;
-pub use settled::{is_settled_by_operator, settled_by_operator};
+pub use settlement::{is_settled_by_operator, settled_by_operator};
 
 /// Alias of [`RegisterMessage`], for backward compatibility.
 pub use RegisterMessage as Registering;

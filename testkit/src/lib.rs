@@ -69,6 +69,7 @@
 //! [`ResourceManager`]: unanimo_participant::ResourceManager
 
 mod coordinator;
+mod crash_points;
 mod kit;
 mod matrix;
 mod rule;
@@ -77,7 +78,6 @@ mod running_service;
 mod schedule;
 mod service;
 mod storage;
-mod watched;
 mod world;
 
 pub use kit::test;

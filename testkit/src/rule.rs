@@ -1,9 +1,9 @@
 //! The rows of the matrix: rules for a resource manager, each tested separately.
 
 use crate::Service;
+use crate::crash_points::{Call, Point};
 use crate::run::Run;
 use crate::schedule::Schedule;
-use crate::watched::{Call, Point};
 
 /// The result of `Service::effects` with fresh data, and after one committed `operation`.
 pub(crate) struct ExpectedEffects {

@@ -9,9 +9,9 @@ use unanimo_journal::SimulatedDisk;
 use unanimo_participant::{Bytes, ResourceManager as _};
 use unanimo_table::MemoryTable;
 
+use crate::crash_points::{Gate, Point};
 use crate::running_service::{Answer, CallResult, Message, OvertakenPrepare, RunningService, transaction};
 use crate::schedule::Schedule;
-use crate::watched::{Gate, Point};
 use crate::world::World;
 use crate::{Operations, Service, Storage};
 

@@ -21,7 +21,7 @@ use unanimo_proto::{ParticipantAnswer, ParticipantReply, PrepareMessage, v1};
 
 use crate::Service;
 use crate::coordinator::{CLUSTER, InMemoryConnector};
-use crate::watched::{CrashTrigger, Gate, WatchedManager};
+use crate::crash_points::{CrashTrigger, Gate, WatchedManager};
 use crate::world::World;
 
 const NAME: &str = "service";

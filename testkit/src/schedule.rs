@@ -1,6 +1,6 @@
 //! The columns of the matrix: message orders and crashes during the test of a rule.
 
-use crate::watched::{Call, Point};
+use crate::crash_points::{Call, Point};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Schedule {

@@ -6,7 +6,7 @@ use unanimo_journal::SimulatedDisk;
 use unanimo_table::MemoryTable;
 
 use crate::Storage;
-use crate::watched::CrashTrigger;
+use crate::crash_points::CrashTrigger;
 
 /// The service, its storage and that of its participant.
 pub(crate) struct World<S> {

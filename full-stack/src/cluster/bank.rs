@@ -11,7 +11,7 @@ use unanimo_core::participant::must_apply;
 use unanimo_participant::{Bytes, Durable, Preparation, ResourceError, ResourceManager, TransactionId};
 use unanimo_table::{Batch, MemoryTable, Table, TableError};
 
-use crate::decided::DecisionObserver;
+use crate::decision_observer::DecisionObserver;
 use crate::draw::SeededRng;
 use crate::notes::Notes;
 

@@ -11,7 +11,7 @@ use unanimo_participant::{DiskExecutor, Participant, ParticipantOptions, Parts a
 
 use super::bank::Bank;
 use super::machine::Machine;
-use crate::decided::{DecisionObserver, WatchedTable};
+use crate::decision_observer::{DecisionObserver, WatchedTable};
 use crate::draw::SeededRng;
 use crate::environment::network::{SimulatedConnector, address, listen};
 use crate::plan::Plan;

@@ -7,7 +7,7 @@ use unanimo_core::{ParticipantId, TransactionId};
 
 use super::bank::Changes;
 use super::history::{Answer, History, Invocation};
-use crate::decided::DecisionObserver;
+use crate::decision_observer::DecisionObserver;
 use crate::notes::Notes;
 
 /// All requests. A clone is another handle.

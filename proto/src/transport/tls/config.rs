@@ -12,7 +12,7 @@ use unanimo_core::access::{Principal, Role};
 use unanimo_core::{ClusterId, Timestamp};
 
 use super::files::{CredentialsError, Files};
-use super::revoked::RevocationList;
+use super::revocation_list::RevocationList;
 use super::verifier::{Side, Verifier};
 use crate::certificate::{Certificate, RoleTable};
 

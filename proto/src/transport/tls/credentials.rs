@@ -15,7 +15,7 @@ use unanimo_core::access::{Principal, SerialNumber};
 use super::admission::{Admission, Admissions};
 use super::config::{TlsConfig, explain_refusal};
 use super::files::{CredentialsError, Files, Fingerprint};
-use super::revoked::RevocationList;
+use super::revocation_list::RevocationList;
 use super::verifier::Side;
 use crate::certificate::RoleTable;
 

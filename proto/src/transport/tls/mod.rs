@@ -9,7 +9,7 @@ mod connector;
 mod credentials;
 mod files;
 mod handshake;
-mod revoked;
+mod revocation_list;
 mod socket;
 mod tls_servers;
 mod verifier;

@@ -16,7 +16,7 @@ use rustls::{
 };
 use unanimo_core::access::Principal;
 
-use super::revoked::RevocationList;
+use super::revocation_list::RevocationList;
 use crate::certificate::{Certificate, RoleTable};
 
 /// The role of a peer in the handshake.

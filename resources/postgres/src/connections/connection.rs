@@ -53,7 +53,7 @@ impl Connection {
         tokio::spawn(async move {
             tokio::select! {
                 ended = running => if let Err(error) = ended {
-                    tracing::debug!(%error, "connection to PostgreSQL lost");
+                    tracing::debug!(error = %unanimo_core::error_chain(&error), "connection to PostgreSQL lost");
                 },
                 () = dropped.then(|_| sleep(CLOSE_TIMEOUT)) => {}
             }
