@@ -111,7 +111,8 @@ impl Server {
 
     /// A connection for ending a prepared transaction. Prefers an idle one, because only separate sessions share a forced write.
     async fn pipeline(&self) -> Result<Arc<Pipeline>, ResourceError> {
-        if self.pool.is_exhausted()
+        // Does not overtake waiting calls, because new decisions would starve a backlog.
+        if self.pool.is_exhausted_without_waiters()
             && let Some(pipeline) = self.pipelines.join()
         {
             return Ok(pipeline);

@@ -138,6 +138,20 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_free_connection_or_a_waiting_call_rules_out_pipelining() {
+        let folder = tempfile::tempdir().unwrap();
+        let (_server, pool) = start(&folder);
+        let _two = (take(&pool).await, take(&pool).await);
+        assert!(!pool.is_exhausted_without_waiters());
+        let _last = take(&pool).await;
+        let mut waiting = Box::pin(take(&pool));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        assert!(!pool.is_exhausted_without_waiters());
+        drop(waiting);
+        assert!(pool.is_exhausted_without_waiters());
+    }
+
+    #[tokio::test]
     async fn full_old_and_pooled_pipelines_accept_no_statement() {
         let folder = tempfile::tempdir().unwrap();
         let (_server, pool) = start(&folder);

@@ -127,9 +127,10 @@ impl<D: Driver> Pool<D> {
         self.target.is_pooled
     }
 
-    /// Whether all connections are in use.
-    pub(crate) fn is_exhausted(&self) -> bool {
-        self.permits.available_permits() == 0
+    /// Whether all connections are in use, and no call waits for one.
+    pub(crate) fn is_exhausted_without_waiters(&self) -> bool {
+        // The pool, each lease and each waiting call own one handle of the semaphore.
+        Arc::strong_count(&self.permits) == 1 + self.size
     }
 
     /// Waits until fewer than `size` connections are in use, and returns an idle one or opens one.

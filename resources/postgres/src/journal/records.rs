@@ -192,7 +192,7 @@ async fn write(server: &Server, generation: Generation, batch: Vec<QueuedRecord>
     }
 }
 
-/// The server's reply to [`tables::UPSERT_RECORDS`].
+/// The server's reply to a batch: see [`tables::UPSERT_RECORDS`].
 struct WrittenBatch {
     /// The position of the last record.
     last: u64,

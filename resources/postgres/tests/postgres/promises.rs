@@ -133,7 +133,7 @@ async fn a_service_cannot_change_its_kind_of_promise_while_one_is_open() {
 }
 
 #[tokio::test]
-async fn each_commit_of_a_burst_on_one_connection_gets_its_own_result() {
+async fn a_burst_of_commits_is_pipelined_and_each_gets_its_own_result() {
     let world = World::new("burst").await;
     let mut options = world.options();
     options.finishing_connections = 1;
@@ -144,7 +144,13 @@ async fn each_commit_of_a_burst_on_one_connection_gets_its_own_result() {
         commits.push(postgres.commit(transaction(number), redo));
     }
     postgres.abort(transaction(3), None).await.unwrap();
-    let are_committed: Vec<bool> = join_all(commits).await.iter().map(Result::is_ok).collect();
+    // One poll sends all statements. The clock is paused, so that the pipeline stays open on a busy machine.
+    let mut commits = join_all(commits);
+    tokio::time::pause();
+    assert!(futures::poll!(&mut commits).is_pending());
+    tokio::time::resume();
+    world.wait_until("select count(*) = 4 from seats").await;
+    let are_committed: Vec<bool> = commits.await.iter().map(Result::is_ok).collect();
     assert_eq!(are_committed, [true, true, false, true, true]);
     assert_eq!(world.taken().await, [1, 2, 4, 5]);
 }
