@@ -70,7 +70,7 @@ pub enum SqlComparisonError {
     PromiseWrites(BoxError),
 }
 
-/// Measures everything. `say` receives progress messages.
+/// Counts the forced writes of promises, then measures the three modes at each concurrency. `say` receives progress messages.
 pub async fn measure(
     place: &Place,
     plan: &Plan,
@@ -176,7 +176,7 @@ impl fmt::Display for SqlComparison {
         let (summary, spread) = (&self.summary, &self.summary.spread);
         writeln!(
             f,
-            "transactions over the same SQL without a coordinator, turn by turn"
+            "transactions relative to the same SQL without a coordinator, turn by turn"
         )?;
         write_ratios(
             f,
@@ -185,7 +185,7 @@ impl fmt::Display for SqlComparison {
                 ("prepared, 64 in flight", spread.ratio_prepared_64),
                 ("plain, 16 in flight", spread.ratio_plain_16),
                 ("plain, 64 in flight", spread.ratio_plain_64),
-                ("latency, plain, alone", spread.ratio_latency_1),
+                ("latency, 1 in flight", spread.ratio_latency_1),
             ],
         )?;
         write!(

@@ -1,4 +1,4 @@
-//! Mutation testing: planted bugs, which the tests have to detect. Compiled only with the feature `mutants`. This module copies the
+//! Mutation testing: planted bugs, which the tests have to detect. They need the feature `mutants`. This module copies the
 //! mechanism of `unanimo-core`, because the journal does not depend on that crate.
 
 use std::sync::OnceLock;

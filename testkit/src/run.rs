@@ -322,8 +322,8 @@ impl<S: Service> Run<S> {
         {
             CallResult::Answered(true) => Ok(()),
             CallResult::Answered(false) => Err(format!(
-                "{CONCURRENT_OPERATIONS} operations that waited for what a transaction holds delayed its commit until they were \
-                 cancelled: they had taken all connections, or another resource that commits need. Give commits and aborts connections of \
+                "commit blocked until {CONCURRENT_OPERATIONS} conflicting operations were cancelled: they exhausted the \
+                 connection pool, or another resource that commits need. Give commits and aborts connections of \
                  their own"
             )),
             CallResult::Refused(why) => Err(format!(
@@ -379,7 +379,9 @@ impl<S: Service> Run<S> {
             }
             let after = self.effects()?;
             if after != before {
-                return Err(format!("late messages change {before:?} into {after:?}"));
+                return Err(format!(
+                    "late duplicates changed the service's data: before={before:?} after={after:?}"
+                ));
             }
         }
         match self.ensure_running()?.violations() {

@@ -1,4 +1,4 @@
-//! The layer on real PostgreSQL and MariaDB servers.
+//! Tests of the idempotency layer on real PostgreSQL and MariaDB servers.
 
 #![allow(clippy::unwrap_used, missing_docs)]
 
@@ -20,6 +20,6 @@ mod servers;
 #[path = "../../../messages/tests/messages/inbox/session.rs"]
 mod session;
 mod shop;
-#[allow(dead_code, reason = "it has the messages of other tests, too")]
+#[allow(dead_code, reason = "the inbox tests share this module")]
 #[path = "../../../messages/tests/messages/inbox/world.rs"]
 mod world;

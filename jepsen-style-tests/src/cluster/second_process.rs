@@ -62,7 +62,7 @@ impl Cluster {
         members.try_for_each(|member| self.start_second(member))
     }
 
-    /// Restarts the second processes that have ended. No fault excuses their exit.
+    /// Restarts the second processes that have ended. Each exit is an error, because faults target only first processes.
     pub(super) fn restart_exited_second_processes(&mut self) -> Result<Vec<ClusterError>, ClusterError> {
         let mut found = Vec::new();
         for (SecondProcess(member), status) in self.second_processes.exited() {

@@ -425,7 +425,7 @@ async fn an_acknowledgement_carries_the_journal_position_and_every_later_generat
             reached = peer.commit_reached(commit.clone()).await.unwrap();
             assert!(
                 reached.position > promised.position,
-                "the record of the commit counts"
+                "the position must include the Committed record"
             );
         } else {
             // The acknowledgement was lost. The retried Commit writes no record, so the confirmation of this start must write one.

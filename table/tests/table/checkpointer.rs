@@ -148,7 +148,7 @@ fn a_caller_during_a_checkpoint_waits_for_the_next() {
     assert!(first.try_recv().unwrap().1.is_ok());
     assert!(
         receiver.try_recv().is_err(),
-        "the first checkpoint may not cover the late caller"
+        "the late caller must wait for the next checkpoint"
     );
     assert_eq!(writer.step(), CheckpointStep::Written { callers: 1 });
     assert!(receiver.try_recv().unwrap());
