@@ -228,7 +228,7 @@ impl Permit {
     }
 
     /// Records that the call got no reply, or an error that every call would get, such as `STORAGE_FAILED`. The participant counts as
-    /// unreachable unless another call has [`note_reply`](Self::note_reply) since this one started.
+    /// unreachable unless another call has [replied](Self::note_reply) since this one started.
     pub(super) fn no_reply(self) {
         let mut state = self.window.state();
         if state.replies == self.replies_before && state.outage.is_none() {

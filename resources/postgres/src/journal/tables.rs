@@ -165,7 +165,7 @@ pub(super) static UPSERT_RECORDS: LazyLock<String> = LazyLock::new(|| {
 pub(super) static INSERT_RECORDS: LazyLock<String> =
     LazyLock::new(|| write_records(BATCH_ROWS, NONE_REPLACED));
 
-/// Like [`INSERT_RECORDS`], for a batch of one record. Avoids the join, whose set-up costs the server more than the insert.
+/// Like [`INSERT_RECORDS`], for a batch of one record. Saves the server the set-up of a join.
 pub(super) static INSERT_RECORD: LazyLock<String> = LazyLock::new(|| {
     let row = "select $1, ($3::text[])[1]::uuid, position, ($4::bytea[])[1] from journal";
     write_records(row, NONE_REPLACED)
