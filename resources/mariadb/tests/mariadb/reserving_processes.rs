@@ -155,6 +155,28 @@ async fn any_process_applies_a_decision_exactly_once() {
     assert_eq!(world.lamps().await, (1, 1));
 }
 
+/// A sequence counts the calls of `confirm`, because a rollback does not undo `nextval`.
+#[tokio::test]
+async fn confirm_does_not_run_again_after_another_process_has_committed() {
+    let world = World::new("confirmed_once").await;
+    world.run("create sequence calls").await;
+    let first = ReservingProcess::start(&world, "127.0.0.1:1").await;
+    let second = ReservingProcess::start(&world, "127.0.0.1:2").await;
+    let counting = Script {
+        confirm: vec!["do nextval(calls)".to_owned()],
+        ..Script::default()
+    };
+    let prepared = first.manager.prepare(transaction(1), counting.bytes()).await;
+    assert!(matches!(prepared, Ok(Preparation::Yes { .. })), "{prepared:?}");
+    let promised = first.journal.promise(transaction(1), REQUEST, RECORD.into());
+    assert!(matches!(promised.await.unwrap(), Promise::Yes(_)));
+    for process in [&second, &first] {
+        let committed = process.manager.commit(transaction(1), Bytes::new());
+        committed.await.unwrap();
+    }
+    assert_eq!(world.rows::<i64>("select nextval(calls) - 1").await, [1]);
+}
+
 #[tokio::test]
 async fn a_manual_commit_is_visible_to_every_process() {
     let world = World::new("settled").await;
