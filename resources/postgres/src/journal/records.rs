@@ -150,11 +150,7 @@ async fn store(
         (&transactions, Type::TEXT_ARRAY),
         (&records, Type::BYTEA_ARRAY),
     ];
-    let insert = match batch {
-        [_] => &tables::INSERT_RECORD,
-        _ => &tables::INSERT_RECORDS,
-    };
-    let rows = match server.query(insert, &parameters).await? {
+    let rows = match server.query(&tables::INSERT_RECORDS, &parameters).await? {
         // A repeated Prepare may find a record, for example after a crash before `PREPARE TRANSACTION`.
         Err(error) if has_code(&error, &SqlState::UNIQUE_VIOLATION) => {
             server.query(&tables::UPSERT_RECORDS, &parameters).await?

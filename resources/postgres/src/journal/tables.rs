@@ -163,17 +163,10 @@ pub(super) static UPSERT_RECORDS: LazyLock<String> = LazyLock::new(|| {
 
 /// Like [`UPSERT_RECORDS`], but cheaper. Fails with a unique violation if a transaction already has a record.
 pub(super) static INSERT_RECORDS: LazyLock<String> =
-    LazyLock::new(|| write_records(BATCH_ROWS, NONE_REPLACED));
-
-/// Like [`INSERT_RECORDS`], for a batch of one record. Saves the server the set-up of a join.
-pub(super) static INSERT_RECORD: LazyLock<String> = LazyLock::new(|| {
-    let row = "select $1, ($3::text[])[1]::uuid, position, ($4::bytea[])[1] from journal";
-    write_records(row, NONE_REPLACED)
-});
+    LazyLock::new(|| write_records(BATCH_ROWS, "'{}'::text[]"));
 
 const BATCH_ROWS: &str = "select $1, added.transaction::uuid, journal.position - cardinality($3::text[]) + added.place, added.record \
      from journal, unnest($3::text[], $4::bytea[]) with ordinality as added (transaction, record, place)";
-const NONE_REPLACED: &str = "'{}'::text[]";
 
 fn write_records(rows: &str, replaced: &str) -> String {
     let is_current = is_current("$1", "$2");
