@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod selected_mutant;
+
 use unanimo_core::{BUSY, Hold, HoldId, Operation, Timestamp, TransactionId, Vote, holds_of};
 
 fn transaction(n: u64) -> TransactionId {
@@ -11,9 +13,7 @@ fn transaction(n: u64) -> TransactionId {
 /// R3: a promised hold does not expire.
 #[test]
 fn only_the_decision_ends_a_hold_that_a_transaction_has_promised() {
-    if let Ok(name) = std::env::var("UNANIMO_MUTANT") {
-        unanimo_core::mutants::plant(unanimo_core::mutants::Mutant::named(&name).unwrap());
-    }
+    selected_mutant::plant();
     for is_overdue in [false, true] {
         let open = Hold {
             promised_by: None,

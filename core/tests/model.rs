@@ -15,6 +15,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod exhaustive;
+mod selected_mutant;
 
 use std::io::Write as _;
 use std::num::NonZero;
@@ -205,7 +206,7 @@ fn print_uncaptured(line: &str) {
 
 #[test]
 fn the_rules_hold_in_every_state() {
-    plant_selected();
+    selected_mutant::plant();
     let only = std::env::var("UNANIMO_MODEL").unwrap_or_default();
     let mut states = 0;
     let mut met = [0; StepKind::ALL.len()];
@@ -271,13 +272,5 @@ fn the_rules_hold_in_every_state() {
             !WIDE || states >= 1_000_000,
             "{states} states are too few to call it exhaustive"
         );
-    }
-}
-
-/// Plants the bug that the environment selects.
-fn plant_selected() {
-    use unanimo_core::mutants::{Mutant, plant};
-    if let Ok(name) = std::env::var("UNANIMO_MUTANT") {
-        plant(Mutant::named(&name).expect("the mutant name is valid"));
     }
 }

@@ -8,6 +8,7 @@
 
 mod invariants;
 mod schedule;
+mod selected_mutant;
 mod world;
 
 use std::cell::RefCell;

@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod selected_mutant;
+
 use proptest::collection::vec;
 use proptest::prelude::*;
 use unanimo_core::{Members, ParticipantId, Tally, Verdict, Vote};
@@ -26,9 +28,7 @@ proptest! {
     /// R3, R4: a No overrides a Yes of the same member, earlier or later.
     #[test]
     fn votes_are_unanimous_only_if_every_member_voted_and_none_ever_voted_no(votes in votes()) {
-        if let Ok(name) = std::env::var("UNANIMO_MUTANT") {
-            unanimo_core::mutants::plant(unanimo_core::mutants::Mutant::named(&name).unwrap());
-        }
+        selected_mutant::plant();
         let members: Members = (0..MEMBERS).map(member).collect();
         let mut tally = Tally::new(&members);
         for (number, vote) in &votes {

@@ -9,6 +9,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod selected_mutant;
 mod world;
 
 use std::path::PathBuf;

@@ -52,7 +52,7 @@ pub(crate) struct World {
 impl World {
     /// A world with every node running and no events.
     pub(crate) fn new(coordinators: usize, participants: usize) -> Self {
-        plant_selected();
+        crate::selected_mutant::plant();
         Self {
             coordinators: (1..=coordinators).map(Coordinator::new).collect(),
             participants: (1..=participants)
@@ -340,14 +340,6 @@ impl World {
         self.participants
             .get_mut(id)
             .expect("scripts name participants that exist")
-    }
-}
-
-/// Plants the bug that the environment selects.
-fn plant_selected() {
-    use unanimo_core::mutants::{Mutant, plant};
-    if let Ok(name) = std::env::var("UNANIMO_MUTANT") {
-        plant(Mutant::named(&name).expect("the mutant name is valid"));
     }
 }
 
