@@ -151,29 +151,24 @@ fn is_current(participant: &str, generation: &str) -> String {
 /// Parameters: the participant, the generation, the transactions and their records. The commit is asynchronous.
 pub(super) static UPSERT_RECORDS: LazyLock<String> = LazyLock::new(|| {
     // Only a replaced row has a nonzero `xmax`, because the server locks it before the update.
-    let upsert = format!(
-        "{BATCH_ROWS} on conflict (participant, transaction) do update set position = excluded.position, record = excluded.record \
-         returning transaction, xmax <> 0 as is_replaced"
-    );
     write_records(
-        &upsert,
+        "on conflict (participant, transaction) do update set position = excluded.position, record = excluded.record \
+         returning transaction, xmax <> 0 as is_replaced",
         "array(select transaction::text from recorded where is_replaced)",
     )
 });
 
 /// Like [`UPSERT_RECORDS`], but cheaper. Fails with a unique violation if a transaction already has a record.
-pub(super) static INSERT_RECORDS: LazyLock<String> =
-    LazyLock::new(|| write_records(BATCH_ROWS, "'{}'::text[]"));
+pub(super) static INSERT_RECORDS: LazyLock<String> = LazyLock::new(|| write_records("", "'{}'::text[]"));
 
-const BATCH_ROWS: &str = "select $1, added.transaction::uuid, journal.position - cardinality($3::text[]) + added.place, added.record \
-     from journal, unnest($3::text[], $4::bytea[]) with ordinality as added (transaction, record, place)";
-
-fn write_records(rows: &str, replaced: &str) -> String {
+fn write_records(on_conflict: &str, replaced: &str) -> String {
     let is_current = is_current("$1", "$2");
     format!(
         "with journal as (update unanimo_participants set position = position + cardinality($3::text[]) where {is_current} \
          returning position, closed_below, set_config('synchronous_commit', 'off', true)), \
-         recorded as (insert into unanimo_promises {rows}) \
+         recorded as (insert into unanimo_promises \
+         select $1, added.transaction::uuid, journal.position - cardinality($3::text[]) + added.place, added.record \
+         from journal, unnest($3::text[], $4::bytea[]) with ordinality as added (transaction, record, place) {on_conflict}) \
          select position, closed_below::text, {replaced} from journal"
     )
 }
