@@ -52,16 +52,24 @@ impl ReservingProcess {
 
     /// Takes a lamp, and promises it.
     pub(crate) async fn promise(&self, number: u64) -> Promise {
-        self.hold(number).await;
+        self.promise_operation(number, take_lamp()).await
+    }
+
+    async fn promise_operation(&self, number: u64, operation: Bytes) -> Promise {
+        self.reserve(number, operation).await;
         let promised = self.journal.promise(transaction(number), REQUEST, RECORD.into());
         promised.await.unwrap()
     }
 
     /// Reserves a lamp in this process without promising it, and returns the redo.
     async fn hold(&self, number: u64) -> Bytes {
+        self.reserve(number, take_lamp()).await
+    }
+
+    async fn reserve(&self, number: u64, operation: Bytes) -> Bytes {
         match self
             .manager
-            .prepare(transaction(number), take_lamp())
+            .prepare(transaction(number), operation)
             .await
             .unwrap()
         {
@@ -166,10 +174,8 @@ async fn confirm_does_not_run_again_after_another_process_has_committed() {
         confirm: vec!["do nextval(calls)".to_owned()],
         ..Script::default()
     };
-    let prepared = first.manager.prepare(transaction(1), counting.bytes()).await;
-    assert!(matches!(prepared, Ok(Preparation::Yes { .. })), "{prepared:?}");
-    let promised = first.journal.promise(transaction(1), REQUEST, RECORD.into());
-    assert!(matches!(promised.await.unwrap(), Promise::Yes(_)));
+    let promised = first.promise_operation(1, counting.bytes()).await;
+    assert!(matches!(promised, Promise::Yes(_)), "{promised:?}");
     for process in [&second, &first] {
         let committed = process.manager.commit(transaction(1), Bytes::new());
         committed.await.unwrap();
@@ -223,8 +229,7 @@ async fn a_promise_succeeds_if_the_watermark_advances_after_its_snapshot() {
     let isolate = "set innodb_snapshot_isolation = on";
     let take = "update stock set free = free - 1 where item = 'lamp'";
     let operation = Script::new(&[isolate, "select free from stock", take]).bytes();
-    let prepared = process.manager.prepare(transaction(1), operation).await;
-    assert!(matches!(prepared, Ok(Preparation::Yes { .. })), "{prepared:?}");
+    process.reserve(1, operation).await;
     process.journal.close_below(transaction(0)).await.unwrap();
     let promised = process.journal.promise(transaction(1), REQUEST, RECORD.into());
     let promised = promised.await.unwrap();
