@@ -12,35 +12,46 @@ use crate::sled_table::watchdog::watch;
 /// [`SledHandle::wake`] wakes a flush that hangs.
 static BATCH_LOCK: RwLock<()> = RwLock::new(());
 
-pub(crate) struct Database(SledHandle);
+/// The handle is `None` only during the drop.
+pub(crate) struct Database(Option<SledHandle>);
 
 impl Database {
     /// Opens or creates the database.
     pub(crate) fn open(table: &'static str, config: sled::Config) -> sled::Result<Self> {
-        SledHandle::open(table, config).map(Self)
+        SledHandle::open(table, config).map(|handle| Self(Some(handle)))
     }
 
     pub(crate) fn apply(&self, batch: sled::Batch) -> sled::Result<()> {
         let _exclusive = BATCH_LOCK.write().unwrap_or_else(PoisonError::into_inner);
-        let _watched = watch("apply a batch", &self.0);
-        self.0.apply_batch(batch)
+        let _watched = watch("apply a batch", self.handle());
+        self.handle().apply_batch(batch)
     }
 
     /// Flushes sled's buffers. They are not durable before a sync of the file.
     pub(crate) fn flush(&self) -> sled::Result<()> {
-        let _shared = BATCH_LOCK.read().unwrap_or_else(PoisonError::into_inner);
-        let _watched = watch("flush", &self.0);
-        self.0.flush().map(drop)
+        flush(self.handle())
     }
 
-    /// Closes the database and logs a failure. Catches the panic that sled raises if its last sync fails.
-    pub(crate) fn close(self) {
-        let closed = catch(move || {
-            // sled flushes when it is dropped, but without the watchdog.
-            self.flush()?;
-            drop(self);
-            Ok(())
-        });
+    fn handle(&self) -> &SledHandle {
+        let Some(handle) = &self.0 else {
+            unreachable!("only the drop takes the handle")
+        };
+        handle
+    }
+}
+
+fn flush(handle: &SledHandle) -> sled::Result<()> {
+    let _shared = BATCH_LOCK.read().unwrap_or_else(PoisonError::into_inner);
+    let _watched = watch("flush", handle);
+    handle.flush().map(drop)
+}
+
+/// Closes the database and logs a failure. Catches the panic that sled raises if its last sync fails.
+impl Drop for Database {
+    fn drop(&mut self) {
+        let Some(handle) = self.0.take() else { return };
+        // sled flushes when it is dropped, but without the watchdog.
+        let closed = catch(move || flush(&handle));
         if let Err(fault) = closed {
             tracing::error!(%fault, "closing a table failed");
         }
@@ -51,6 +62,6 @@ impl Deref for Database {
     type Target = sled::Db;
 
     fn deref(&self) -> &sled::Db {
-        &self.0
+        self.handle()
     }
 }

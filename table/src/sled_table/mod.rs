@@ -36,8 +36,8 @@ use crate::{Batch, Entry, Table, TableError};
 /// A table in a separate directory. The documentation of the [crate] lists what is added to sled.
 pub struct SledTable {
     name: &'static str,
-    /// `None` only while the table is being dropped.
-    database: Option<Database>,
+    /// Its drop writes no checkpoint, so only changes up to the last checkpoint are durable.
+    database: Database,
     file: File,
     /// Serialises `apply`.
     applying: Mutex<LogEnd>,
@@ -145,7 +145,7 @@ impl SledTable {
         } = store;
         Self {
             name: options.name,
-            database: Some(database),
+            database,
             file,
             applying: Mutex::new(log_end),
             digest: RwLock::new(digest),
@@ -162,10 +162,7 @@ impl SledTable {
         operation: &'static str,
         call: impl FnOnce(&Database) -> sled::Result<T>,
     ) -> Result<T, TableError> {
-        let Some(database) = &self.database else {
-            unreachable!("the database is only taken by drop")
-        };
-        catch(|| call(database)).map_err(|fault| self.failure.fail(operation, fault))
+        catch(|| call(&self.database)).map_err(|fault| self.failure.fail(operation, fault))
     }
 }
 
@@ -272,15 +269,6 @@ impl Table for SledTable {
         checkpoint_count
             .raise(batches)
             .map_err(|error| self.failure.fail("record a checkpoint", error))
-    }
-}
-
-impl Drop for SledTable {
-    fn drop(&mut self) {
-        // Writes no checkpoint: after a drop, only changes up to the last checkpoint are durable.
-        if let Some(database) = self.database.take() {
-            database.close();
-        }
     }
 }
 

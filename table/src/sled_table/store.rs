@@ -31,7 +31,7 @@ pub(crate) struct Store {
 pub(crate) enum OpenFailure {
     /// The contents are damaged.
     Damaged(String),
-    /// Something other than the contents is wrong.
+    /// The directory is locked, or an I/O call has failed. The table must not be set aside.
     Refused(TableError),
 }
 
@@ -80,13 +80,7 @@ impl Store {
             }
             Err(fault) => return Err(OpenFailure::Damaged(fault.to_string())),
         };
-        let digest = match compare(&found, &checkpoint_count) {
-            Ok(digest) => digest,
-            Err(reason) => {
-                database.close();
-                return Err(OpenFailure::Damaged(reason));
-            }
-        };
+        let digest = compare(&found, &checkpoint_count).map_err(OpenFailure::Damaged)?;
         let file = open_file(directory).map_err(OpenFailure::Refused)?;
         // sled's recovery has written to the files, and the data that it has recovered may not be synced.
         directory.sync_everything().map_err(OpenFailure::Refused)?;

@@ -1,4 +1,4 @@
-//! Write errors of sled's background threads, which occur after the call that caused them has returned.
+//! Disk errors that sled does not return from the call that caused them: those of its background threads, and those of its drop.
 //!
 //! Needs `strace`, and fails without it.
 
@@ -6,7 +6,7 @@ use std::env;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::fixture::{CHILD, options};
+use crate::fixture::{CHILD, open_with, options};
 use unanimo_table::{Batch, SledTable, Table, TableError};
 
 /// Timeout after which the table counts as hanging. The injected error surfaces within seconds.
@@ -27,22 +27,52 @@ fn a_checkpoint_returns_a_late_write_error() {
     }
     // Each of sled's threads fails once, at its n-th write, half a second late.
     for number in 1..=6 {
-        let parent = tempfile::tempdir().unwrap();
-        let injected = format!("inject=sync_file_range:error=EIO:delay_enter=500000:when={number}");
-        let output = Command::new("strace")
-            .args(["-f", "-o", "/dev/null", "-e", "trace=sync_file_range"])
-            .args(["-e", &injected])
-            .arg(env::current_exe().unwrap())
-            .args(["--exact", "late_errors::a_checkpoint_returns_a_late_write_error"])
-            .arg("--nocapture")
-            .env(CHILD, parent.path().join("table"))
-            .output()
-            .expect("this test needs strace: apt-get install strace");
-        let said = String::from_utf8_lossy(&output.stdout);
-        let error = said.lines().find(|line| line.starts_with("said: "));
-        let error = error.unwrap_or_else(|| panic!("write {number}: {said}"));
+        let fault = format!("error=EIO:delay_enter=500000:when={number}");
+        let error = run_child(
+            "a_checkpoint_returns_a_late_write_error",
+            "sync_file_range",
+            &fault,
+        );
         assert!(error.contains("Input/output error"), "write {number}: {error}");
     }
+}
+
+/// sled panics if a sync fails while its database is dropped, as the database is after a failed opening.
+#[test]
+fn an_opening_returns_the_error_of_any_sync() {
+    if let Some(directory) = env::var_os(CHILD) {
+        let open = || open_with(directory.as_ref(), &options()).map(drop);
+        match open().and_then(|()| open()) {
+            Ok(()) => println!("\nsaid: created and reopened"),
+            Err(error) => println!("\nsaid: {error}"),
+        }
+        return;
+    }
+    // All syncs from the n-th one fail.
+    let failures = (1..)
+        .map(|number| format!("error=EIO:when={number}+"))
+        .map(|fault| run_child("an_opening_returns_the_error_of_any_sync", "fsync", &fault))
+        .take_while(|said| said != "created and reopened")
+        .inspect(|error| assert!(error.contains("Input/output error"), "{error}"));
+    assert!(failures.count() > 2);
+}
+
+/// Runs a test of this module in a child process, injects the fault into a system call, and returns the child's result.
+fn run_child(test: &str, call: &str, fault: &str) -> String {
+    let parent = tempfile::tempdir().unwrap();
+    let output = Command::new("strace")
+        .args(["-f", "-o", "/dev/null", "-e", &format!("trace={call}")])
+        .args(["-e", &format!("inject={call}:{fault}")])
+        .arg(env::current_exe().unwrap())
+        .args(["--exact", &format!("late_errors::{test}"), "--nocapture"])
+        .env(CHILD, parent.path().join("table"))
+        .output()
+        .expect("this test needs strace: apt-get install strace");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let said = stdout.lines().find_map(|line| line.strip_prefix("said: "));
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    said.unwrap_or_else(|| panic!("{call}:{fault}: {stdout}{stderr}"))
+        .to_owned()
 }
 
 /// Applies batches and writes checkpoints until there is an error.
