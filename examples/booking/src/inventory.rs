@@ -94,7 +94,7 @@ impl Inventory {
         Ok(inventory)
     }
 
-    /// Which service it is.
+    /// The service that owns this inventory.
     pub fn service_kind(&self) -> ServiceKind {
         self.service_kind
     }
@@ -138,6 +138,9 @@ impl Inventory {
         }
         let mut state = self.lock();
         claim.item = match self.service_kind {
+            ServiceKind::Seats | ServiceKind::Hotel if claim.amount != 1 => {
+                return Err(format!("a claim takes one seat or room, not {}", claim.amount));
+            }
             ServiceKind::Seats => state
                 .first_free("seat", SEATS)
                 .ok_or("every seat is taken or held")?,
@@ -180,7 +183,7 @@ impl Inventory {
     fn read(&self, redo: &[u8]) -> Result<Claim, InventoryError> {
         Claim::decode(redo).map_err(|error| InventoryError::Damaged {
             service_kind: self.service_kind,
-            what: format!("a redo cannot be read: {error}"),
+            what: format!("cannot decode a redo record: {error}"),
         })
     }
 
@@ -316,6 +319,18 @@ mod tests {
         again.abort(tx(2), Some(second)).await.unwrap();
         redo(&again, 4, claim("", 1)).await.unwrap();
         assert_eq!(again.held_by(tx(4)).unwrap().item, "seat-2");
+    }
+
+    #[tokio::test]
+    async fn a_claim_takes_exactly_one_seat_or_room() {
+        for service_kind in [ServiceKind::Seats, ServiceKind::Hotel] {
+            let inventory = inventory(service_kind, &MemoryTable::new());
+            for amount in [0, 2] {
+                let refused = redo(&inventory, 1, claim("", amount)).await.unwrap_err();
+                assert_eq!(refused, format!("a claim takes one seat or room, not {amount}"));
+            }
+            assert_eq!(inventory.holding(), 0);
+        }
     }
 
     #[tokio::test]
