@@ -92,7 +92,7 @@ impl fmt::Display for RetentionCost {
         )?;
         writeln!(
             f,
-            "  {:.0} transactions a second, {:.0} of a new cluster",
+            "  {:.0} transactions a second (new cluster: {:.0})",
             self.per_second, self.per_second_new
         )?;
         write!(

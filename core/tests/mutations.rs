@@ -50,7 +50,7 @@ fn missing(root: &Path, mutation: &toml::Value, tests: &BTreeSet<String>) -> Vec
         .filter_map(toml::Value::as_str)
         .collect();
     if caught_by.is_empty() {
-        missing.push(format!("what catches a change in {file}"));
+        missing.push(format!("a `caught_by` test for the mutation in {file}"));
     }
     // The name of a test, or the path of a file or folder of tests.
     let exists = |test: &str| tests.contains(test) || (test.contains('/') && root.join(test).exists());

@@ -137,7 +137,7 @@ pub enum CommandResult {
     },
     /// The settings after the command, if the cluster has any.
     Configured(Option<Settings>),
-    /// The participant is not registered.
+    /// The table has removed the participant's addresses, if it had any, and keeps its witness.
     Unregistered,
     /// The entry is in the audit trail, or was evicted by later entries.
     Audited,

@@ -1,4 +1,4 @@
-//! Disk faults, with separate disks and networks where the machine supports them. Checkers have to recognise their evidence.
+//! Disk faults, with separate disks and networks where the machine supports them. The checkers must accept each fault's evidence.
 
 use std::fs;
 use std::path::Path;
@@ -45,7 +45,7 @@ async fn inject(mut cluster: Cluster, folder: &Path, names: &[&str], seed: u64) 
                 break (what, evidence);
             }
         };
-        let effect = evidence.unwrap_or_else(|| panic!("{name} did not happen"));
+        let effect = evidence.unwrap_or_else(|| panic!("no evidence that fault {name} had an effect"));
         injected.push(InjectedFault {
             fault: (*name).to_owned(),
             begun_ns: 0,

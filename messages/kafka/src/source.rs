@@ -14,6 +14,6 @@ pub(crate) struct Source {
     pub(crate) group: String,
     /// None if the offsets are only in Kafka.
     pub(crate) offsets: Option<Arc<OffsetStore>>,
-    /// Whether this subscriber has seen the group with offsets. If they are missing afterwards, the broker has lost them.
+    /// Whether this subscriber has seen committed offsets of its group, or has received a record. If they are missing afterwards, the broker has lost them.
     pub(crate) has_subscribed: AtomicBool,
 }

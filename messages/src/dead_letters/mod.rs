@@ -215,7 +215,7 @@ pub(crate) async fn is_retry_requested(
     Ok(!sql.query(query, &key).await?.is_empty())
 }
 
-/// The position of a message among the dead letters.
+/// The queue of a dead letter, and why it is unreadable, if it is.
 struct LetterPosition {
     consumer: String,
     ordering_key: String,

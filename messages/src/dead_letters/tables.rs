@@ -231,7 +231,7 @@ pub(super) static LIST_WINDOW: Statement = Statement::per_dialect(
     list_window!("f.lane = n.lane order by f.number"),
 );
 
-/// The position of a message among the dead letters.
+/// The consumer and ordering key of a message, and why it is unreadable, if it is.
 pub(super) static POSITION: Statement =
     Statement::new("select consumer, lane, unreadable from unanimo_dead_letters where number = $1");
 

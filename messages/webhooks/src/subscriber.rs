@@ -3,7 +3,7 @@
 use tokio::sync::{mpsc, oneshot};
 use unanimo_messages::{Delivery, Message, SubscribeError, Subscriber};
 
-/// A message, and the channel that makes its request succeed.
+/// A message, and the channel that acknowledges it to its HTTP request.
 pub(crate) type PendingRequest = (Message, oneshot::Sender<()>);
 
 /// Delivers the webhooks of one sender.
@@ -40,7 +40,7 @@ impl Subscriber for WebhookSubscriber {
 
     async fn acknowledge(&mut self, receipts: Vec<Self::Receipt>) -> Result<(), SubscribeError> {
         for receipt in receipts {
-            // If the request has timed out, its retry succeeds, because the inbox recognises the message.
+            // If the request has timed out, the sender retries, and the inbox deduplicates the retry.
             let _ = receipt.0.send(());
         }
         Ok(())

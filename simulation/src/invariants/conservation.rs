@@ -1,4 +1,4 @@
-//! The final balances match the committed transactions: the total is unchanged, and every effect was applied exactly once.
+//! Each final balance equals the initial one plus its committed transfers, and no account is ever overdrawn.
 
 use super::{History, Invariant, Verdict};
 use crate::event::Event;

@@ -9,7 +9,7 @@ use unanimo_core::access::PrincipalError;
 
 use crate::config::ConfigError;
 
-/// Why a certificate was not made.
+/// Why a certificate was not issued.
 #[derive(Debug, Error)]
 pub enum CertError {
     /// The certificate's folder exists, and `--replace` was not given.
@@ -76,7 +76,7 @@ pub enum CertError {
         /// Where the authority was expected.
         folder: PathBuf,
     },
-    /// The authority cannot make certificates.
+    /// The authority cannot issue certificates.
     #[error("{file} is not usable: {problem}", file = file.display())]
     BadAuthority {
         /// The authority's file that is at fault.
@@ -104,7 +104,7 @@ pub enum CertError {
     #[error(transparent)]
     BadRole(#[from] PrincipalError),
     /// The certificate could not be signed.
-    #[error("cannot make the certificate: {0}")]
+    #[error("cannot issue the certificate: {0}")]
     Signing(#[from] rcgen::Error),
 }
 

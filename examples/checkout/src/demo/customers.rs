@@ -68,8 +68,7 @@ pub(super) async fn click_twice(
     (customer, [one, other])
 }
 
-/// Retries a request with its key until it is answered, as the page does. Attempts alternate between the processes, as behind a load
-/// balancer.
+/// Retries a request with its key until it is answered. Attempts alternate between the processes, as behind a load balancer.
 async fn click(http: &HttpClient, shops: &[String; 2], first: usize, key: &str, order: &Value) -> Answer {
     let deadline = Instant::now() + TIMEOUT;
     let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);

@@ -53,7 +53,7 @@ impl World {
             .await;
     }
 
-    /// A world on each of the two servers.
+    /// One test database on PostgreSQL and one on MariaDB.
     pub(crate) async fn both(name: &'static str) -> [Self; 2] {
         [
             Self::new(Dialect::Postgres, name).await,

@@ -31,7 +31,7 @@ struct JournalEntry {
     /// Whether this process is alive in the current generation, and the cluster has confirmed that generation.
     is_current: bool,
     closed: Option<TransactionId>,
-    /// Whether a process works on the transaction.
+    /// Whether a connection holds the transaction's branch lock.
     is_locked: bool,
     /// None if no process has promised the transaction.
     promise: Option<PromiseState>,
@@ -361,7 +361,7 @@ impl ReservationJournal {
         })
     }
 
-    /// The address of another process that works on a branch. None if the holder is this process or a dead process. Kills the connection of
+    /// The address of the other process that holds the branch lock. None if the holder is this process or a dead process. Kills the connection of
     /// a dead process.
     async fn holder(&self, transaction: TransactionId) -> Result<Option<String>, ResourceError> {
         // Both queries use the same connection, so that a server restart between them causes an error. After an unnoticed restart, the
