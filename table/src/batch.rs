@@ -27,9 +27,8 @@ pub(crate) fn find<'a>(changes: &'a Changes, key: &[u8]) -> Option<Option<&'a [u
 pub struct Batch {
     /// Shared with the memtable from which the batch was made, because that memtable still serves reads.
     changes: Arc<Changes>,
-    /// Whether a [`PackedTable`](crate::PackedTable) has built this batch from an already validated batch. Such a batch may exceed the
-    /// limits.
-    packed: bool,
+    /// Whether a table has built this batch from batches that it has checked. Such a batch may exceed the limits.
+    is_exempt: bool,
 }
 
 impl Batch {
@@ -84,10 +83,11 @@ impl Batch {
             .map(|(key, value)| (key.as_slice(), value.as_deref()))
     }
 
+    /// The batch of a memtable. It is exempt from the limits.
     pub(crate) fn from_changes(changes: Arc<Changes>) -> Self {
         Self {
             changes,
-            packed: false,
+            is_exempt: true,
         }
     }
 
@@ -95,7 +95,7 @@ impl Batch {
     pub(crate) fn packed() -> Self {
         Self {
             changes: Arc::default(),
-            packed: true,
+            is_exempt: true,
         }
     }
 
@@ -105,7 +105,7 @@ impl Batch {
 
     /// Refuses a batch that exceeds a limit.
     pub(crate) fn check(&self) -> Result<(), TableError> {
-        if self.packed {
+        if self.is_exempt {
             return Ok(());
         }
         for (key, value) in &*self.changes {

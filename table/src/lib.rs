@@ -56,8 +56,8 @@
 //! - *Verification.* sled silently drops unreadable data at the end of its log, so a table that opens may have lost durable data.
 //!   Therefore each batch stores a digest of the whole table. When a table is opened, it reads every entry, compares the digest, and
 //!   compares the number of batches with the count that the last checkpoint wrote to a separate file.
-//! - *Set aside, not repaired.* If sled cannot open a table (an error or a panic), or the verification fails, the table is renamed, and an
-//!   empty one takes its place. The owner rebuilds it: see [`OpenedTable::set_aside`].
+//! - *Set aside, not repaired.* If sled reports damage or panics while it opens a table, or the verification fails, the table is renamed,
+//!   and an empty one takes its place. The owner rebuilds it: see [`OpenedTable::set_aside`].
 //! - *Fail stop.* After its first error a table returns only that error (R10).
 //!
 //! # Costs and limits

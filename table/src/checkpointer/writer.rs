@@ -14,6 +14,8 @@ use crate::{Table, TableError};
 pub struct CheckpointWriter {
     table: Arc<dyn Table>,
     queue: Arc<CheckpointQueue>,
+    /// Stays set if a checkpoint or a callback panics, so that the drop reports a failure (R10).
+    is_stepping: bool,
 }
 
 /// The result of one [`CheckpointWriter::step`].
@@ -34,7 +36,11 @@ pub enum CheckpointStep {
 
 impl CheckpointWriter {
     pub(crate) fn new(table: Arc<dyn Table>, queue: Arc<CheckpointQueue>) -> Self {
-        Self { table, queue }
+        Self {
+            table,
+            queue,
+            is_stepping: false,
+        }
     }
 
     /// Runs the writer on a separate thread until the checkpointer is closed, its last handle is dropped, or a checkpoint fails.
@@ -68,13 +74,16 @@ impl CheckpointWriter {
         };
         // The checkpoint begins after every caller has applied its changes, so it covers all of them. Later callers wait for
         // the next one.
+        self.is_stepping = true;
         match self.table.checkpoint() {
             Ok(()) => {
                 let count = callers.len();
                 answer(callers, &Ok(()));
+                self.is_stepping = false;
                 CheckpointStep::Written { callers: count }
             }
             Err(error) => {
+                self.is_stepping = false;
                 let late = self.queue.fail(&error);
                 answer(callers, &Err(error.clone()));
                 answer(late, &Err(error));
@@ -86,6 +95,14 @@ impl CheckpointWriter {
 
 impl Drop for CheckpointWriter {
     fn drop(&mut self) {
+        if self.is_stepping {
+            let error = TableError::Failed {
+                table: "checkpointed",
+                operation: "write a checkpoint",
+                reason: "the checkpoint or a callback panicked".into(),
+            };
+            answer(self.queue.fail(&error), &Err(error));
+        }
         answer(self.queue.abandon(), &Err(TableError::Closed));
     }
 }

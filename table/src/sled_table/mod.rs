@@ -67,7 +67,7 @@ impl SledTable {
     /// Opens the table in this directory, or creates it. First reads all files, so that a read error of the disk fails the opening before
     /// anything is changed. Then verifies every entry with the digest, which takes one to two seconds for a million small entries.
     ///
-    /// A table that does not open, or whose contents are damaged, is renamed to `<directory>.damaged-<n>` and replaced by an empty one; see
+    /// If sled or the verification finds damage, the table is renamed to `<directory>.damaged-<n>` and replaced by an empty one; see
     /// [`OpenedTable::set_aside`]. The same applies to a directory whose creation was not completed. sled overwrites data that it cannot
     /// read, so a directory that was set aside may not show the original damage.
     ///

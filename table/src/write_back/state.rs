@@ -63,7 +63,8 @@ impl WriteBack {
             {
                 let mut memory = self.write();
                 self.check()?;
-                if memory.active.bytes() + bytes <= MAX_BATCH_BYTES {
+                // The batch of a `PackedTable` may exceed the limit by itself.
+                if memory.active.is_empty() || memory.active.bytes() + bytes <= MAX_BATCH_BYTES {
                     memory.active.merge(batch);
                     return Ok(memory.active.bytes());
                 }

@@ -248,16 +248,18 @@ fn a_dropped_writer_answers_all_callers() {
 }
 
 #[test]
-fn a_panicking_callback_leaves_no_caller_without_an_answer() {
+fn a_panicking_callback_is_a_failure_and_leaves_no_caller_without_an_answer() {
     let (checkpointer, writer) = Checkpointer::new(Arc::new(MemoryTable::new()));
+    let (report, failure) = std::sync::mpsc::channel();
+    checkpointer.on_failure(move |error| report.send(error).unwrap());
     checkpointer.durable(|_| panic!("simulated panic in a callback"));
     let waiting = request_checkpoint(&checkpointer, 1);
     assert!(writer.spawn().unwrap().join().is_err());
     assert!(matches!(waiting.try_recv().unwrap().1, Err(TableError::Closed)));
-    assert!(matches!(
-        block_on(checkpointer.wait_durable()),
-        Err(TableError::Closed)
-    ));
+    let later = block_on(checkpointer.wait_durable()).unwrap_err();
+    for error in [failure.try_recv().unwrap(), later] {
+        assert!(error.to_string().contains("panicked"), "{error}");
+    }
 }
 
 #[test]

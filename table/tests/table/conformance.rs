@@ -45,6 +45,35 @@ fn a_packed_table_conforms() {
     });
 }
 
+/// Blocks exceed the limits of values and batches, which the caller's entries keep.
+#[test]
+fn a_write_back_table_accepts_the_blocks_of_a_packed_table() {
+    let (finish, finished) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        let table = PackedTable::new(Arc::new(WriteBackTable::new(Arc::new(MemoryTable::new())).0));
+        let mut largest = Batch::new();
+        largest.put("largest", vec![1; MAX_VALUE_BYTES]);
+        table.apply(largest).unwrap();
+        table.checkpoint().unwrap();
+
+        let entries = 2 * MAX_BATCH_BYTES / 1000;
+        let mut scattered = Batch::new();
+        for number in 0..entries {
+            let mut batch = Batch::new();
+            batch.put((2 * number).to_be_bytes(), vec![1; 1000]);
+            table.apply(batch).unwrap();
+            scattered.put((2 * number + 1).to_be_bytes(), [2]);
+        }
+        table.apply(scattered).unwrap();
+        table.checkpoint().unwrap();
+        assert_eq!(table.scan(b"", None, usize::MAX).unwrap().len(), 2 * entries + 1);
+        finish.send(()).unwrap();
+    });
+    finished
+        .recv_timeout(std::time::Duration::from_secs(120))
+        .unwrap();
+}
+
 /// Runs the suite on a table whose base is a new sled table.
 fn conformance_on_disk(over: &dyn Fn(SledTable) -> Arc<dyn Table>) {
     let parent = tempfile::tempdir().unwrap();
