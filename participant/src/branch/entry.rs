@@ -15,7 +15,8 @@ use unanimo_proto::{Inquiry, PrepareVote};
 use crate::error::Refusal;
 use crate::{Bytes, StopReason, StuckCall};
 
-/// A call of the resource manager. It returns the branch's next input, or none if the participant stops or a commit awaits its sync.
+/// A call of the resource manager. It returns the branch's next input, or none if the participant stops, a commit awaits its sync, or an
+/// operator has settled the branch.
 pub(super) type ResourceCall = BoxFuture<'static, Option<BranchInput>>;
 
 /// A branch in memory, with the callers that wait for it.

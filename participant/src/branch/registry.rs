@@ -277,6 +277,21 @@ impl Branches {
         entry.timer = Some(AbortOnDropHandle::new(timer));
     }
 
+    /// Aborts all joined work before its deadline.
+    pub(crate) fn abort_joined(self: &Arc<Self>) {
+        let mut joined = Vec::new();
+        for shard in self.shards.each() {
+            let entries = shard
+                .iter()
+                .filter(|(_, entry)| entry.branch.join_deadline().is_some());
+            joined.extend(entries.map(|(transaction, _)| *transaction));
+        }
+        for transaction in joined {
+            // Unlike an Abort, this input has no effect on a branch that has begun to vote meanwhile.
+            self.step(transaction, BranchInput::DeadlinePassed, Requester::Internal);
+        }
+    }
+
     fn count_finish(&self, entry: &Entry) {
         let BranchPhase::Finished(finish) = entry.branch.phase() else {
             return;

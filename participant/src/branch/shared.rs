@@ -139,7 +139,10 @@ impl SharedBranches {
                     _ = requester.answer_vote(&vote);
                 }
                 Ok(Some(Some(PeerAnswer::Acknowledged))) => _ = requester.answer_acknowledged(),
-                Ok(Some(None)) => span.enter(|| this.branches.step(transaction, input, requester)),
+                Ok(Some(None)) => {
+                    span.enter(|| this.branches.step(transaction, input, requester));
+                    this.branches.note_waiter();
+                }
                 Ok(None) => requester.refuse(Refusal::ShuttingDown),
                 Err(refused) => requester.refuse(refused),
             }
@@ -269,7 +272,8 @@ impl SharedBranches {
     /// Takes over promises whose process may have died, and commits that were settled elsewhere. None if the participant stops.
     pub(crate) async fn adopt_open_promises(&self) -> Option<()> {
         // While the database is unavailable there is nothing to take over.
-        let open = self.shared.journal.open_promises().await;
+        let open = async { self.shared.journal.open_promises().await };
+        let open = self.supervisor.try_once("all", "open_promises", open).await?;
         for transaction in open.unwrap_or_default() {
             if self.is_in_flight(transaction) {
                 continue;

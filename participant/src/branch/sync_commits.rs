@@ -59,6 +59,10 @@ impl CommitSyncer {
     /// unless the participant stops.
     pub(crate) async fn sync(&self) {
         let _turn = self.pending.begin_sync().await;
+        // A forced write that has failed must not be repeated, because it could report success without the lost data (R10).
+        if self.lifecycle.check_running().is_err() {
+            return;
+        }
         // The batch is taken first, because `sync` does not cover later commits.
         let transactions = self.pending.take();
         if transactions.is_empty() || self.calls.sync().await.is_none() {

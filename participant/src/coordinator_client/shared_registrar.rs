@@ -41,7 +41,7 @@ pub(crate) struct SharedRegistrar {
     pub(crate) shared_branches: Arc<SharedBranches>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) jitter: Arc<Jitter>,
-    /// Whether the last call of the shared journal has failed.
+    /// Whether the last heartbeat has failed.
     pub(crate) is_failing: AtomicBool,
 }
 
@@ -120,10 +120,16 @@ impl SharedRegistrar {
         if !is_known {
             let witness = match state.is_confirmed {
                 // The sync yields a new position, so that a late registration cannot restore an earlier list of addresses.
-                true => match self.with_heartbeats(self.shared.journal.sync()).await {
-                    Ok(witness) => witness,
-                    // The database server is restarting.
-                    Err(_) => return HeartbeatOutcome::Failed,
+                true => match self
+                    .with_heartbeats(
+                        self.supervisor
+                            .try_once("all", "sync", self.shared.journal.sync()),
+                    )
+                    .await
+                {
+                    Some(Some(witness)) => witness,
+                    Some(None) => return HeartbeatOutcome::Failed,
+                    None => return HeartbeatOutcome::Stopped,
                 },
                 // Registers the position from when the database server started, because a newer position would hide missing records.
                 false => state.witness,
@@ -135,7 +141,7 @@ impl SharedRegistrar {
                         return HeartbeatOutcome::Stopped;
                     }
                 }
-                Err(error) => return self.handle_refusal(&state, error, refusals).await,
+                Err(error) => return self.handle_refusal(witness, error, refusals).await,
             }
             *refusals = Refusals::default();
             *registered = Some(LastRegistration {
@@ -231,26 +237,34 @@ impl SharedRegistrar {
 
     async fn handle_refusal(
         &self,
-        refused: &SharedState,
+        refused: Witness,
         error: CallError,
         refusals: &mut Refusals,
     ) -> HeartbeatOutcome {
+        if let CallError::Refused {
+            reason: ErrorReason::Outdated,
+            message,
+        } = &error
+        {
+            let Some(state) = self.send_heartbeat().await else {
+                return HeartbeatOutcome::Failed;
+            };
+            // The vote of another process has overtaken the registration. Under load this can happen any number of times.
+            if state.is_confirmed && state.witness > refused {
+                return HeartbeatOutcome::Failed;
+            }
+            refusals.count(&error);
+            // If the witness differs, another process has begun a generation.
+            let is_same = state.witness == refused && !state.is_confirmed;
+            if is_same || refusals.limit_reached() {
+                let message = message.clone();
+                self.lifecycle.stop(StopReason::Outdated { message });
+                return HeartbeatOutcome::Stopped;
+            }
+            return HeartbeatOutcome::Failed;
+        }
         refusals.count(&error);
         match error {
-            CallError::Refused {
-                reason: ErrorReason::Outdated,
-                message,
-            } => {
-                // A vote may have overtaken the registration, or another process has begun a generation.
-                let Some(state) = self.send_heartbeat().await else {
-                    return HeartbeatOutcome::Failed;
-                };
-                let is_same = state.witness == refused.witness && !state.is_confirmed;
-                if is_same || refusals.limit_reached() {
-                    self.lifecycle.stop(StopReason::Outdated { message });
-                    return HeartbeatOutcome::Stopped;
-                }
-            }
             CallError::Refused { reason, message } if refusals.are_permanent(reason, &self.client) => {
                 self.lifecycle.stop(StopReason::Refused { message });
                 return HeartbeatOutcome::Stopped;

@@ -34,6 +34,11 @@ impl EarlierRuns {
             .copied()
     }
 
+    /// Whether [`take_over`](Self::take_over) has succeeded.
+    pub fn has_taken_over(&self) -> bool {
+        self.connections_ended.initialized()
+    }
+
     /// Adds a restored promise. Its mark is kept, because its commit may be retried.
     pub fn add_unfinished(&self, transaction: TransactionId) {
         self.unfinished().push(transaction);

@@ -2,6 +2,7 @@
 //! background tasks.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::sync::watch;
@@ -31,6 +32,9 @@ use crate::resource_manager::{
 use crate::statistics::Counters;
 use crate::storage::{BranchTable, ReplayResult, Store};
 use crate::{ParticipantOptions, Parts, StartError, StartOptions};
+
+/// Replaces longer timeouts, because `Duration::MAX` overflows an instant.
+const MAX_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// Opens a participant. Has no type parameters, so that it is compiled here and not in each service.
 pub(super) fn assemble(
@@ -81,6 +85,13 @@ impl Assembly {
         } = start;
         let address = options.address.parse::<Address>()?;
         options.address = address.to_string();
+        for timeout in [
+            &mut options.vote_margin,
+            &mut options.acknowledge_within,
+            &mut options.shutdown_patience,
+        ] {
+            *timeout = MAX_TIMEOUT.min(*timeout);
+        }
         match &credentials {
             Some(credentials) => {
                 check_certificate(&options, credentials)?;

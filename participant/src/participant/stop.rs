@@ -58,9 +58,9 @@ impl Participant {
         }
     }
 
-    /// Stops gracefully: [drains](Self::drain), waits for running calls with a timeout, and makes everything durable. The next
-    /// start resumes unfinished branches. Returns when the participant has stopped; further calls have no effect. The data
-    /// folder is released once every clone, and every server with its [`service`](Self::service), has been dropped as well.
+    /// Stops gracefully: [drains](Self::drain), aborts joined work that has not voted, waits for running calls with a timeout, and makes
+    /// everything durable. The next start resumes unfinished branches. Returns when the participant has stopped; further calls have no
+    /// effect. The data folder is released once every clone, and every server with its [`service`](Self::service), has been dropped.
     ///
     /// A server with the participant's service has to continue serving until this has returned: see
     /// [`shutdown_after`](Self::shutdown_after).
@@ -114,6 +114,10 @@ impl Inner {
     async fn end(&self, writers: RunningWriter) {
         let shutdown_timeout = self.options.shutdown_patience;
         self.drain(Instant::now() + shutdown_timeout).await;
+        // No later start knows joined work, and a resource manager that outlives the participant would keep its locks.
+        if self.lifecycle.check_running().is_ok() {
+            self.branches.abort_joined();
+        }
         self.lifecycle.begin_shutdown();
         self.tasks.close();
         let ending = async {

@@ -179,7 +179,9 @@ pub trait ResourceManager: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// After `Unavailable`, or a panic, [`abort`](Self::abort) is called and the branch votes No.
+    /// After `Unavailable`, or a panic, [`abort`](Self::abort) is called and the branch votes No. With a
+    /// [shared journal](Self::shared_journal), the participant retries the `prepare` of a one-shot transaction after `Unavailable` and its
+    /// `abort`, until the voting deadline.
     fn prepare(
         &self,
         transaction: TransactionId,

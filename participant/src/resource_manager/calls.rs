@@ -151,7 +151,11 @@ impl ResourceCalls {
             }
         };
         let reason = match self.supervisor.attempt(transaction, "extend", call).await {
-            Ok(Preparation::Yes { redo }) if redo.len() > self.redo_bytes => self.oversized_redo(&redo),
+            Ok(Preparation::Yes { redo }) if redo.len() > self.redo_bytes => {
+                // `abort` needs the new redo, because only that one names the holds of this operation.
+                let reason = self.oversized_redo(&redo);
+                return Some(Resolution::NoWithHolds { reason, redo });
+            }
             Ok(Preparation::Yes { redo }) => return Some(Resolution::Yes { redo }),
             Ok(Preparation::ReadOnly) => return Some(Resolution::ReadOnly),
             Ok(Preparation::No { reason }) => reason,

@@ -6,6 +6,7 @@ use unanimo_core::table::Witness;
 use unanimo_core::{Generation, ParticipantId, TransactionId};
 use unanimo_proto::transport::Clock;
 
+use super::failure_log::FailureLog;
 use crate::peers::Peers;
 use crate::shared_journal::{SharedJournal, SharedState};
 
@@ -20,6 +21,8 @@ pub(crate) struct SharedCalls {
     pub(crate) peers: Peers,
     pub(super) participant: ParticipantId,
     pub(super) clock: Arc<dyn Clock>,
+    /// A rate limit, because a decision polls the journal until the promise is readable.
+    pub(super) unreadable_promises: FailureLog,
     progress: Mutex<Progress>,
 }
 
@@ -42,6 +45,7 @@ impl SharedCalls {
             peers,
             participant,
             clock,
+            unreadable_promises: FailureLog::default(),
             progress: Mutex::default(),
         }
     }

@@ -101,6 +101,19 @@ impl CallSupervisor {
         }
     }
 
+    /// Makes one call, and logs its failure. `Some(None)` if it has failed, None if the participant stops.
+    pub(crate) async fn try_once<T>(
+        &self,
+        transaction: impl std::fmt::Display,
+        what: &'static str,
+        call: impl Future<Output = Result<T, ResourceError>>,
+    ) -> Option<Option<T>> {
+        match self.attempt(transaction, what, call).await {
+            Ok(done) => Some(Some(done)),
+            Err(failure) => self.reason_if_survivable(failure).map(|_| None),
+        }
+    }
+
     /// The backoff for the retries of one call.
     pub(super) fn backoff(&self) -> Backoff {
         Backoff::new(INITIAL_BACKOFF, self.max_backoff)

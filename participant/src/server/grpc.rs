@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request, Response, Status, Streaming};
 use unanimo_core::ParticipantId;
 use unanimo_core::access::{Call, Principal, Role};
-use unanimo_proto::exchange::{Answers, MAX_PENDING, Participants, answer_later};
+use unanimo_proto::exchange::{Answers, MAX_PENDING, Participants, Responder, answer_later};
 use unanimo_proto::forbidden;
 use unanimo_proto::identity::check_coordinator;
 use unanimo_proto::transport::{MAX_MESSAGE_BYTES, Peer};
@@ -71,12 +72,16 @@ impl Endpoint {
     /// participant's branches (R11).
     fn check<M>(&self, request: &Request<M>, callers: AllowedCallers) -> Result<(), Status> {
         self.check_peer(request.extensions(), callers)?;
+        self.check_identity(request.metadata())
+    }
+
+    fn check_identity(&self, metadata: &MetadataMap) -> Result<(), Status> {
         let options = &self.handlers.options;
         check_coordinator(
             &options.name,
             &options.cluster,
             self.handlers.identity.known(),
-            request.metadata(),
+            metadata,
         )
         .inspect_err(|_| self.handlers.lifecycle.note_other_cluster())
     }
@@ -144,12 +149,22 @@ impl participant_server::Participant for Endpoint {
         &self,
         request: Request<Streaming<v1::ParticipantCalls>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
+        let checked_as = self.handlers.identity.known();
         self.check(&request, AllowedCallers::Nodes)?;
+        let (endpoint, metadata) = (self.clone(), request.metadata().clone());
         let (handlers, lifecycle) = (Arc::clone(&self.handlers), Arc::clone(&self.handlers.lifecycle));
         let stopping = async move { lifecycle.stopping().await };
         // A Prepare may wait for a lock that is released only by a Commit behind it in the stream.
         let max_pending = handlers.options.in_flight.max(MAX_PENDING);
-        let answer = move |call, responder| handlers.answer(call, responder);
+        let answer = move |call, responder: Responder<Participants>| {
+            // The participant may have followed a restored cluster since the lost one opened this stream.
+            if handlers.identity.known() != checked_as
+                && let Err(refusal) = endpoint.check_identity(&metadata)
+            {
+                return responder.send(Err(refusal));
+            }
+            handlers.answer(call, responder);
+        };
         let answers = answer_later::<Participants, _>(request.into_inner(), stopping, max_pending, answer);
         Ok(Response::new(answers))
     }

@@ -11,6 +11,7 @@ use unanimo_journal::{SimulatedDisk, UnsyncedLoss};
 use unanimo_participant::{DiskExecutor, Participant, Parts, StopReason};
 use unanimo_proto::transport::Clock as _;
 use unanimo_proto::{Context, ErrorReason};
+use unanimo_proto::{ParticipantCall, ParticipantMessage};
 use unanimo_table::{Batch, Entry, MemoryTable, Table, TableError};
 
 use crate::support::{Call, FakeCoordinator, Peer, World, eventually, reason, transaction};
@@ -478,7 +479,18 @@ async fn a_participant_follows_a_restored_cluster_at_its_first_call() {
     options.retry_pause_max = Duration::from_secs(3600);
     let (_participant, peer) = world.start_with(options).await;
     let promised = transaction(1);
-    peer.yes(promised).await;
+    let stream = peer.stream_with_identity(Some(lost));
+    let prepare_as_lost = async |transaction| {
+        let call = || ParticipantCall {
+            cluster: "test".parse().unwrap(),
+            message: ParticipantMessage::Prepare(Box::new(Peer::message(transaction, Some("yes")))),
+            trace: None,
+        };
+        stream
+            .call(call, |_| async { unreachable!("a participant has streams") })
+            .await
+    };
+    prepare_as_lost(promised).await.unwrap();
     world.coordinator.belong_to(restored);
     let status = peer.commit_with_identity(restored, promised).await.unwrap_err();
     assert_eq!(reason(&status), Some(ErrorReason::WrongCluster));
@@ -495,6 +507,9 @@ async fn a_participant_follows_a_restored_cluster_at_its_first_call() {
     };
     timeout(Duration::from_secs(60), followed).await.unwrap();
     assert_eq!(world.recorder.applied(promised), 1);
+    // The lost cluster still runs, and its stream is still open.
+    let status = prepare_as_lost(transaction(2)).await.unwrap_err();
+    assert_eq!(reason(&status), Some(ErrorReason::WrongCluster));
 }
 
 #[tokio::test]
@@ -683,4 +698,18 @@ async fn a_shutdown_waits_for_a_resource_manager_that_blocks_its_thread() {
     }
     assert_eq!(asking.await.unwrap().unwrap().vote, Vote::Yes);
     shutdown.await.unwrap();
+}
+
+#[tokio::test]
+async fn timeouts_may_be_unlimited() {
+    let world = World::new();
+    let mut options = world.options();
+    options.vote_margin = Duration::MAX;
+    options.acknowledge_within = Duration::MAX;
+    options.shutdown_patience = Duration::MAX;
+    let (participant, peer) = world.start_with(options).await;
+    peer.yes(transaction(1)).await;
+    peer.commit(transaction(1)).await.unwrap();
+    participant.shutdown().await;
+    assert!(matches!(participant.stopped().await, StopReason::Shutdown));
 }

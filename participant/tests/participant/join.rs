@@ -341,3 +341,31 @@ fn a_reentrant_join_from_the_resource_manager_does_not_deadlock() {
     });
     ended.recv_timeout(Duration::from_secs(60)).unwrap();
 }
+
+#[tokio::test]
+async fn an_oversized_redo_releases_the_holds_of_the_last_operation_too() {
+    let world = World::new();
+    let (participant, _peer) = world.start().await;
+    join(&world, &participant, transaction(1), "yes").await.unwrap();
+    let oversized = format!("yes {}", "x".repeat(world.options().redo_bytes)).leak();
+    let error = join(&world, &participant, transaction(1), oversized)
+        .await
+        .unwrap_err();
+    assert!(error.to_string().contains("redo has"), "{error}");
+    eventually("released", || participant.statistics().in_flight == 0).await;
+    assert_eq!(world.recorder.wrong(), [] as [&str; 0]);
+    assert_eq!(world.recorder.holds(), []);
+}
+
+#[tokio::test]
+async fn a_shutdown_releases_joined_work_and_keeps_promises() {
+    let world = World::new();
+    let mut options = world.options();
+    options.shutdown_patience = Duration::from_secs(1);
+    let (participant, peer) = world.start_with(options).await;
+    let (joined, promised) = (transaction(1), transaction(2));
+    join(&world, &participant, joined, "yes").await.unwrap();
+    peer.yes(promised).await;
+    participant.shutdown().await;
+    assert_eq!(world.recorder.holds(), [promised]);
+}

@@ -13,7 +13,7 @@ use unanimo_core::{Generation, Position, PromiseState, RequestHash, Vote};
 use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
 use unanimo_participant::{
     Bytes, Durable, Participant, ParticipantOptions, Preparation, ResourceError, ResourceManager,
-    SettleError, TransactionId,
+    SettleError, StopReason, TransactionId,
 };
 use unanimo_proto::ErrorReason;
 
@@ -45,6 +45,10 @@ struct Journal {
     was_left: Arc<AtomicBool>,
     /// The reason with which `promise` refuses, if any.
     refusal: Option<String>,
+    /// Whether another process writes a record before each heartbeat.
+    is_busy: Arc<AtomicBool>,
+    /// The call that fails because the storage is broken.
+    broken: Option<&'static str>,
 }
 
 impl Journal {
@@ -72,6 +76,15 @@ impl Journal {
             is_read_only: Arc::default(),
             was_left: Arc::default(),
             refusal: None,
+            is_busy: Arc::default(),
+            broken: None,
+        }
+    }
+
+    fn check(&self, call: &'static str) -> Result<(), ResourceError> {
+        match self.broken == Some(call) {
+            true => Err(ResourceError::failed(call)),
+            false => Ok(()),
         }
     }
 
@@ -85,6 +98,7 @@ impl SharedJournal for Journal {
     fn attend<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState> {
         self.answer(|state| {
             self.heartbeats.fetch_add(1, Ordering::Relaxed);
+            state.witness.position.0 += u64::from(self.is_busy.load(Ordering::Relaxed));
             if !state.addresses.iter().any(|known| known == address) {
                 state.addresses.push(address.to_owned());
             }
@@ -140,7 +154,7 @@ impl SharedJournal for Journal {
     }
 
     fn open_promises(&self) -> JournalFuture<'_, Vec<TransactionId>> {
-        self.answer(|_| self.open.clone())
+        Box::pin(async { self.check("open_promises").map(|()| self.open.clone()) })
     }
 
     fn settle(&self, transaction: TransactionId, request: RequestHash) -> JournalFuture<'_, ()> {
@@ -154,6 +168,7 @@ impl SharedJournal for Journal {
 
     fn sync(&self) -> JournalFuture<'_, Witness> {
         Box::pin(async move {
+            self.check("sync")?;
             let _written = self.disk.lock().await;
             let mut state = self.state.lock().unwrap();
             state.witness.position.0 += 1;
@@ -215,10 +230,7 @@ fn options(coordinator: &FakeCoordinator) -> ParticipantOptions {
 
 async fn until_refused(participant: &Participant) {
     let stopped = timeout(Duration::from_secs(60), participant.stopped()).await;
-    assert!(
-        matches!(stopped, Ok(unanimo_participant::StopReason::Refused { .. })),
-        "{stopped:?}"
-    );
+    assert!(matches!(stopped, Ok(StopReason::Refused { .. })), "{stopped:?}");
 }
 
 /// Starts a process whose periodic re-registration is too rare to run during a test.
@@ -683,4 +695,82 @@ async fn a_registered_process_stops_after_many_refusals() {
     eventually("registered", || participant.statistics().registered).await;
     coordinator.refuse_registration(Some(ErrorReason::Malformed));
     until_refused(&participant).await;
+}
+
+#[tokio::test]
+async fn only_refusals_at_an_unchanged_position_prove_an_old_copy() {
+    let (coordinator, journal) = (FakeCoordinator::start(), Journal::new());
+    let mut options = options(&coordinator);
+    options.retry_pause_max = Duration::from_millis(10);
+    let participant = Participant::start(options, journal.clone()).await.unwrap();
+    eventually("registered", || participant.statistics().registered).await;
+    journal.is_busy.store(true, Ordering::Relaxed);
+    coordinator.refuse_registration(Some(ErrorReason::Outdated));
+    tokio::select! {
+        stopped = participant.stopped() => panic!("{stopped}"),
+        () = eventually("many refusals", || coordinator.registrations().len() > 30) => {}
+    }
+    journal.is_busy.store(false, Ordering::Relaxed);
+    let stopped = timeout(Duration::from_secs(60), participant.stopped()).await;
+    assert!(matches!(stopped, Ok(StopReason::Outdated { .. })), "{stopped:?}");
+}
+
+/// R10
+#[tokio::test]
+async fn a_broken_journal_stops_the_process_in_any_background_call() {
+    for call in ["sync", "open_promises"] {
+        let coordinator = FakeCoordinator::start();
+        let mut options = options(&coordinator);
+        options.retry_pause_max = Duration::from_millis(10);
+        let journal = Journal {
+            broken: Some(call),
+            ..Journal::new()
+        };
+        let participant = Participant::start(options, journal).await.unwrap();
+        let stopped = timeout(Duration::from_secs(60), participant.stopped()).await;
+        assert!(
+            matches!(stopped, Ok(StopReason::ResourceManagerFailed { .. })),
+            "{call}: {stopped:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_commit_of_a_lost_promise_is_answered_after_a_slow_lookup() {
+    let (coordinator, journal) = (FakeCoordinator::start(), Journal::new());
+    let (_promising, first) = start(&coordinator, journal.clone()).await;
+    let (_committing, second) = start(&coordinator, journal.clone()).await;
+    let lost = lose_promise(&journal, &first).await;
+    let (release, gate) = oneshot::channel();
+    *journal.lookup_gate.lock().unwrap() = Some(gate);
+    let slow = async {
+        // Two processes need at least a second for three heartbeats.
+        let heartbeats = || journal.heartbeats.load(Ordering::Relaxed);
+        let before = heartbeats();
+        eventually("three heartbeats", || heartbeats() >= before + 3).await;
+        drop(release);
+    };
+    let (committed, ()) = tokio::join!(timeout(Duration::from_secs(50), second.commit(lost)), slow);
+    assert_eq!(
+        reason(&committed.unwrap().unwrap_err()),
+        Some(ErrorReason::BadState)
+    );
+}
+
+#[tokio::test]
+async fn an_unreadable_promise_does_not_flood_the_log() {
+    let (log, _capturing) = Log::start();
+    let (coordinator, journal) = (FakeCoordinator::start(), Journal::new());
+    let (_participant, peer) = start(&coordinator, journal.clone()).await;
+    let promised = Lookup::Promised {
+        witness: journal.state.lock().unwrap().witness,
+        record: Bytes::from_static(b"of a later version"),
+    };
+    journal.promises.lock().unwrap().insert(transaction(1), promised);
+    tokio::select! {
+        committed = peer.commit(transaction(1)) => panic!("{committed:?}"),
+        () = eventually("many lookups", || journal.lookups.load(Ordering::Relaxed) > 100) => {}
+    }
+    let logged = log.count("cannot read a promise");
+    assert!((1..=60).contains(&logged), "{logged}");
 }

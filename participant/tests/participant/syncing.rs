@@ -98,3 +98,24 @@ async fn a_shutdown_syncs_pending_commits() {
     let (participant, _) = world.start().await;
     assert_eq!(participant.statistics().recovered_in_doubt, 0);
 }
+
+/// R10: a repeated forced write could report success for data that the failed one has lost.
+#[tokio::test]
+async fn a_shutdown_does_not_repeat_a_failed_sync() {
+    let world = world();
+    let recorder = &world.recorder;
+    let (participant, peer) = world.start().await;
+    let [first, second] = [1, 2].map(transaction);
+    peer.yes(first).await;
+    peer.yes(second).await;
+    recorder.hold(Call::Sync);
+    recorder.fail_broken(Call::Sync);
+    let _early = committing(&peer, first);
+    eventually("syncing", || recorder.syncs() == 1).await;
+    let _late = committing(&peer, second);
+    eventually("committed", || recorder.applied(second) == 1).await;
+    recorder.release(Call::Sync);
+    participant.stopped().await;
+    participant.shutdown().await;
+    assert_eq!(recorder.syncs(), 1);
+}

@@ -249,10 +249,8 @@ impl ResourceCalls {
         transaction: TransactionId,
     ) -> Option<Option<JournaledBranch>> {
         let call = async { shared.journal.find(transaction).await };
-        match self.supervisor.attempt(transaction, "find", call).await {
-            Ok(found) => Some(Some(Self::decode_lookup(shared, transaction, found))),
-            Err(failure) => self.supervisor.reason_if_survivable(failure).map(|_| None),
-        }
+        let found = self.supervisor.try_once(transaction, "find", call).await?;
+        Some(found.map(|found| Self::decode_lookup(shared, transaction, found)))
     }
 
     fn decode_lookup(shared: &SharedCalls, transaction: TransactionId, found: Lookup) -> JournaledBranch {
@@ -266,11 +264,11 @@ impl ResourceCalls {
                 shared.note_closed(below);
                 JournaledBranch::Nothing
             }
-            Lookup::Promised { witness, record } => match read_promise(transaction, &record) {
+            Lookup::Promised { witness, record } => match read_promise(shared, transaction, &record) {
                 Some(promise) => JournaledBranch::Promised { promise, witness },
                 None => JournaledBranch::Held { by: None },
             },
-            Lookup::Unprepared { witness, record } => match read_promise(transaction, &record) {
+            Lookup::Unprepared { witness, record } => match read_promise(shared, transaction, &record) {
                 Some(promise) => JournaledBranch::Unprepared { promise, witness },
                 None => JournaledBranch::Nothing,
             },
@@ -333,11 +331,13 @@ impl ResourceCalls {
 
 /// Decodes a promise. None if a newer software version wrote the record, which can happen because processes of two versions may share the
 /// journal.
-fn read_promise(transaction: TransactionId, record: &Bytes) -> Option<Prepared> {
+fn read_promise(shared: &SharedCalls, transaction: TransactionId, record: &Bytes) -> Option<Prepared> {
     match decode_participant_record(record) {
         Ok((_, Record::Prepared(_, promise))) => Some(promise),
         unreadable => {
-            tracing::error!(%transaction, ?unreadable, "cannot read a promise in the shared journal; a newer version has to finish the branch");
+            if let Some(omitted) = shared.unreadable_promises.admit() {
+                tracing::error!(%transaction, ?unreadable, omitted, "cannot read a promise in the shared journal; a newer version has to finish the branch");
+            }
             None
         }
     }

@@ -194,9 +194,19 @@ impl Peer {
 
     /// The same participant, called over one stream.
     pub(crate) fn stream(&self) -> StreamClient<Participants> {
-        let client = self.client.clone();
+        self.stream_with_identity(None)
+    }
+
+    /// The stream of a leader whose cluster has this identity.
+    pub(crate) fn stream_with_identity(
+        &self,
+        identity: Option<ClusterIdentity>,
+    ) -> StreamClient<Participants> {
+        let (client, header) = (self.client.clone(), IdentityHeader::of(Caller::Cluster));
+        header.set(identity);
         StreamClient::new(move |calls| {
-            let mut client = client.clone();
+            let (mut client, mut calls) = (client.clone(), Request::new(calls));
+            header.add_to(calls.metadata_mut());
             async move { Ok(client.exchange(calls).await?.into_inner().boxed()) }.boxed()
         })
     }
