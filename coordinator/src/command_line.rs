@@ -77,7 +77,7 @@ pub(crate) enum Command {
         #[arg(long, conflicts_with = "older_than")]
         stuck: bool,
         /// Only those that this participant has not finished.
-        #[arg(long, value_name = "NAME")]
+        #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
         participant: Option<String>,
         /// Only those that have waited this long.
         #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO..=LONGEST_AGE))]
@@ -87,7 +87,9 @@ pub(crate) enum Command {
         #[arg(long, conflicts_with_all = ["stuck", "older_than"])]
         decided: bool,
         /// Only those that were decided within this time, such as 36h.
-        #[arg(long, value_name = "TIME", requires = "decided", value_parser = duration(Duration::ZERO..=LONGEST_AGE))]
+        // clap waives `requires` if the required option conflicts with one that is present.
+        #[arg(long, requires = "decided", conflicts_with_all = ["stuck", "older_than"])]
+        #[arg(value_name = "TIME", value_parser = duration(Duration::ZERO..=LONGEST_AGE))]
         since: Option<Duration>,
         /// Maximum number of transactions.
         #[arg(long, value_name = "N", default_value_t = 1000)]

@@ -138,6 +138,11 @@ impl Bootstrap {
             }
             if Instant::now() >= log_at {
                 log_missing(&replies, &peers);
+                if self.join && replies.iter().all(|reply| matches!(reply, PeerReply::New { .. })) {
+                    tracing::warn!(
+                        "waiting to join: no peer belongs to a cluster; list the cluster's nodes in `peers`, or set `join = false` to form one"
+                    );
+                }
                 log_at = Instant::now() + LOG_INTERVAL;
             }
             self.add_leader(&replies, &mut peers)?;

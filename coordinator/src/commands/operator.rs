@@ -9,6 +9,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status, Streaming};
 use unanimo_core::{Address, TransactionId, with_causes};
 use unanimo_proto::certificate::RoleTable;
+use unanimo_proto::never_sent;
 use unanimo_proto::transport::{
     BadAddress, Connector, Credentials, CredentialsError, PlainText, TcpConnector, TlsConnector,
     certificate_refused,
@@ -26,9 +27,17 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Calls one node on behalf of an operator.
+#[derive(Clone)]
 pub struct Operator {
     address: String,
     client: AdminClient<Channel>,
+}
+
+/// Whether a call changes the cluster, so that a lost reply leaves its outcome unknown.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CallKind {
+    Query,
+    Change,
 }
 
 /// A command that failed, or whose outcome is unknown.
@@ -109,12 +118,20 @@ impl Operator {
     where
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        self.call_within(CALL_TIMEOUT, call).await
+        self.call_within(CALL_TIMEOUT, CallKind::Query, call).await
+    }
+
+    async fn change<A, F>(&self, call: impl FnOnce(AdminClient<Channel>) -> F) -> Result<A, OperatorError>
+    where
+        F: Future<Output = Result<Response<A>, Status>>,
+    {
+        self.call_within(CALL_TIMEOUT, CallKind::Change, call).await
     }
 
     async fn call_within<A, F>(
         &self,
         timeout: Duration,
+        kind: CallKind,
         call: impl FnOnce(AdminClient<Channel>) -> F,
     ) -> Result<A, OperatorError>
     where
@@ -123,6 +140,9 @@ impl Operator {
         let message = match tokio::time::timeout(timeout, call(self.client.clone())).await {
             Ok(Ok(reply)) => return Ok(reply.into_inner()),
             Ok(Err(error)) if error.code() == Code::Unimplemented => return Err(self.unsupported()),
+            Ok(Err(error)) if kind == CallKind::Change && is_reply_lost(&error) => {
+                with_causes(error.message().to_owned(), &error) + "; the outcome is unknown"
+            }
             Ok(Err(error)) => with_causes(error.message().to_owned(), &error),
             Err(_) => format!("no answer within {timeout:?}; the outcome is unknown"),
         };
@@ -225,7 +245,8 @@ impl Operator {
         &self,
         request: v1::AbortVotingRequest,
     ) -> Result<v1::AbortVotingReply, OperatorError> {
-        self.call(async |mut node| node.abort_voting(request).await).await
+        self.change(async |mut node| node.abort_voting(request).await)
+            .await
     }
 
     /// Marks a decision as acknowledged by a participant, after an operator has applied it by hand.
@@ -233,7 +254,7 @@ impl Operator {
         &self,
         request: v1::SettleBranchRequest,
     ) -> Result<v1::SettleBranchReply, OperatorError> {
-        self.call(async |mut node| node.settle_branch(request).await)
+        self.change(async |mut node| node.settle_branch(request).await)
             .await
     }
 
@@ -249,7 +270,7 @@ impl Operator {
     pub async fn transfer_leader(&self, to: u64) -> Result<(), OperatorError> {
         let cluster = String::new();
         let request = v1::TransferLeaderRequest { cluster, to };
-        let transfer = self.call(async |mut node| node.transfer_leader(request).await);
+        let transfer = self.change(async |mut node| node.transfer_leader(request).await);
         transfer.await.map(drop)
     }
 
@@ -261,7 +282,7 @@ impl Operator {
             node,
             address: address.to_string(),
         };
-        let addition = self.call(async |mut node| node.add_node(request).await);
+        let addition = self.change(async |mut node| node.add_node(request).await);
         addition.await.map(drop)
     }
 
@@ -269,14 +290,14 @@ impl Operator {
     pub async fn remove_node(&self, node: u64) -> Result<(), OperatorError> {
         let cluster = String::new();
         let request = v1::RemoveNodeRequest { cluster, node };
-        let removal = self.call(async |mut node| node.remove_node(request).await);
+        let removal = self.change(async |mut node| node.remove_node(request).await);
         removal.await.map(drop)
     }
 
     /// Raises the cluster to the highest level of the leader's version, if all nodes support it, and returns that level.
     pub async fn finish_upgrade(&self) -> Result<u32, OperatorError> {
         let request = v1::FinishUpgradeRequest::default();
-        let finished = self.call(async |mut node| node.finish_upgrade(request).await);
+        let finished = self.change(async |mut node| node.finish_upgrade(request).await);
         Ok(finished.await?.level)
     }
 
@@ -286,7 +307,7 @@ impl Operator {
             cluster: String::new(),
             window_seconds,
         };
-        let change = self.call(async |mut node| node.set_retention(request).await);
+        let change = self.change(async |mut node| node.set_retention(request).await);
         change.await.map(drop)
     }
 
@@ -294,7 +315,7 @@ impl Operator {
     pub async fn accept_participants(&self, identity: String) -> Result<(), OperatorError> {
         let cluster = String::new();
         let request = v1::AcceptParticipantsRequest { cluster, identity };
-        let change = self.call(async |mut node| node.accept_participants(request).await);
+        let change = self.change(async |mut node| node.accept_participants(request).await);
         change.await.map(drop)
     }
 
@@ -304,7 +325,7 @@ impl Operator {
             participant,
             ..Default::default()
         };
-        let removal = self.call(async |mut node| node.remove_participant(request).await);
+        let removal = self.change(async |mut node| node.remove_participant(request).await);
         removal.await.map(drop)
     }
 
@@ -320,7 +341,7 @@ impl Operator {
             settled: true,
             reason,
         };
-        let removal = self.call(async |mut node| node.remove_participant(request).await);
+        let removal = self.change(async |mut node| node.remove_participant(request).await);
         match removal.await?.settled {
             true => Ok(()),
             false => Err(self.unsupported()),
@@ -332,7 +353,7 @@ impl Operator {
         &self,
         request: v1::RevokeCertificateRequest,
     ) -> Result<v1::RevokeCertificateReply, OperatorError> {
-        self.call(async |mut node| node.revoke_certificate(request).await)
+        self.change(async |mut node| node.revoke_certificate(request).await)
             .await
     }
 
@@ -341,7 +362,9 @@ impl Operator {
         let request = v1::TakeSnapshotRequest::default();
         // Longer than the node's own timeout, so that the operator still gets the node's answer.
         let timeout = SNAPSHOT_TIMEOUT + CALL_TIMEOUT;
-        let snapshot = self.call_within(timeout, async |mut node| node.take_snapshot(request).await);
+        let snapshot = self.call_within(timeout, CallKind::Change, async |mut node| {
+            node.take_snapshot(request).await
+        });
         snapshot.await.map(drop)
     }
 
@@ -356,9 +379,14 @@ impl Operator {
         &self,
         request: v1::ResolveTransactionRequest,
     ) -> Result<v1::ResolveTransactionReply, OperatorError> {
-        let resolved = self.call(async |mut node| node.resolve_transaction(request).await);
+        let resolved = self.change(async |mut node| node.resolve_transaction(request).await);
         resolved.await
     }
+}
+
+/// Whether the request may have reached the node, and no reply has arrived.
+fn is_reply_lost(error: &Status) -> bool {
+    is_without_reply(error) && !never_sent(error) && !certificate_refused(error)
 }
 
 #[cfg(test)]
@@ -373,14 +401,40 @@ mod tests {
 
     use super::*;
 
+    fn operator(channel: Channel) -> Operator {
+        Operator {
+            address: "node:7101".to_owned(),
+            client: AdminClient::new(channel),
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_change_that_was_sent_has_an_unknown_outcome() {
+        let endpoint = Endpoint::from_static("http://node");
+        let closing = tower::service_fn(async |_: Uri| {
+            let (near, far) = tokio::io::duplex(1 << 16);
+            tokio::spawn(async move { drop(h2::server::handshake(far).await.unwrap().accept().await) });
+            io::Result::Ok(TokioIo::new(near))
+        });
+        let refusing = tower::service_fn(async |_: Uri| {
+            io::Result::<TokioIo<DuplexStream>>::Err(io::ErrorKind::ConnectionRefused.into())
+        });
+        let closing = operator(endpoint.connect_with_connector_lazy(closing));
+        let refusing = operator(endpoint.connect_with_connector_lazy(refusing));
+        for (error, is_unknown) in [
+            (closing.remove_node(2).await.unwrap_err(), true),
+            (closing.status().await.unwrap_err(), false),
+            (refusing.remove_node(2).await.unwrap_err(), false),
+        ] {
+            let error = error.to_string();
+            assert_eq!(error.ends_with("the outcome is unknown"), is_unknown, "{error}");
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_snapshot_may_take_as_long_as_the_node_allows() {
         let silent = tower::service_fn(|_: Uri| pending::<io::Result<TokioIo<DuplexStream>>>());
-        let channel = Endpoint::from_static("http://node").connect_with_connector_lazy(silent);
-        let operator = Operator {
-            address: "node:7101".to_owned(),
-            client: AdminClient::new(channel),
-        };
+        let operator = operator(Endpoint::from_static("http://node").connect_with_connector_lazy(silent));
         let started = Instant::now();
         let error = operator.snapshot().await.unwrap_err();
         assert!(started.elapsed() > SNAPSHOT_TIMEOUT, "{error}");

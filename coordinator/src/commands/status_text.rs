@@ -183,6 +183,10 @@ pub(super) fn describe_settings(text: &mut String, status: &v1::GetStatusReply) 
     };
     let _ = writeln!(text, "level        {level}{of}{identity}{off}");
     let (window, configured) = (status.retention_window_ms, status.configured_window_ms);
+    // Nodes of version 0.1.0 report no window.
+    if window == 0 {
+        return;
+    }
     let differs = match window == configured {
         true => String::new(),
         false => format!(
@@ -210,6 +214,17 @@ mod tests {
                 assert_eq!(text.contains(name), from.0 > level, "{name}: {text}");
             }
             assert_eq!(text.contains("off are"), level < Level::HIGHEST.0, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_window_that_the_node_does_not_report_is_left_out() {
+        for (retention_window_ms, is_shown) in [(0, false), (60_000, true)] {
+            let text = describe(&v1::GetStatusReply {
+                retention_window_ms,
+                ..Default::default()
+            });
+            assert_eq!(text.contains("remembers"), is_shown, "{text}");
         }
     }
 }

@@ -355,7 +355,7 @@ fn errors_name_the_cause_and_set_the_exit_code() {
         sample.replace("heartbeat_ms = 100", "heartbeat_ms = 1000")
     });
     let bad = cluster.file("bad.toml").display().to_string();
-    let cases: [(&[&str], &[&str]); 4] = [
+    let cases: [(&[&str], &[&str]); 6] = [
         (
             &["serve", "--config", "no/such.toml"],
             &["no/such.toml", "cannot read"],
@@ -366,6 +366,14 @@ fn errors_name_the_cause_and_set_the_exit_code() {
         ),
         (&["status", "--node", "nowhere"], &["nowhere"]),
         (&["serve"], &["--config"]),
+        (
+            &["transactions", "--node", "nowhere", "--participant", ""],
+            &["--participant"],
+        ),
+        (
+            &["transactions", "--node", "nowhere", "--stuck", "--since", "1h"],
+            &["--since", "--stuck"],
+        ),
     ];
     for (arguments, says) in cases {
         let output = unanimo(arguments);

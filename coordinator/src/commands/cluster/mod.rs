@@ -1,6 +1,7 @@
 //! Commands of an operator to a whole cluster. The address of any node is enough to find the others.
 
 mod awaited_member;
+mod connections;
 mod diagnosis;
 mod interventions;
 mod leadership;
@@ -21,6 +22,7 @@ use std::sync::Arc;
 use unanimo_proto::transport::{Connector, TcpConnector};
 
 use super::operator::{Operator, OperatorError};
+use connections::Connections;
 use leadership::NoLeader;
 pub(crate) use participant_cache::ParticipantCache;
 pub use status::{ClusterCondition, ClusterStatus};
@@ -57,14 +59,10 @@ impl ClusterOperator {
             let live = NoLeader::of(&view).and_then(NoLeader::live_leader);
             live.map_or(OperatorError::NoLeader, OperatorError::LeaderOutOfReach)
         })?;
-        self.at(&leader.address)
+        view.operator(leader)
     }
 
     async fn view(&self) -> Result<ClusterView, OperatorError> {
-        ClusterView::collect(&*self.connector, &self.nodes).await
-    }
-
-    fn at(&self, address: &str) -> Result<Operator, OperatorError> {
-        Operator::over(&*self.connector, address)
+        ClusterView::collect(Connections::new(Arc::clone(&self.connector)), &self.nodes).await
     }
 }

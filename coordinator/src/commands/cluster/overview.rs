@@ -103,7 +103,7 @@ impl Overview {
     /// The address of each node, and whether it answers. Includes nodes of another cluster of the same name, so that the page queries them
     /// again and keeps showing them.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = (&str, bool)> {
-        let ClusterView { nodes, foreign } = &self.status.view;
+        let ClusterView { nodes, foreign, .. } = &self.status.view;
         let nodes = nodes.iter().chain(foreign);
         nodes.map(|node| (node.address.as_str(), node.answer.is_ok()))
     }
@@ -166,6 +166,7 @@ mod tests {
         let view = ClusterView {
             nodes: vec![node(7)],
             foreign: vec![node(8)],
+            ..Default::default()
         };
         let overview = Overview {
             status: ClusterStatus {

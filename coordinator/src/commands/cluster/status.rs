@@ -88,7 +88,7 @@ impl ClusterOperator {
         participants: Result<Vec<v1::ParticipantStatus>, OperatorError>,
     ) -> ClusterStatus {
         let waiting = match view.leader() {
-            Some(leader) => self.waiting(&leader.address).await,
+            Some(leader) => Self::waiting(&view, leader).await,
             None => Ok(None),
         };
         // A node may fail between two calls, and operators still need the rest of the status.
@@ -116,18 +116,18 @@ impl ClusterOperator {
     ) -> Result<Vec<v1::ParticipantStatus>, OperatorError> {
         let any = || view.answering().next().map(|(node, _)| node);
         match view.leader().or_else(any) {
-            Some(node) => self.at(&node.address)?.participants().await,
+            Some(node) => view.operator(node)?.participants().await,
             None => Ok(Vec::new()),
         }
     }
 
-    async fn waiting(&self, leader: &str) -> Result<Option<LongWaits>, OperatorError> {
+    async fn waiting(view: &ClusterView, leader: &NodeView) -> Result<Option<LongWaits>, OperatorError> {
         let query = TransactionQuery {
             participant: None,
             older_than: LONG_WAIT,
             limit: MAX_WAITING,
         };
-        let list = match read(&self.at(leader)?, &query).await {
+        let list = match read(&view.operator(leader)?, &query).await {
             Ok(list) => list,
             Err(OperatorError::Unsupported { .. }) => return Ok(None),
             Err(error) => return Err(error),

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use unanimo_proto::v1::{self, participant_status::Health};
 
 use super::status::{ClusterStatus, LONG_WAIT, gibibytes};
+use super::upgrade::describe_version;
 use super::view::NodeView;
 use crate::commands::counts::{answering, counted};
 use crate::commands::status_text::{describe_participant, describe_role, describe_settings};
@@ -89,9 +90,9 @@ impl ClusterStatus {
         // A deposed leader may still report that it leads.
         let leads = leader.is_some_and(|leader| leader.id == node.id);
         format!(
-            "{}, version {}, {log}, clock {:+} ms{disk}",
+            "{}, {}, {log}, clock {:+} ms{disk}",
             describe_role(status, leads),
-            status.version,
+            describe_version(&status.version),
             self.clock_ahead_ms(node)
         )
     }
@@ -304,7 +305,7 @@ mod tests {
             (2, "leader"),
             (3, "leader, not ready yet"),
         ] {
-            let line = format!("node         {node} at node-{node}:7101: {role}, version ");
+            let line = format!("node         {node} at node-{node}:7101: {role}, an earlier version, ");
             assert!(text.contains(&line), "{line}: {text}");
         }
         // The JSON object has the role as the node reports it.

@@ -83,7 +83,7 @@ impl ClusterOperator {
             decided_within_ms: within.map_or(0, |within| milliseconds(within).max(1)),
             ..Default::default()
         };
-        let node = self.at(&node.address)?;
+        let node = view.operator(node)?;
         let list = read_pages(&node, &request, limit, READ_DECIDED_TIMEOUT).await?;
         Ok(TransactionList {
             has_leader: leader.is_some(),
@@ -97,12 +97,12 @@ impl ClusterOperator {
         query: &TransactionQuery,
     ) -> Result<TransactionList, OperatorError> {
         if let Some(leader) = view.leader() {
-            return read(&self.at(&leader.address)?, query).await;
+            return read(&view.operator(leader)?, query).await;
         }
         let (mut found, mut extent) = (BTreeMap::new(), Extent::Complete);
         let (mut failed, mut is_answered) = (None, false);
         for (node, _) in view.answering() {
-            match read(&self.at(&node.address)?, query).await {
+            match read(&view.operator(node)?, query).await {
                 Ok(list) => {
                     (is_answered, extent) = (true, extent.max(list.extent));
                     for known in list.transactions {

@@ -75,7 +75,7 @@ fn describe(view: &ClusterView, participants: &[v1::ParticipantStatus]) -> Strin
 }
 
 /// A reported version as text. Nodes and participants of earlier versions report none.
-fn describe_version(version: &str) -> String {
+pub(super) fn describe_version(version: &str) -> String {
     match version {
         "" => "an earlier version".to_owned(),
         version => format!("version {version}"),

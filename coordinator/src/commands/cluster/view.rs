@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::{Instant, timeout};
-use unanimo_proto::transport::Connector;
 use unanimo_proto::v1;
 
+use super::connections::Connections;
 use super::{Operator, OperatorError};
 
 /// Timeout of a status call. A paused process accepts connections and never answers.
@@ -22,6 +22,7 @@ pub(super) struct ClusterView {
     pub(super) nodes: Vec<NodeView>,
     /// Nodes that the operator named, but that belong to another cluster of the same name. The nodes of a replaced cluster must not run.
     pub(super) foreign: Vec<NodeView>,
+    pub(super) connections: Connections,
 }
 
 pub(super) struct NodeView {
@@ -53,12 +54,12 @@ impl ClusterView {
     ///
     /// None of the given nodes answers, or their clusters have different names.
     pub(super) async fn collect(
-        connector: &dyn Connector,
+        connections: Connections,
         addresses: &[String],
     ) -> Result<Self, OperatorError> {
         let begun = Instant::now();
         let (mut given, mut errors) = (Vec::new(), Vec::new());
-        let asked = addresses.iter().map(|address| ask(connector, address, begun));
+        let asked = addresses.iter().map(|address| ask(&connections, address, begun));
         for (address, answer) in addresses.iter().zip(join_all(asked).await) {
             match answer {
                 Ok(answer) => given.push(NodeView {
@@ -81,7 +82,9 @@ impl ClusterView {
         for _ in 0..2 {
             let mut others = members(&nodes);
             others.retain(|member| !nodes.contains_key(&member.node));
-            let asked = others.iter().map(|member| ask(connector, &member.address, begun));
+            let asked = others
+                .iter()
+                .map(|member| ask(&connections, &member.address, begun));
             let answers = join_all(asked).await;
             for (member, answer) in others.into_iter().zip(answers) {
                 let node = NodeView {
@@ -99,7 +102,16 @@ impl ClusterView {
             }
         }
         let nodes = nodes.into_values().collect();
-        Ok(Self { nodes, foreign })
+        Ok(Self {
+            nodes,
+            foreign,
+            connections,
+        })
+    }
+
+    /// A client for a node, on the connection that has returned its status.
+    pub(super) fn operator(&self, node: &NodeView) -> Result<Operator, OperatorError> {
+        self.connections.to(&node.address)
     }
 
     /// The node that leads and takes transactions.
@@ -142,8 +154,8 @@ impl ShownCluster {
     }
 }
 
-async fn ask(connector: &dyn Connector, address: &str, begun: Instant) -> Result<NodeAnswer, String> {
-    let operator = Operator::over(connector, address).map_err(|error| error.to_string())?;
+async fn ask(connections: &Connections, address: &str, begun: Instant) -> Result<NodeAnswer, String> {
+    let operator = connections.to(address).map_err(|error| error.to_string())?;
     let asked = Instant::now();
     let status = match timeout(ANSWER_TIMEOUT, operator.status_of_node()).await {
         Ok(Ok(status)) => status,

@@ -63,7 +63,7 @@ impl ClusterOperator {
         let others = view.answering().map(|(node, _)| node);
         let others = others.filter(|node| leader.is_none_or(|leader| leader.id != node.id));
         let asked = leader.into_iter().chain(others).map(|node| {
-            let (node, request) = (self.at(&node.address), request.clone());
+            let (node, request) = (view.operator(node), request.clone());
             async move { node?.transactions(request).await }
         });
         combine(join_all(asked).await, leader.is_some())
