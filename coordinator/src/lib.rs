@@ -10,7 +10,7 @@
 //! * `page` shows a cluster in a browser.
 //! * `process` has the runtime, the signals, the log and the spans of a program.
 //!
-//! The `unanimo` binary is a thin shell around [`run`] and [`Operator`].
+//! The `unanimo` binary is a thin shell around [`run_from`], [`ClusterOperator`] and [`Operator`].
 
 mod audit_log;
 mod cluster;

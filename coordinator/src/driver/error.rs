@@ -114,6 +114,12 @@ pub(crate) enum DriverError {
          same outcome to this branch manually; see docs/operations/recovery.md"
     )]
     Lost { transaction: TransactionId },
+    /// Like [`Lost`](Self::Lost), for an initiator, whose retry gets the outcome once it is recorded.
+    #[error(
+        "transaction {transaction} is from before this cluster replaced a lost one, which may have committed it; outcome unknown \
+         until its members have inquired or an operator runs `unanimo resolve`; see docs/operations/recovery.md"
+    )]
+    PossiblyCommitted { transaction: TransactionId },
     /// An operator wants to abort a transaction that is neither decided nor active on this leader.
     #[error(
         "transaction {transaction} is neither decided nor active, so it is not aborted: all its members may have prepared, and their \

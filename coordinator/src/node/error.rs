@@ -30,7 +30,7 @@ pub enum RunError {
     /// The data folder cannot be used.
     #[error("cannot use the data folder {folder} (configuration key data): {source}")]
     Folder {
-        /// The value of the configuration key `data`.
+        /// The value of the configuration key `data`, or a subfolder of it.
         folder: String,
         /// The I/O error behind the failure.
         source: std::io::Error,

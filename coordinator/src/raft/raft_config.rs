@@ -8,7 +8,7 @@ use super::types::ReplicaOptions;
 
 /// Limit of the entries in a message. The log store limits their bytes.
 const ENTRIES_PER_MESSAGE: u64 = 1000;
-/// Entries are purged in batches of at least this size.
+/// Entries are purged in batches of at least this size, or of the snapshot interval if that is smaller.
 const PURGE_BATCH: u64 = 1000;
 /// Backoff between attempts to reach a node. Short, because a restart takes about a second.
 const BACKOFF: &str = "50ms 100ms 200ms ...500ms";

@@ -147,17 +147,20 @@ impl Replica {
         after: Option<TransactionId>,
         limit: usize,
     ) -> Result<Vec<(TransactionId, DecisionRecord)>, ReadTableError> {
-        let from = match after {
-            Some(after) => [layout::unended_key(after).as_slice(), &[0]].concat(),
-            None => UNENDED.0.to_vec(),
-        };
+        let successor = |key: &[u8]| [key, &[0]].concat();
+        let mut from = after.map_or(UNENDED.0.to_vec(), |after| successor(&layout::unended_key(after)));
         let mut found = Vec::new();
         self.shared.storage.read(|table| {
-            for (key, _) in table.scan(&from, Some(UNENDED.1), limit)? {
-                let transaction = layout::transaction_of(&key)?;
-                // The transaction may have ended since the scan.
-                let record = layout::record(table, transaction)?.filter(|record| !record.is_ended());
-                found.extend(record.map(|record| (transaction, record)));
+            // Scans on if all transactions of a page have ended since its scan, because callers take an empty page for the last one.
+            while found.is_empty() {
+                let page = table.scan(&from, Some(UNENDED.1), limit)?;
+                let Some((last, _)) = page.last() else { break };
+                from = successor(last);
+                for (key, _) in page {
+                    let transaction = layout::transaction_of(&key)?;
+                    let record = layout::record(table, transaction)?.filter(|record| !record.is_ended());
+                    found.extend(record.map(|record| (transaction, record)));
+                }
             }
             Ok(found)
         })

@@ -98,7 +98,7 @@ impl Replica {
             }
         };
         network.addresses().follow(raft.server_metrics());
-        warn_of_other_address(&raft, &options);
+        warn_of_other_address(&raft, &options).await;
         let failure = storage.failure().clone();
         let stopping = CancellationToken::new();
         let leader_contact = Arc::new(LeaderContact::default());
@@ -368,8 +368,10 @@ impl std::fmt::Debug for Replica {
 }
 
 /// Warns if the membership lists this node at another address, because other nodes try the listed address first.
-fn warn_of_other_address(raft: &Raft, options: &ReplicaOptions) {
-    let membership = raft.metrics().borrow_watched().membership_config.clone();
+async fn warn_of_other_address(raft: &Raft, options: &ReplicaOptions) {
+    // The metrics have no members until openraft's task has run.
+    let membership = raft.with_raft_state(|state| Arc::clone(state.membership_state.effective()));
+    let Ok(membership) = membership.await else { return };
     if let Some(known) = membership
         .get_node(&options.node.0)
         .filter(|known| known.addr != options.address)

@@ -68,7 +68,7 @@ pub(crate) struct ReplicaOptions {
     /// Whether a node with an empty log answers other nodes before [`admit`](super::Replica::admit). If not, the node can first find out
     /// whether it is new, or has lost its data and must not vote. Default true.
     pub(crate) answer_when_new: bool,
-    /// Timeout for sending a snapshot to a node. Default 10 minutes.
+    /// openraft's time limit for sending a snapshot to a node. The call times out after three quarters of it. Default 10 minutes.
     pub(crate) snapshot_timeout_ms: u64,
 }
 

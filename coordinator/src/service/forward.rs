@@ -7,6 +7,7 @@ use std::time::Duration;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
+use unanimo_proto::identity::name_cluster;
 use unanimo_proto::transport::{Connector, Deadline, MAX_MESSAGE_BYTES};
 use unanimo_proto::v1::coordinator_client::CoordinatorClient;
 use unanimo_proto::{forward_version, never_sent};
@@ -78,6 +79,10 @@ impl Forwarder {
             .metadata_mut()
             .insert(FORWARDED, MetadataValue::from(self.node.0));
         set_caller(request.metadata_mut(), &extensions)?;
+        // A stale address may lead to another cluster of the same name (R11).
+        if let Some(settings) = self.replica.settings() {
+            name_cluster(request.metadata_mut(), settings.identity);
+        }
         if let Some(origin) = metadata.get(ORIGIN) {
             request.metadata_mut().insert(ORIGIN, origin.clone());
         }
@@ -91,7 +96,7 @@ impl Forwarder {
         answered.map_err(|mut error| {
             let refused_by = error.metadata_mut().remove(REFUSED_BY);
             let refused_by = refused_by.and_then(|node| node.to_str().ok()?.parse::<u64>().ok());
-            // This node has checked the cluster's name, so `WRONG_CLUSTER` is not the caller's fault.
+            // This node has checked the cluster's name and identity, so `WRONG_CLUSTER` is not the caller's fault.
             if refused_by.is_some_and(|node| node != leader.node.0) || is_misdirected(&error) {
                 self.drop_misdirected(&leader.address, &error);
                 return no_leader();

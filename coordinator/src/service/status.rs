@@ -22,7 +22,9 @@ impl From<DriverError> for Status {
             DriverError::NotLeader => no_leader(),
             // Callers treat this like NotLeader: nothing was started, and another node will accept the call.
             DriverError::HandingOver => with_retry_after(ErrorReason::NoLeader, message, NO_LEADER_RETRY),
-            DriverError::Unknown => with_retry_after(ErrorReason::OutcomeUnknown, message, NO_LEADER_RETRY),
+            DriverError::Unknown | DriverError::PossiblyCommitted { .. } => {
+                with_retry_after(ErrorReason::OutcomeUnknown, message, NO_LEADER_RETRY)
+            }
             DriverError::Overloaded { .. } => {
                 with_retry_after(ErrorReason::Overloaded, message, OVERLOAD_RETRY)
             }

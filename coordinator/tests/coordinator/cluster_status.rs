@@ -5,7 +5,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use serde_json::Value;
-use tonic::transport::Channel;
+use tonic::Status;
+use tonic::transport::server::TcpIncoming;
+use tonic::transport::{Channel, Server};
+use tower::ServiceExt as _;
 use unanimo_coordinator::{
     ClusterCondition, ClusterOperator, LocalPage, Operator, OperatorError, TransactionQuery,
 };
@@ -17,37 +20,38 @@ use unanimo_proto::{ErrorReason, reason_of};
 use crate::cluster::{TestCluster, TestParticipant, eventually, free_port, new_transaction, submit_request};
 use crate::initiator::submit_until_decided;
 use crate::inquiry::inquiry;
+use crate::load_balancer;
 use crate::process::get;
 
 const FAILURE: &str = "the machine has just died";
 
-/// Makes `connections` connections, and then fails.
-struct FaultyConnector {
-    connections: usize,
-    used: AtomicUsize,
-}
-
-impl Connector for FaultyConnector {
-    fn channel(&self, address: &str) -> Result<Channel, BadAddress> {
-        match self.used.fetch_add(1, Ordering::Relaxed) < self.connections {
-            true => TcpConnector::default().channel(address),
-            false => Err(BadAddress::unusable(address, FAILURE)),
+/// Starts a proxy that passes `calls` calls to a node and fails later ones. Returns its address.
+async fn start_failing_proxy(node: &str, calls: usize) -> String {
+    let channel = TcpConnector::default().channel(node).unwrap();
+    let passed = Arc::new(AtomicUsize::new(0));
+    let proxy = tower::service_fn(move |request| {
+        let (channel, is_passed) = (channel.clone(), passed.fetch_add(1, Ordering::Relaxed) < calls);
+        async move {
+            match is_passed {
+                true => channel.oneshot(request).await,
+                false => Ok(Status::unavailable(FAILURE).into_http()),
+            }
         }
-    }
+    });
+    let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = incoming.local_addr().unwrap().to_string();
+    tokio::spawn(Server::builder().serve_with_incoming(proxy, incoming));
+    address
 }
 
 #[tokio::test]
 async fn an_incomplete_status_is_degraded() {
     let cluster = TestCluster::start(1).await;
-    // One connection each for the node's status, its participants, and the waiting transactions.
-    for (connections, is_complete) in [(1, false), (2, false), (3, true)] {
+    // One call each for the node's status, its participants, and the waiting transactions.
+    for (calls, is_complete) in [(1, false), (2, false), (3, true)] {
         let status = eventually("a status", async || {
-            let connector = Arc::new(FaultyConnector {
-                connections,
-                used: AtomicUsize::new(0),
-            });
-            let operator = ClusterOperator::new(connector, vec![cluster.address(0)]);
-            operator.status().await.ok()
+            let proxy = start_failing_proxy(&cluster.address(0), calls).await;
+            ClusterOperator::of(vec![proxy]).status().await.ok()
         })
         .await;
         assert_eq!(status.text().contains(FAILURE), !is_complete, "{}", status.text());
@@ -56,6 +60,20 @@ async fn an_incomplete_status_is_degraded() {
             assert_eq!(status.condition(), ClusterCondition::Degraded);
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_reaches_the_leader_behind_a_load_balancer() {
+    let cluster = TestCluster::start_with_rare_elections().await;
+    eventually("a status of the leader", async || {
+        let leader = cluster.leader().await;
+        let follower = cluster.address((leader + 1) % 3);
+        let (balancer, _) = load_balancer::start(&cluster.address(leader), Some(&follower)).await;
+        let found = ClusterOperator::of(vec![balancer]).leader().await.ok()?;
+        let status = found.status().await.ok()?;
+        status.contains("(leader, term").then_some(())
+    })
+    .await;
 }
 
 /// Connects to these nodes only, like a machine with forwarded ports.
@@ -316,4 +334,22 @@ async fn removing_a_lost_participant_ends_its_open_transactions() {
         })
         .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_participant_that_registers_during_its_removal_is_not_lost() {
+    let cluster = TestCluster::start(1).await;
+    let moved = TestParticipant::start(&cluster, "a").await;
+    let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let former = silent.local_addr().unwrap().to_string();
+    moved.register_processes(&cluster, 2, &[&former]).await;
+    let leader = Operator::of(&cluster.address(0)).unwrap();
+    let removal = leader.remove_lost_participant("a".to_owned(), "it does not answer".to_owned());
+    let start = async {
+        let connection = silent.accept().await.unwrap();
+        moved.register_processes(&cluster, 3, &[moved.address()]).await;
+        drop((connection, silent));
+    };
+    let refused = tokio::join!(removal, start).0.unwrap_err().to_string();
+    assert!(refused.contains("its data is not lost"), "{refused}");
 }

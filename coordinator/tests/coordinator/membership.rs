@@ -138,7 +138,21 @@ impl Connector for StaleNames {
 async fn a_follower_stops_forwarding_to_the_wrong_node() {
     let mut cluster = TestCluster::start(3).await;
     let leader = cluster.leader().await;
-    let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let other = cluster.address((leader + 2) % 3);
+    register_despite_a_stale_name(&mut cluster, (leader + 1) % 3, other).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_does_not_forward_to_another_cluster_of_the_same_name() {
+    let (mut cluster, foreign) = (TestCluster::start(3).await, TestCluster::start(1).await);
+    let follower = (cluster.leader().await + 1) % 3;
+    foreign.leader().await;
+    register_despite_a_stale_name(&mut cluster, follower, foreign.address(0)).await;
+    assert_eq!(foreign.status(0).await.participants, []);
+}
+
+/// Registers a participant at the follower, whose first connection for forwarded calls leads to `wrong`.
+async fn register_despite_a_stale_name(cluster: &mut TestCluster, follower: usize, wrong: String) {
     let names = Arc::new(StaleNames::default());
     let connector: Arc<dyn Connector> = names.clone();
     cluster.stop_node(follower).await;
@@ -147,12 +161,12 @@ async fn a_follower_stops_forwarding_to_the_wrong_node() {
         cluster
             .poll_status(follower)
             .await
-            .filter(|status| status.leader > 0)
+            .filter(|status| status.leader > 0 && !status.identity.is_empty())
     })
     .await;
     let mut client = cluster.coordinator(follower).await;
     let request = registration("a", "127.0.0.1:9");
-    *names.0.lock().unwrap() = Some(cluster.address(other));
+    *names.0.lock().unwrap() = Some(wrong);
     // The follower forwards this call to the wrong node, which refuses it unless a stall has made that node the leader.
     drop(client.register(request.clone()).await);
     *names.0.lock().unwrap() = None;

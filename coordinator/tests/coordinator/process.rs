@@ -439,3 +439,32 @@ async fn a_node_starts_in_a_folder_whose_parent_it_cannot_list() {
     // Restores the read permission, without which only root could remove the folder.
     std::fs::set_permissions(node.folder.path(), std::fs::Permissions::from_mode(0o700)).unwrap();
 }
+
+#[tokio::test]
+async fn a_node_without_a_cluster_to_join_logs_the_remedy() {
+    let node = Node::start_with("", "join = true", "");
+    eventually("the remedy", async || {
+        node.log()
+            .contains("set `join = false` to form one")
+            .then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_node_that_starts_at_another_address_logs_the_listed_one() {
+    let mut former = Node::start("");
+    former.until_it_leads().await;
+    former.process.kill().unwrap();
+    former.process.wait().unwrap();
+    let data = former.folder.path().join("data");
+    let moved = Node::start(&format!("export UNANIMO_DATA='{}'", data.display()));
+    let log = moved.log_of_leader().await;
+    let warning = log
+        .lines()
+        .find(|line| line.contains("lists this node at another address"));
+    assert!(
+        warning.is_some_and(|line| line.contains(&former.address)),
+        "{log}"
+    );
+}

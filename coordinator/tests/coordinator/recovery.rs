@@ -317,7 +317,7 @@ async fn a_recovered_cluster_does_not_abort_possibly_committed_transactions() {
     );
     run_ok(&accepted);
     // The lost majority may have decided these transactions before the new node started, and participants may know the decisions.
-    let [unsure, refusing, committed, aborted] = [(); 4].map(|()| new_transaction());
+    let [unsure, refusing, committed, aborted, retried] = [(); 5].map(|()| new_transaction());
     let (node, mut client) = start(&config).await;
     assert!(is_committed(&mut client, known).await);
 
@@ -338,6 +338,17 @@ async fn a_recovered_cluster_does_not_abort_possibly_committed_transactions() {
         let reply = until_known(async || client.inquire(request.clone()).await).await;
         reply.unwrap().into_inner().answers.remove(0).answer.unwrap()
     };
+    let retry = v1::CommitTransactionRequest {
+        cluster: "test".to_owned(),
+        transaction: retried.to_string(),
+        participants: vec!["a".to_owned(), "b".to_owned()],
+        voting_timeout_ms: 0,
+    };
+    eventually("the cause of the unknown outcome", async || {
+        let unknown = client.clone().commit(retry.clone()).await.unwrap_err();
+        unknown.message().contains("replaced a lost one").then_some(())
+    })
+    .await;
     // Only `a` has inquired, so `c` may have committed, and the cluster must not abort.
     let asked = ReceivedMessage::prepare(unsure, None);
     eventually("several attempts to decide", async || {

@@ -222,3 +222,29 @@ async fn an_id_far_in_the_future_is_refused() {
     let decision = cluster.submit_at(0, ahead(60_000), &[(&a, "x")]).await.unwrap();
     assert_eq!(decision, Decision::Commit);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_delivery_of_an_abort_ends_when_it_is_forgotten() {
+    let cluster = TestCluster::start_with(1, "[retention]\nwindow_seconds = 3\n").await;
+    let away = TestParticipant::start(&cluster, "away").await;
+    away.change(|away| away.acknowledges = false);
+    let client = cluster.coordinator(0).await;
+    // After a stall the id may be closed before the call arrives.
+    let aborted = eventually("an abort", async || {
+        let transaction = new_transaction();
+        let request = v1::AbortTransactionRequest {
+            cluster: "test".to_owned(),
+            transaction: transaction.to_string(),
+            participants: vec!["away".to_owned()],
+        };
+        client.clone().abort(request).await.ok().map(|_| transaction)
+    })
+    .await;
+    eventually("the end of the delivery", async || {
+        is_expired_at(&cluster, 0, aborted).await?;
+        (cluster.poll_status(0).await?.completing == 0).then_some(())
+    })
+    .await;
+    let refused = cluster.submit_at(0, aborted, &[(&away, "x")]).await.unwrap_err();
+    assert_eq!(reason_of(&refused), Some(ErrorReason::Expired), "{refused}");
+}

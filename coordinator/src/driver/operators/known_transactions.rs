@@ -204,7 +204,7 @@ fn unacknowledged(record: &DecisionRecord, progress: Option<&TransactionProgress
     match progress.map(|progress| &progress.phase) {
         Some(TransactionPhase::Completing { unacknowledged, .. }) => unacknowledged.clone(),
         Some(TransactionPhase::Ended { .. }) => Members::new(),
-        // The decision was recorded after the task had answered.
+        // No task has reported its progress, or the decision was recorded after the report.
         Some(TransactionPhase::Preparing { .. } | TransactionPhase::Deciding { .. }) | None => {
             record.unacknowledged.clone()
         }

@@ -23,7 +23,12 @@ impl Driver {
         // Any id will do, because a participant also answers about unknown transactions.
         let any = TransactionId::new(shared.time.wall_clock(), 0);
         let participants = &shared.participants;
-        if participants.answers_at(&known.addresses, &participant, any).await {
+        let answers = participants.answers_at(&known.addresses, &participant, any).await;
+        // The participant may have started at another address while the call waited for its timeout.
+        let has_registered = shared.registration(&participant)?.is_some_and(|now| {
+            now.witness.generation != known.witness.generation || now.addresses != known.addresses
+        });
+        if answers || has_registered {
             return Err(SettingError::NotLost(participant));
         }
         let command = Command::Register {

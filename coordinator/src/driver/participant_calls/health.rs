@@ -214,7 +214,7 @@ enum HealthState {
         /// Whether the participant has acknowledged a decision since the last failure.
         acknowledges: bool,
     },
-    /// The leadership has ended.
+    /// The leadership has ended, or the participant was removed.
     Retired,
 }
 

@@ -29,7 +29,7 @@ impl Participants {
     }
 }
 
-/// Whether no process of the participant has replied: the participant is down or permanently lost.
+/// Whether the call ended without a reply: the participant is down or unreachable, or the call has timed out.
 pub(crate) fn is_without_reply(error: &Status) -> bool {
     reason_of(error).is_none() && Failure::of(error) == Failure::Unavailable
 }

@@ -59,8 +59,8 @@ impl Driver {
         }
     }
 
-    /// Requests an abort from an active transaction, and returns its decision. None if the transaction has ended meanwhile: the table then
-    /// has the decision.
+    /// Requests an abort from an active transaction, and returns its decision. None if its task has ended meanwhile, with or without a
+    /// decision.
     pub(in crate::driver) async fn abort_active(
         &self,
         transaction: TransactionId,
@@ -163,6 +163,7 @@ impl Driver {
                 transaction,
                 watermark,
             }),
+            Some(TransactionResult::PossiblyCommitted) => Err(DriverError::PossiblyCommitted { transaction }),
             Some(TransactionResult::Lost) | None => Err(DriverError::Unknown),
         }
     }

@@ -107,9 +107,17 @@ async fn drop_expired(
         page.map_err(DriverError::storage)
     };
     let forget = async |transactions: Vec<TransactionId>| {
-        let count = transactions.len();
+        let forgotten = transactions.clone();
         let applied = shared.propose(Command::Forget { transactions }).await?;
-        crate::metrics::count_forgotten(count);
+        crate::metrics::count_forgotten(forgotten.len());
+        // An abort is forgotten even while its task delivers it to an unreachable member.
+        let running = shared.running();
+        for active in forgotten
+            .iter()
+            .filter_map(|transaction| running.get(transaction))
+        {
+            active.inbox.forget();
+        }
         Ok(applied)
     };
     records.tick(page, forget).await?;

@@ -96,16 +96,20 @@ pub(crate) enum TransactionResult {
         /// Transactions below this id are closed.
         watermark: TransactionId,
     },
-    /// This node lost the leadership before it knew the decision. The next leader completes the transaction.
+    /// This node has lost the leadership before it knew the decision, or the proposal has failed. An inquiry or a retry starts the
+    /// transaction again if it is undecided.
     Lost,
+    /// The votes call for an abort, but the lost cluster that this one replaces may have committed the transaction.
+    PossiblyCommitted,
 }
 
-/// Requests to the task of a transaction: to abort it, to count an acknowledgement, or to report its progress.
+/// Requests to the task of a transaction: to abort it, to count an acknowledgement, to report its progress, or to end.
 #[derive(Default)]
 pub(crate) struct Inbox {
     /// Notified after each request.
     received: Notify,
     abort: AtomicBool,
+    is_forgotten: AtomicBool,
     acknowledgements: Mutex<Vec<TransactionInput>>,
     inspectors: Mutex<Vec<oneshot::Sender<TransactionProgress>>>,
 }
@@ -114,6 +118,16 @@ impl Inbox {
     pub(crate) fn request_abort(&self) {
         self.abort.store(true, Ordering::Release);
         self.received.notify_one();
+    }
+
+    /// Ends the task, because the table has dropped the record of its decision. Members in doubt inquire, and get an Abort (R7).
+    pub(crate) fn forget(&self) {
+        self.is_forgotten.store(true, Ordering::Release);
+        self.received.notify_one();
+    }
+
+    pub(in crate::driver) fn is_forgotten(&self) -> bool {
+        self.is_forgotten.load(Ordering::Acquire)
     }
 
     /// Hands the task an acknowledgement that did not arrive through its own calls.

@@ -46,6 +46,8 @@ enum TaskEvent {
     VotesOverdue,
     /// This node is no longer the leader, or does not know whether the decision was recorded.
     Lost,
+    /// The proposal was refused, because it could contradict the decision of a lost cluster.
+    PossiblyCommitted,
     /// The transaction was closed before it was decided. Prepared members inquire, and get an Abort.
     Expired {
         watermark: TransactionId,
@@ -153,7 +155,8 @@ impl TransactionTask {
         (task, active)
     }
 
-    /// Runs until every member has acknowledged, the remaining deliveries are left to the sweep, or this node is no longer the leader.
+    /// Runs until every member has acknowledged, the remaining deliveries are left to the sweep, the decision is forgotten, or this node
+    /// is no longer the leader.
     pub(super) async fn run(mut self, effects: Vec<TransactionEffect>) {
         self.fan_out.begin(&effects);
         let (mut leading, term) = (self.shared.ready.subscribe(), self.term);
@@ -193,9 +196,14 @@ impl TransactionTask {
             self.take_outcomes().await;
             match event {
                 TaskEvent::Input(input) => self.advance(input, self.shared.time.wall_clock()).await,
+                TaskEvent::InboxRequests if inbox.is_forgotten() => return,
                 TaskEvent::InboxRequests => self.answer_requests().await,
                 TaskEvent::Lost => {
                     self.answer(TransactionResult::Lost);
+                    return;
+                }
+                TaskEvent::PossiblyCommitted => {
+                    self.answer(TransactionResult::PossiblyCommitted);
                     return;
                 }
                 TaskEvent::Expired { watermark } => {
@@ -377,7 +385,7 @@ impl TransactionTask {
                     TaskEvent::Input(TransactionInput::PromisesSuperseded { participants })
                 }
                 // The members in doubt inquire again.
-                Err(DriverError::Lost { .. }) => TaskEvent::Lost,
+                Err(DriverError::Lost { .. }) => TaskEvent::PossiblyCommitted,
                 Err(error) => {
                     tracing::info!(transaction = %tx, %error, "decision proposal failed; the next leader takes over");
                     TaskEvent::Lost

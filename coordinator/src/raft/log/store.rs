@@ -46,7 +46,7 @@ pub(in crate::raft) struct LogStore {
 struct LogStoreState {
     journal: Journal,
     index: Mutex<LogIndex>,
-    /// The snapshots, which have to cover all purged entries. None in tests of the log alone.
+    /// The snapshots, which have to cover all purged entries. None while a restore writes the first vote, and in tests of the log alone.
     snapshots: Option<Arc<SnapshotStore>>,
 }
 

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use openraft::errors::{ClientWriteError, InitializeError, RaftError};
+use openraft::errors::{InitializeError, RaftError};
 use openraft::type_config::TypeConfigExt as _;
 use openraft::{BasicNode, ChangeMembers, LogIdOptionExt as _};
 use tokio::time::{Instant, timeout_at};
@@ -267,6 +267,7 @@ impl Replica {
         quorum::check(&voters, &answering).map_err(MembershipError::NoMajority)?;
         // Keeps a leadership transfer from running during the change.
         let _proposing = self.shared.proposal_lock.read().await;
+        self.leading()?;
         match self.shared.raft.change_membership(changes, retain).await {
             Ok(changed) => {
                 // The metrics lag behind the reply. The next change and `status` read the members from them.
@@ -277,7 +278,10 @@ impl Replica {
                 drop(wait.metrics(shown, "change shown").await);
                 Ok(())
             }
-            Err(RaftError::APIError(error)) => Err(self.to_membership_error(error)),
+            // Even `ForwardToLeader` proves nothing: a change of voters takes two entries, and the first may be committed.
+            Err(RaftError::APIError(error)) => Err(MembershipError::Unknown {
+                reason: error.to_string(),
+            }),
             Err(RaftError::Fatal(fatal)) => Err(MembershipError::Failed(fatal.to_string())),
         }
     }
@@ -303,19 +307,6 @@ impl Replica {
         // After a timeout the missing nodes count as unreachable.
         drop(wait.metrics(wanted, "members answer").await);
         Ok(answered(&self.leading()?))
-    }
-
-    fn to_membership_error(&self, error: ClientWriteError<TypeConfig>) -> MembershipError {
-        match error {
-            ClientWriteError::ForwardToLeader(forward) => MembershipError::NotLeader {
-                leader: self.leader_of(forward),
-            },
-            ClientWriteError::LogEntryDiscarded(_)
-            | ClientWriteError::ChangeMembershipError(_)
-            | ClientWriteError::PreconditionFailed(_) => MembershipError::Unknown {
-                reason: error.to_string(),
-            },
-        }
     }
 }
 

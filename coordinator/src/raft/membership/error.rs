@@ -34,7 +34,7 @@ pub(crate) enum MembershipError {
     LearnerRemoved { node: NodeId },
     #[error("node {node} is the last voter of the cluster and cannot be removed")]
     LastVoter { node: NodeId },
-    /// The change would leave the cluster without a reachable majority of voters. Nothing was changed.
+    /// The change would leave the cluster without a reachable majority of voters. It was not made, but a new node may remain a learner.
     #[error(
         "refused, because the cluster would have no quorum: {0}. Start the unreachable nodes first, or remove one of them \
          instead"

@@ -23,7 +23,7 @@ pub(in crate::raft) struct Addresses {
     metrics: OnceLock<MetricsReceiver>,
     /// For each node id, the address of the most recent failed call.
     failed: Mutex<BTreeMap<u64, String>>,
-    /// Why this node is a stale copy, once the leader has reported it.
+    /// Why this node is a stale copy, once the leader or other nodes have shown that it is one.
     stale_copy: watch::Sender<Option<String>>,
 }
 

@@ -8,6 +8,7 @@ use unanimo_proto::transport::TcpConnector;
 use unanimo_table::{Batch, MemoryTable, Table as _};
 
 use super::node::DEADLINE;
+use crate::raft::table::layout::unended_key;
 use crate::raft::tests::fixture::{cluster_id, contents, decide, register, transaction};
 use crate::raft::{
     DiskExecutor, NodeId, ProposeError, Replica, ReplicaOptions, ReplicaParts, Role, StartError,
@@ -295,4 +296,19 @@ async fn a_journal_too_small_for_an_entry_is_refused() {
         .unwrap()
         .map(drop);
     assert!(matches!(refused, Err(StartError::Options { .. })), "{refused:?}");
+}
+
+#[tokio::test]
+async fn only_the_last_page_of_unended_transactions_is_empty() {
+    let table = MemoryTable::new();
+    let replica = start_single_node(&SimulatedDisk::new(), &table, &SimulatedDisk::new()).await;
+    replica.propose(vec![decide(2, 1, 1)]).await.unwrap();
+    // A scan sees such a key if the transaction ends before its record is read.
+    let mut ended = Batch::new();
+    ended.put(unended_key(transaction(1)), []);
+    table.apply(ended).unwrap();
+    let page = replica.unended(None, 1).unwrap();
+    assert_eq!(page.first().map(|(first, _)| *first), Some(transaction(2)));
+    assert_eq!(replica.unended(Some(transaction(2)), 1).unwrap(), []);
+    replica.shutdown().await;
 }
