@@ -6,7 +6,7 @@ use sqlx::postgres::PgDatabaseError;
 use sqlx::{ConnectOptions as _, Connection as _, Executor as _, PgConnection, Row as _};
 use tokio::time::timeout;
 use unanimo_postgres::tokio_postgres::Config;
-use unanimo_postgres::tokio_postgres::config::TargetSessionAttrs;
+use unanimo_postgres::tokio_postgres::config::{ChannelBinding, TargetSessionAttrs};
 use unanimo_postgres::{BoxError, Cause, Driver, TlsError, Trust, read_root_pem, urls};
 
 use crate::version::{parse, simple_query};
@@ -25,6 +25,11 @@ impl Driver for Sqlx {
     }
 
     async fn connect(&self, config: &Config, _: bool) -> Result<PgConnection, BoxError> {
+        // sqlx would ignore the setting. A verified certificate authenticates the server, too.
+        let is_verified = matches!(self.trust, Some(Trust::IssuerAndName(_)));
+        if config.get_channel_binding() == ChannelBinding::Require && !is_verified {
+            return Err("sqlx does not support channel binding: add sslmode=verify-full, or remove channel_binding=require".into());
+        }
         let mut failure: BoxError = "the connection string names no host".into();
         // Reads the CA file here, because sqlx would skip a certificate that follows a byte order mark.
         let roots = read_root_pem(self.trust.as_ref()).await?;

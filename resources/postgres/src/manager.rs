@@ -1,6 +1,7 @@
 //! The resource manager of services on PostgreSQL: one-shot operations, interactive queries, and reservations.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use thiserror::Error;
@@ -28,6 +29,9 @@ use crate::names::{Incarnation, Names};
 use crate::options::PostgresOptions;
 use crate::reservation::{Reservation, Reservations};
 use crate::server::Server;
+
+/// Replaces a longer timeout, because `Duration::MAX` overflows an instant.
+const MAX_OPERATION_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The database cannot be used.
 #[derive(Debug, Error)]
@@ -85,7 +89,8 @@ impl<D: Driver> PostgresManager<D> {
     /// # Errors
     ///
     /// As [`connect`](Self::connect).
-    pub async fn connect_with(options: PostgresOptions) -> Result<Self, ConnectError> {
+    pub async fn connect_with(mut options: PostgresOptions) -> Result<Self, ConnectError> {
+        options.operation_timeout = options.operation_timeout.min(MAX_OPERATION_TIMEOUT);
         let ConnectionString { mut config, trust } = ConnectionString::parse(&options.url)?;
         let names = Names {
             cluster: options.cluster.clone(),

@@ -35,6 +35,9 @@ pub(crate) const OPEN_TRANSACTION_ID: &str = "case when starts_with(current_sett
 /// the disk and the synchronous standbys. Keeps any other value, including `local`, which waits for the disk only.
 pub(crate) const FORCE_SYNCHRONOUS_COMMIT: &str = "set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true)";
 
+/// Like [`FORCE_SYNCHRONOUS_COMMIT`], for a whole session, because `COMMIT PREPARED` cannot follow a statement in its transaction.
+pub(crate) const KEEP_SYNCHRONOUS_COMMIT: &str = "set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), false)";
+
 /// Inserts the mark. Disables the statement timeout: if it interrupted a `PREPARE TRANSACTION` that waits for a synchronous standby, the
 /// server would report success.
 ///
@@ -84,7 +87,7 @@ pub(crate) fn keep(names: &Names, transaction: TransactionId) -> String {
     let participant = literal(&names.owner());
     writing(&format!(
         "update {TABLE} set prepared_by = prepared_by where participant = {participant} and transaction = '{transaction}' \
-         returning 1"
+         and {FORCE_SYNCHRONOUS_COMMIT} is not null returning 1"
     ))
 }
 

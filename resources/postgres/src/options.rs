@@ -66,7 +66,9 @@ impl PostgresOptions {
             finishing_connections: 8,
             lock_timeout: Duration::from_millis(500),
             operation_timeout: Duration::from_secs(10),
-            idle_timeout: participant.joined_for_at_most + Duration::from_secs(10),
+            idle_timeout: participant
+                .joined_for_at_most
+                .saturating_add(Duration::from_secs(10)),
             role: None,
             password_file: None,
             sweep_pause: Duration::from_secs(10),

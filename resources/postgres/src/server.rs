@@ -281,8 +281,11 @@ impl Server {
             // If the statement timeout interrupted a commit that waits for a synchronous standby, the server would report success. The
             // database user's default isolation level is meant for operations, so it is overridden: above `read committed`, two processes
             // that write records concurrently would get serialisation failures.
-            let set = "set statement_timeout = 0; set default_transaction_isolation = 'read committed'";
-            let set = lease.connection.connection.rows(set);
+            let set = format!(
+                "set statement_timeout = 0; set default_transaction_isolation = 'read committed'; select {}",
+                marks::KEEP_SYNCHRONOUS_COMMIT
+            );
+            let set = lease.connection.connection.rows(&set);
             timeout(TIMEOUT, set)
                 .await
                 .map_err(unavailable)?

@@ -111,12 +111,15 @@ impl<D: Driver> FailoverCheck<D> {
         let (timeline, copy) = (timeline.clone(), copy.clone());
         let source = Source { timeline, copy };
         let mut compared = self.source.lock().await;
-        if let Some(earlier) = compared.as_ref().filter(|earlier| **earlier != source) {
+        // Without an earlier source, the server may have changed since the commits of restored promises.
+        if compared.as_ref() != Some(&source) {
             // Counts lost promises only after a promotion. Otherwise a missing promise may have been rolled back by hand, which the sweep
             // reports without stopping the process.
-            let promises = match earlier.timeline == source.timeline {
-                true => 0,
-                false => self.sweep.count_lost_promises().await?,
+            let promises = match &*compared {
+                Some(earlier) if earlier.timeline != source.timeline => {
+                    self.sweep.count_lost_promises().await?
+                }
+                Some(_) | None => 0,
             };
             self.compare(promises).await?;
         }

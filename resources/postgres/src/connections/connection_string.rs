@@ -198,8 +198,22 @@ fn move_hosts_to_query(url: &str, pairs: &mut Vec<String>) -> String {
     format!("{before}{path}")
 }
 
+/// Escapes each `@` of a URL that has one only in its query, as in `?user=me@corp`. `tokio-postgres` would take the first one for the end
+/// of the credentials.
+fn escape_at_signs(url: &str) -> String {
+    let before = url
+        .split_once('@')
+        .and_then(|(before, _)| before.split_once("//"));
+    let query = before.and_then(|(_, rest)| rest.split_once('/')?.1.split_once('?'));
+    match query.is_some_and(|(_, query)| query.contains('=')) {
+        true => url.replace('@', "%40"),
+        false => url.to_owned(),
+    }
+}
+
 /// Removes the settings that `tokio-postgres` does not know from a URL.
 fn split_url(url: &str) -> (String, Vec<(String, String)>) {
+    let url = &escape_at_signs(url);
     // A password may contain a question mark.
     let host = url.find('@').unwrap_or(0);
     let Some(query) = url[host..].find('?').map(|at| host + at) else {
@@ -379,6 +393,25 @@ mod tests {
         ] {
             let [actual, expected] = [format!("postgres://{url}"), format!("{pairs} user=u dbname=db")]
                 .map(|text| ConnectionString::parse(&text).unwrap().config);
+            assert_eq!(actual, expected, "{url}");
+        }
+    }
+
+    #[test]
+    fn an_at_sign_in_the_query_does_not_end_the_credentials() {
+        for (url, pairs) in [
+            (
+                "db:1/shop?user=me@corp&password=p@ss",
+                "user=me@corp password=p@ss",
+            ),
+            ("u@db:1/shop?password=p@ss", "user=u password=p@ss"),
+            ("u:a/b?c@db:1/shop", "user=u password=a/b?c"),
+        ] {
+            let [actual, expected] = [
+                format!("postgres://{url}"),
+                format!("{pairs} host=db port=1 dbname=shop"),
+            ]
+            .map(|text| ConnectionString::parse(&text).unwrap().config);
             assert_eq!(actual, expected, "{url}");
         }
     }

@@ -44,7 +44,8 @@ impl Sql {
     pub async fn execute(&self, sql: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<u64, Error> {
         let statement = self.prepared(sql).await?;
         let done = self.checked(sql, self.connection.client.execute(&statement, parameters).await);
-        if matches!(done, Ok(1..)) {
+        // The count of a `select` is the number of rows that it has read.
+        if matches!(done, Ok(1..)) && is_write(sql) {
             self.has_written.store(true, Ordering::Relaxed);
         }
         done
@@ -196,4 +197,12 @@ impl Driver for TokioPostgres {
     fn has_written(sql: &Sql) -> bool {
         sql.has_written.load(Ordering::Relaxed) && sql.unconfirmed.load(Ordering::Relaxed) == 0
     }
+}
+
+/// Whether the first word shows that the statement changes rows. About other statements the server is asked before the vote.
+fn is_write(sql: &str) -> bool {
+    let verb = sql.split_whitespace().next().unwrap_or_default();
+    ["insert", "update", "delete", "merge"]
+        .iter()
+        .any(|write| verb.eq_ignore_ascii_case(write))
 }

@@ -75,11 +75,15 @@ impl<D: Driver> JournalClient<D> {
 
     /// Makes all earlier commits durable, and returns a position after them.
     pub(crate) async fn sync(&self) -> Result<Witness, ResourceError> {
-        let sync = tables::sync(&self.server.names, self.journal.generation().0);
-        let rows = self.server.rows(&sync).await?;
-        let position = column(rows.first(), 0).parse();
+        // Read once, because a heartbeat may find a later generation before the reply arrives.
+        let generation = self.journal.generation();
+        let rows = self
+            .server
+            .rows(&tables::sync(&self.server.names, generation.0))
+            .await?;
+        let position = column(rows.first(), 0).parse().map(Position);
         position
-            .map(|position| self.journal.witness(position))
+            .map(|position| Witness { generation, position })
             .map_err(|_| ResourceError::unavailable(UNREGISTERED))
     }
 
@@ -225,7 +229,7 @@ impl<D: Driver> JournalClient<D> {
         });
         if let (Some(_), Some((witness, record))) = (row("prepared"), &promise) {
             // Waits until the promise is durable, because a synchronous standby may not have it yet.
-            self.server.rows(tables::WAIT_FOR_DISK).await?;
+            self.server.rows(&tables::WAIT_FOR_DISK).await?;
             return Ok(Lookup::Promised {
                 witness: *witness,
                 record: record.clone(),

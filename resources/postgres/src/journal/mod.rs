@@ -9,8 +9,7 @@ pub(crate) mod tables;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use unanimo_core::table::Witness;
-use unanimo_core::{Generation, Position};
+use unanimo_core::Generation;
 use unanimo_participant::{Bytes, TransactionId};
 
 use crate::server::Server;
@@ -68,14 +67,6 @@ impl Journal {
             state.cleaned_up = Some(Instant::now());
         }
         is_due
-    }
-
-    /// A position in the current generation.
-    pub(crate) fn witness(&self, position: u64) -> Witness {
-        Witness {
-            generation: self.generation(),
-            position: Position(position),
-        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -7,7 +7,7 @@ use unanimo_core::{Generation, Position};
 use unanimo_participant::TransactionId;
 
 use crate::connections::statements::Statement;
-use crate::marks::{self, SETTING, array};
+use crate::marks::{self, FORCE_SYNCHRONOUS_COMMIT, SETTING, array};
 use crate::names::{Incarnation, Names, literal};
 
 /// Identifies one run of the server, by its start time. On a physical backup or a promoted standby this value always differs, unlike the
@@ -76,8 +76,12 @@ const LIVENESS_TIMEOUT: &str = "interval '5 seconds'";
 ///
 /// The row belongs to no participant and never changes. Its locks are shared, so they delay neither a heartbeat nor another call. A
 /// logical message in the WAL would have the same effect, but Debezium and other consumers of the WAL would receive it, too.
-pub(crate) const WAIT_FOR_DISK: &str = "insert into unanimo_participants values ('', 0, 0, 0, false) on conflict do nothing; \
-     select 'on disk' from unanimo_participants where participant = '' for key share";
+pub(crate) static WAIT_FOR_DISK: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "insert into unanimo_participants select '', 0, 0, 0, false where {FORCE_SYNCHRONOUS_COMMIT} is not null \
+         on conflict do nothing; select 'on disk' from unanimo_participants where participant = '' for key share"
+    )
+});
 
 /// Stores the participant's kind of promises unless it has one, and reads the stored kind. The row never changes, and its key cannot
 /// collide with a participant's name. The `select` has its own snapshot, so it sees the row of a concurrent claim that the `insert` has
@@ -179,7 +183,8 @@ pub(crate) fn sync(names: &Names, generation: u64) -> String {
     let is_current = is_current(&literal(&names.owner()), &generation.to_string());
     format!(
         "begin; set local synchronous_commit = off; \
-         update unanimo_participants set position = position + 1 where {is_current} returning position; commit; {WAIT_FOR_DISK}"
+         update unanimo_participants set position = position + 1 where {is_current} returning position; commit; {}",
+        *WAIT_FOR_DISK
     )
 }
 

@@ -5,14 +5,14 @@ use std::time::Duration;
 use local_processes::PostgresServer;
 use tokio_postgres::Client;
 use unanimo_client::Decision;
-use unanimo_participant::StopReason;
+use unanimo_participant::{ResourceManager as _, StopReason};
 
 use crate::cluster::Shop;
 use crate::holds::{HOUR, id};
 use crate::journal::{seat, why_stopped};
 use crate::processes::{Process, submit, wait_for_lock};
 use crate::reservations::take_lamp;
-use crate::support::{Script, TIMEOUT, World, commit, connect, fresh_folder, yes};
+use crate::support::{Script, TIMEOUT, World, commit, connect, fresh_folder, take_seat, transaction, yes};
 
 struct Servers {
     primary: PostgresServer,
@@ -216,4 +216,20 @@ async fn a_hold_is_refused_on_an_old_dump() {
     let error = holds.hold(&id("cart"), take_lamp(), HOUR).await.unwrap_err();
     assert!(error.to_string().contains("lacks 1 commits"), "{error}");
     assert_eq!(world.lamps().await, (19, 1));
+}
+
+#[tokio::test]
+async fn the_first_operation_detects_a_lost_commit_of_a_restored_promise() {
+    let world = World::new("restored_commit").await;
+    let redo = yes(&world.start().await, 1, take_seat(1)).await;
+    let postgres = world.start().await;
+    postgres.restore(transaction(1), redo.clone()).await.unwrap();
+    commit(&postgres, 1, redo).await;
+    world
+        .client
+        .batch_execute("truncate unanimo_marks")
+        .await
+        .unwrap();
+    let error = postgres.prepare(transaction(2), take_seat(2)).await.unwrap_err();
+    assert!(error.to_string().contains("a backup was restored"), "{error}");
 }

@@ -168,8 +168,10 @@ async fn a_statement_that_a_migration_has_outdated_is_busy() {
 async fn an_operation_without_writes_votes_read_only() {
     let world = World::new("only_reads").await;
     let postgres = world.start().await;
-    let read = Script::new(&["select * from seats"]).bytes();
-    assert_eq!(vote(&postgres, 1, read).await, Preparation::ReadOnly);
+    for read in ["select * from seats", "select pg_notify('seats', '')"] {
+        let read = Script::new(&[read]).bytes();
+        assert_eq!(vote(&postgres, 1, read).await, Preparation::ReadOnly);
+    }
     let lock = Script::new(&["insert into seats values (1, 'a')", "savepoint s"]).bytes();
     let redo = yes(&postgres, 2, lock).await;
     postgres.commit(transaction(2), redo).await.unwrap();

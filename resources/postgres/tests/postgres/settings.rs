@@ -1,5 +1,7 @@
 //! Settings of the server, its users and a pooler.
 
+use std::time::Duration;
+
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use unanimo_participant::ResourceManager as _;
@@ -240,4 +242,15 @@ async fn a_server_without_tls_is_refused_with_both_remedies() {
         error.contains("`ssl = on`") && error.contains("sslmode=disable"),
         "{error}"
     );
+}
+
+#[tokio::test]
+async fn timeouts_may_be_unlimited() {
+    let world = World::new("unlimited").await;
+    let mut participant = world.participant();
+    participant.joined_for_at_most = Duration::MAX;
+    let mut options = PostgresOptions::new(&world.url, &participant);
+    (options.operation_timeout, options.lock_timeout) = (Duration::MAX, Duration::MAX);
+    let manager = world.start_with(options).await;
+    commit(&manager, 1, yes(&manager, 1, take_seat(1)).await).await;
 }

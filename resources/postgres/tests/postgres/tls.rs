@@ -99,6 +99,19 @@ async fn server_certificates_are_verified() {
         assert_eq!(connect(host, trust.clone()).await, is_trusted, "{host} {trust:?}");
     }
 
+    // No driver ignores the setting. This server asks for no password, so it cannot bind the channel.
+    let bound = format!("{}&sslmode=require&channel_binding=require", world.url);
+    let driver = Driver::new(Some(&Trust::Anyone)).unwrap();
+    let error = driver
+        .connect(&bound.parse().unwrap(), false)
+        .await
+        .err()
+        .unwrap();
+    assert!(
+        unanimo_core::error_chain(&*error).contains("channel binding"),
+        "{error}"
+    );
+
     // A changed CA file needs no restart.
     let changed = folder.join("changed.crt");
     let replace = |with: &str| std::fs::copy(folder.join(with), &changed).unwrap();
