@@ -203,7 +203,7 @@ impl<R: Reservation> Reservations<R> {
     }
 
     /// Confirms a reservation of this run, whose operation is in memory, without reading its row first. Returns false if
-    /// another run has ended the reservation, it was removed by hand, or the reply to the commit was lost.
+    /// another run has ended the reservation, it was removed by hand, or the connection failed, possibly after the commit.
     async fn confirm(&self, transaction: TransactionId, operation: &[u8]) -> Result<bool, ResourceError> {
         let database = &self.database;
         let mut session = database.begin_finishing(Start::Early).await?;
@@ -338,6 +338,7 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
             None => false,
         };
         if !is_confirmed && !self.end(transaction, End::Confirm).await? {
+            branches.remove(transaction);
             let missing = "the server has no reservation for the transaction";
             return Err(ResourceError::promise_lost(missing));
         }

@@ -79,6 +79,10 @@ async fn sweep(
     ages: &mut PromiseAges,
 ) -> Result<(), ResourceError> {
     let database = source.database();
+    // Until the participant has started, another process may own the data folder, and the first query would end its connections.
+    if !database.has_taken_over() {
+        return Ok(());
+    }
     let before = database.branches().promised();
     source.abort_interrupted().await?;
     let listed: BTreeSet<TransactionId> = source.list().await?.into_iter().collect();

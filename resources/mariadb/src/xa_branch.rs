@@ -129,6 +129,7 @@ impl XaBranches {
             // If the branch is missing, an earlier call has committed it, or it was rolled back by hand. An OK does not prove the commit
             // either, because a proxy may have reset the connection that prepared the branch. So the mark decides.
             if !self.database.keep_mark(transaction).await? {
+                self.database.branches().remove(transaction);
                 return Err(ResourceError::promise_lost(format!(
                     "MariaDB has neither the prepared branch {branch} nor its mark"
                 )));

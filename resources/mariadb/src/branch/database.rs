@@ -24,6 +24,9 @@ use crate::names::{Incarnation, Names};
 use crate::options::MariaDbOptions;
 use crate::table;
 
+/// Replaces longer timeouts: the server accepts a year at most, and `Duration::MAX` overflows an instant.
+const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
+
 /// Maximum marks that one statement deletes.
 pub(crate) const BATCH: u64 = 10_000;
 
@@ -62,8 +65,8 @@ impl Database {
         target: Arc<Target>,
         promises: Promises,
     ) -> Self {
-        let [lock, idle] =
-            [options.lock_timeout, options.idle_timeout].map(|timeout| timeout.as_secs_f64().ceil());
+        let [lock, idle] = [options.lock_timeout, options.idle_timeout]
+            .map(|timeout| timeout.min(MAX_TIMEOUT).as_secs_f64().ceil());
         // Autocommit is off because a deadlock ends the SQL transaction, and autocommit would then commit each later statement of the
         // operation.
         let operations = format!(
@@ -86,12 +89,12 @@ impl Database {
             hold_expiry: HoldExpiry::new(
                 options.participant.clone(),
                 options.connections,
-                options.operation_timeout,
+                options.operation_timeout.min(MAX_TIMEOUT),
                 options.sweep_pause,
             ),
             operations: pool(operations, options.connections),
             finishing: pool(finishing, options.finishing_connections),
-            operation_timeout: options.operation_timeout,
+            operation_timeout: options.operation_timeout.min(MAX_TIMEOUT),
             journal: Journal::default(),
             earlier_runs: EarlierRuns::default(),
             names,
@@ -285,6 +288,11 @@ impl Database {
         self.earlier_runs
             .take_over(|| end_connections(&self.target, &self.names, None))
             .await
+    }
+
+    /// Whether no [`take_over`](Self::take_over) is pending.
+    pub(crate) fn has_taken_over(&self) -> bool {
+        self.names.shares_journal || self.earlier_runs.has_taken_over()
     }
 
     /// Ends a connection of this run.

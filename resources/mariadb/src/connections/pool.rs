@@ -20,7 +20,7 @@ const MAX_UNCHECKED_IDLE: Duration = Duration::from_millis(500);
 pub(crate) struct Pool {
     pub(crate) target: Arc<Target>,
     pub(crate) names: Names,
-    /// The first statement of each session.
+    /// The statement that sets the session variables of each new connection.
     pub(crate) settings: String,
     permits: Arc<Semaphore>,
     idle: Arc<Mutex<Vec<IdleConnection>>>,

@@ -180,12 +180,14 @@ pub(crate) fn promise_values(
 }
 
 /// Allocates an auto-increment position above those of all earlier commits, and commits it. Returns 0 if the generation has ended.
+///
+/// The first `replace` only locks the row. With `innodb_autoinc_lock_mode = 2` the server allocates a position before it waits for that
+/// lock, so a single `replace` could overwrite the higher position of a concurrent sync.
 pub(crate) fn sync(names: &Names, liveness: &LivenessLock) -> String {
-    format!(
-        "replace into unanimo_promises (transaction, participant) select '', {}; \
-         select if(row_count() > 0, last_insert_id(), 0); commit",
-        current_participant(names, liveness, "")
-    )
+    let participant = current_participant(names, liveness, "");
+    let replace =
+        format!("replace into unanimo_promises (transaction, participant) select '', {participant}");
+    format!("{replace}; {replace}; select if(row_count() > 0, last_insert_id(), 0); commit")
 }
 
 /// Fencing check: selects the participant's name only if this process is alive in a confirmed generation. Locks the row, so that no other

@@ -11,7 +11,7 @@ use unanimo_mariadb::{ConnectError, MariaDb, MariaDbOptions, Reservations};
 use unanimo_participant::shared_journal::{Lookup, Promise, SharedJournal};
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _};
 
-use crate::support::{Script, Scripts, TIMEOUT, World, connected, take_lamp, transaction};
+use crate::support::{Script, Scripts, TIMEOUT, World, connected, start_server, take_lamp, transaction};
 
 const REQUEST: RequestHash = RequestHash::from_bytes([7; 32]);
 const RECORD: &[u8] = b"record";
@@ -376,4 +376,21 @@ async fn xa_without_a_data_folder_is_refused_with_a_remedy() {
         error.to_string().contains("or use MariaDb::reservation"),
         "{error}"
     );
+}
+
+/// Galera requires this mode, in which no table lock orders the positions.
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_syncs_keep_the_highest_position() {
+    let server = start_server(&[("innodb_autoinc_lock_mode", "2")]);
+    let world = World::at(&server.url(""), "interleaved").await;
+    let process = ReservingProcess::start(&world, "127.0.0.1:1").await;
+    let mut highest = None;
+    for _ in 0..200 {
+        let synced = futures::future::join_all((0..8).map(|_| process.journal.sync())).await;
+        // While the disk stalls, some calls exceed their lock timeout.
+        highest = highest.max(synced.iter().flatten().map(|witness| witness.position.0).max());
+        let stored: u64 = world.rows("select max(position) from unanimo_promises").await[0];
+        assert!(highest <= Some(stored), "{highest:?}, {stored}");
+    }
+    assert!(highest.is_some());
 }

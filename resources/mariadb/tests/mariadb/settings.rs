@@ -3,6 +3,7 @@
 use std::fmt::Debug;
 use std::fs;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -418,4 +419,15 @@ async fn a_missing_authentication_plugin_is_reported_with_the_remedy() {
     .await;
     assert!(error.contains("`ed25519` authentication plugin"), "{error}");
     assert!(error.contains("use mysql_native_password"), "{error}");
+}
+
+#[tokio::test]
+async fn timeouts_may_be_unlimited() {
+    let world = World::new("unlimited").await;
+    let mut participant = world.participant();
+    participant.joined_for_at_most = Duration::MAX;
+    let mut options = MariaDbOptions::new(&world.url, &participant);
+    (options.operation_timeout, options.lock_timeout) = (Duration::MAX, Duration::MAX);
+    let manager = world.reserving_with(options).await;
+    commit(&manager, 1, yes(&manager, 1, take_lamp()).await).await;
 }

@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use metrics_util::debugging::DebuggingRecorder;
-use unanimo_participant::ResourceManager as _;
+use unanimo_participant::{Preparation, ResourceManager as _};
 
-use crate::support::{Script, World, commit, take_lamp, transaction, wait_for, yes};
+use crate::support::{Script, World, commit, open_xa, take_lamp, transaction, wait_for, yes};
 
 #[tokio::test]
 async fn promise_age_and_lost_promises_are_exported() {
@@ -16,7 +16,7 @@ async fn promise_age_and_lost_promises_are_exported() {
     let mut options = world.options();
     options.sweep_pause = Duration::from_millis(10);
     let manager = world.reserving_with(options).await;
-    yes(&manager, 1, take_lamp()).await;
+    let lost = yes(&manager, 1, take_lamp()).await;
     let redo = yes(&manager, 2, take_lamp()).await;
     wait_for(&metrics, "unanimo_mariadb_promises", |count| count == 2.0).await;
     wait_for(&metrics, "unanimo_mariadb_oldest_promise_seconds", |age| {
@@ -29,6 +29,33 @@ async fn promise_age_and_lost_promises_are_exported() {
     wait_for(&metrics, "unanimo_mariadb_lost_promises", |lost| lost == 0.0).await;
     world.run("delete from unanimo_branches where commits = 0").await;
     wait_for(&metrics, "unanimo_mariadb_lost_promises", |lost| lost == 1.0).await;
+    // After a failed commit the participant reports the branch, until an operator has settled it.
+    manager.commit(transaction(1), lost).await.unwrap_err();
+    wait_for(&metrics, "unanimo_mariadb_lost_promises", |lost| lost == 0.0).await;
+}
+
+#[tokio::test]
+async fn a_process_that_has_not_started_ends_no_connection_of_the_running_one() {
+    let recorder = DebuggingRecorder::new();
+    let metrics = recorder.snapshotter();
+    let _installed = metrics::set_default_local_recorder(&recorder);
+    let world = World::new("not_started").await;
+    let mut options = world.options();
+    options.sweep_pause = Duration::from_millis(10);
+    let running = world.xa_with(options.clone()).await;
+    let sell = || Script::new(&["insert into sold values ('lamp')"]).bytes();
+    yes(&running, 1, sell()).await;
+    let Ok(Preparation::Yes { redo }) = running.prepare(transaction(2), sell()).await else {
+        panic!("expected a Yes")
+    };
+    let (_waiting, since) = (open_xa(options).await, Instant::now());
+    // Both processes sweep many times in a second.
+    wait_for(&metrics, "unanimo_mariadb_oldest_promise_seconds", |age| {
+        age > 1.0 && since.elapsed() > Duration::from_secs(1)
+    })
+    .await;
+    let voted = running.vote(transaction(2), redo).await;
+    assert!(matches!(voted, Ok(Preparation::Yes { .. })), "{voted:?}");
 }
 
 #[tokio::test]
