@@ -11,7 +11,7 @@ use thiserror::Error;
 
 use crate::database::{Connection, Database};
 use crate::inbox::{Inbox, Mark};
-use crate::pool::{Pool, with_default_timeout};
+use crate::pool::{Pool, begin_read_committed, with_default_timeout};
 use crate::sql::{BoxError, Sql, Value};
 pub(crate) use connections::connections;
 pub use letter::{DeadLetter, to_micros};
@@ -139,6 +139,8 @@ impl<D: Database> DeadLetters<D> {
             let mut lease = self.pool.take().await?;
             let query = tables::READ.text(lease.connection.dialect());
             let rows = lease.connection.query(query, &[Value::Integer(number)]).await?;
+            // One transaction, because a retry would skip the effects of a message that has a mark and was not removed.
+            begin_read_committed(&mut lease.connection).await?;
             // A saga's run command gets no inbox mark, because the saga would conclude from the mark that the failed step has committed.
             if let Some((_, Ok(message))) = rows.first().map(letter::read)
                 && message.kind != RUN_COMMAND
@@ -203,7 +205,8 @@ pub(crate) async fn is_blocked(
     Ok(!found.is_empty())
 }
 
-/// Whether an operator or a saga's deadline has requested a retry of this ordering key. False during automatic retries.
+/// Whether an operator or a saga's deadline has requested a retry of this ordering key. Also true at the first attempt of a message that
+/// has waited behind another. False during automatic retries.
 #[cfg(feature = "sagas")]
 pub(crate) async fn is_retry_requested(
     sql: &mut impl Connection,

@@ -303,6 +303,7 @@ impl<D: Database> Queue<D> {
                 }
             };
             let key = (self.consumer.as_str(), claim.ordering_key.as_str());
+            begin_read_committed(&mut lease.connection).await?;
             let left = remove(&mut lease.connection, key, number, due).await?;
             lease.give_back();
             claim.due = next;
@@ -328,8 +329,8 @@ impl<D: Database> Queue<D> {
     }
 }
 
-/// Removes a message of a key. If it was the first one, `due` maps the key's current due time to the due time of the next message. Returns
-/// the key's due time, or None if the key is free.
+/// Removes a message of a key, and commits the caller's transaction. If the message was the first one, `due` maps the key's current due
+/// time to the due time of the next message. Returns the key's due time, or None if the key is free.
 pub(super) async fn remove(
     sql: &mut impl Connection,
     (consumer, ordering_key): (&str, &str),
@@ -338,7 +339,6 @@ pub(super) async fn remove(
 ) -> Result<Option<i64>, BoxError> {
     let dialect = sql.dialect();
     let key = [Value::Text(consumer), Value::Text(ordering_key)];
-    begin_read_committed(sql).await?;
     let locked = sql.query(tables::LOCK.text(dialect), &key).await?;
     let Some(mut next) = locked.first().map(|row| row.integer(0)) else {
         sql.commit().await?;

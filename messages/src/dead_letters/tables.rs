@@ -107,7 +107,7 @@ pub(super) static COUNT: Statement =
 pub(super) static FIND: Statement =
     on_primary!("select due from unanimo_blocked_keys where consumer = $1 and lane = $2");
 
-/// Returns a row if the key is blocked, and its first message has not failed since a retry was requested.
+/// Returns a row if the key is blocked, and its first message has not failed since a retry was requested, or since it became the first.
 #[cfg(feature = "sagas")]
 pub(super) static FIND_REQUESTED: Statement =
     on_primary!("select due from unanimo_blocked_keys where consumer = $1 and lane = $2 and attempts = 0");

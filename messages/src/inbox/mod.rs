@@ -155,8 +155,9 @@ impl Inbox {
         Ok(today)
     }
 
-    /// Deletes the marks of days that are older than all windows, by truncating tables that no process writes to. Returns the number of
-    /// these tables. A [`Consumer`](crate::Consumer) does this automatically, every hour.
+    /// Deletes the marks of days that are older than all windows, by truncating their tables. Only messages whose time is old, missing or
+    /// far in the future are marked there, and may wait for the truncation. Returns the number of truncated tables. A
+    /// [`Consumer`](crate::Consumer) does this automatically, every hour.
     ///
     /// # Errors
     ///

@@ -1,7 +1,7 @@
 //! The tables of the marks: one for each day, reused cyclically.
 //!
-//! Old marks are deleted by truncating the table of a day, which needs no scan, and no lock that blocks a writer. On MariaDB the
-//! partitions of a single table would share a lock. The set of tables is fixed, so a late clean-up does no harm.
+//! Old marks are deleted by truncating the table of a day, which needs no scan, and does not block the marks of recent messages. On MariaDB
+//! the partitions of a single table would share a lock. The set of tables is fixed, so a late clean-up does no harm.
 
 use std::sync::LazyLock;
 

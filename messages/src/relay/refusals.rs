@@ -13,6 +13,8 @@ use crate::sql::BoxError;
 /// The messages of an outbox that the broker has refused, for operators. Works with or without a running relay.
 pub struct Refusals {
     outbox: OutboxConnection,
+    /// Stays set if a call of `discard` fails or is cancelled, so that the next change rolls its transaction back.
+    is_in_transaction: bool,
 }
 
 /// A connection to the database of an outbox.
@@ -44,7 +46,10 @@ impl Refusals {
             #[cfg(not(all(feature = "mariadb", feature = "postgres")))]
             _ => return Err(options.not_compiled()),
         };
-        Ok(Self { outbox })
+        Ok(Self {
+            outbox,
+            is_in_transaction: false,
+        })
     }
 
     /// The refused messages: at most `limit`, with numbers above `after`, in order.
@@ -118,8 +123,8 @@ impl Refusals {
     ///
     /// The database failed.
     pub async fn retry(&mut self, number: i64) -> Result<bool, BoxError> {
-        let retry = format!("{RELEASE} and position = {number}");
-        Ok(self.change(&retry).await? > 0)
+        self.roll_back_unfinished().await?;
+        Ok(self.change(&release(number)).await? > 0)
     }
 
     /// Lets the relay send all refused messages again. Returns their number.
@@ -128,6 +133,7 @@ impl Refusals {
     ///
     /// The database failed.
     pub async fn retry_all(&mut self) -> Result<u64, BoxError> {
+        self.roll_back_unfinished().await?;
         self.change(RELEASE).await
     }
 
@@ -137,20 +143,34 @@ impl Refusals {
     ///
     /// The database failed.
     pub async fn discard(&mut self, number: i64) -> Result<bool, BoxError> {
-        self.change("begin").await?;
+        self.roll_back_unfinished().await?;
+        self.is_in_transaction = true;
         let discarded = self.release_without(number).await;
-        let end = if discarded.is_ok() { "commit" } else { "rollback" };
-        self.change(end).await?;
+        match discarded {
+            Ok(_) => self.is_in_transaction = false,
+            // The first error names the cause.
+            Err(_) => drop(self.roll_back_unfinished().await),
+        }
         discarded
     }
 
     async fn release_without(&mut self, number: i64) -> Result<bool, BoxError> {
-        let is_refused = self.retry(number).await?;
+        self.change("begin").await?;
+        let is_refused = self.change(&release(number)).await? > 0;
         if is_refused {
             let delete = format!("delete from unanimo_outbox where position = {number}");
             self.change(&delete).await?;
         }
+        self.change("commit").await?;
         Ok(is_refused)
+    }
+
+    async fn roll_back_unfinished(&mut self) -> Result<(), BoxError> {
+        if self.is_in_transaction {
+            self.change("rollback").await?;
+            self.is_in_transaction = false;
+        }
+        Ok(())
     }
 
     async fn change(&mut self, statement: &str) -> Result<u64, BoxError> {
@@ -165,6 +185,10 @@ impl Refusals {
 
 /// The relay looks for released keys when it reads the outbox, on MariaDB once a second.
 const RELEASE: &str = "update unanimo_outbox_refused set is_released = true where not is_released";
+
+fn release(number: i64) -> String {
+    format!("{RELEASE} and position = {number}")
+}
 
 #[cfg(feature = "postgres")]
 const POSTGRES_COUNT_BEHIND_EACH: &str = "select refused.position, count(*) from unanimo_outbox one join unanimo_outbox_refused refused \

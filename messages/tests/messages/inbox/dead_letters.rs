@@ -524,3 +524,29 @@ async fn a_page_of_dead_letters_continues_after_a_long_key() {
     let found: Vec<_> = page.iter().map(|one| (one.number, one.waiting)).collect();
     assert_eq!(found, [(1, 99), (101, 99)]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_takes_effect_after_a_failed_discard() {
+    for world in World::both("failed_discard").await {
+        world.expect_keys(0..1).await;
+        let (broker, is_repaired) = (Broker::default(), Arc::new(AtomicBool::new(false)));
+        let letters = DeadLetters::new(world.database.clone());
+        broker.send([message(1, 0)]);
+        let billing = Billing::start(&world, &broker, &is_repaired);
+        let number = wait_for_letter(&letters, 0).await.number;
+        let keep = format!(
+            "create table kept (number bigint, foreign key (number) references unanimo_dead_letters (number)); \
+             insert into kept values ({number})"
+        );
+        world.run(&keep).await;
+        letters.discard(number).await.unwrap_err();
+        world.run("drop table kept").await;
+        is_repaired.store(true, Ordering::Relaxed);
+        letters.retry(number).await.unwrap();
+        world
+            .wait_for(0, "select count(*) from unanimo_dead_letters")
+            .await;
+        assert_eq!(world.integers("select handled from effects").await, [1]);
+        billing.stop().await;
+    }
+}

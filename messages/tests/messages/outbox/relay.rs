@@ -338,3 +338,27 @@ async fn a_backlog_keeps_its_order(world: TestOutbox) {
     }
     world.wait_for(WAITING, 0).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_takes_effect_after_a_cancelled_discard() {
+    let world = TestOutbox::postgres("cancelled_discard").await;
+    let broker = RefusingBroker::default();
+    broker.answer("a1", Answer::Refusal);
+    let _relay = world.relay(&broker).await;
+    world.commit("a1 a2").await;
+    world.wait_for(STOPPED, 1).await;
+    let (mut refusals, mut locking) = (world.refusals().await, world.connect().await);
+    let number = refusals.list(0, 1).await.unwrap()[0].number;
+    locking.run("begin; select from unanimo_outbox for update").await;
+    let process = locking.number("select pg_backend_pid()::bigint").await;
+    let blocked =
+        format!("select count(*) from pg_stat_activity where {process} = any(pg_blocking_pids(pid))");
+    tokio::select! {
+        discarded = refusals.discard(number) => panic!("{discarded:?}"),
+        () = world.wait_for(&blocked, 1) => {}
+    }
+    locking.run("rollback").await;
+    broker.confirm("a1");
+    assert_eq!(refusals.retry_all().await.unwrap(), 1);
+    assert_eq!(broker.texts(2).await, ["a1", "a2"]);
+}
