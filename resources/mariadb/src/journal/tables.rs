@@ -55,10 +55,21 @@ pub(crate) const ALL: [(&str, &str); 3] = [
 /// Timeout in milliseconds after which a process without a heartbeat counts as dead. A live process sends a heartbeat every second.
 const LIVENESS_TIMEOUT_MS: u32 = 5000;
 
-/// Reads the participant's row.
+/// Reads the participant's row. Once the generation is confirmed, the position is that of the last promise or sync.
 pub(super) fn journal(names: &Names) -> String {
     format!(
-        "select generation, position, is_confirmed, cluster_identity, closed_below from unanimo_participants where {}",
+        "select generation, if(is_confirmed, {}, position), is_confirmed, cluster_identity, closed_below \
+         from unanimo_participants where {}",
+        highest_position(names),
+        of_participant(names)
+    )
+}
+
+/// An expression for the highest position, in a statement on the participant's row.
+fn highest_position(names: &Names) -> String {
+    format!(
+        "greatest(position, coalesce((select position from unanimo_promises force index (position) where {} \
+         order by position desc limit 1), 0))",
         of_participant(names)
     )
 }
@@ -101,10 +112,11 @@ pub(super) fn begin_generation(names: &Names, known: Generation, next: Generatio
     let of_participant = of_participant(names);
     format!(
         "start transaction; select 1 from unanimo_participants where {of_participant} for update; \
-         update unanimo_participants set generation = {}, is_confirmed = false, position = greatest(position, coalesce(\
-         (select position from unanimo_promises force index (position) where {of_participant} order by position desc limit 1), 0)) \
+         update unanimo_participants set generation = {}, is_confirmed = false, position = {} \
          where {of_participant} and generation = {}; {join}; commit",
-        next.0, known.0
+        next.0,
+        highest_position(names),
+        known.0
     )
 }
 
@@ -181,13 +193,15 @@ pub(crate) fn promise_values(
 
 /// Allocates an auto-increment position above those of all earlier commits, and commits it. Returns 0 if the generation has ended.
 ///
-/// The first `replace` only locks the row. With `innodb_autoinc_lock_mode = 2` the server allocates a position before it waits for that
-/// lock, so a single `replace` could overwrite the higher position of a concurrent sync.
+/// With `innodb_autoinc_lock_mode = 2` the server allocates a position before it waits for the row, so a `replace` could overwrite the
+/// higher position of a concurrent sync. An extra `replace` therefore locks the row first. In the other modes a table lock orders the
+/// positions, and would deadlock with that row lock.
 pub(crate) fn sync(names: &Names, liveness: &LivenessLock) -> String {
-    let participant = current_participant(names, liveness, "");
-    let replace =
-        format!("replace into unanimo_promises (transaction, participant) select '', {participant}");
-    format!("{replace}; {replace}; select if(row_count() > 0, last_insert_id(), 0); commit")
+    let [lock, allocate] = ["and @@innodb_autoinc_lock_mode = 2", ""].map(|condition| {
+        let participant = current_participant(names, liveness, condition);
+        format!("replace into unanimo_promises (transaction, participant) select '', {participant}")
+    });
+    format!("{lock}; {allocate}; select if(row_count() > 0, last_insert_id(), 0); commit")
 }
 
 /// Fencing check: selects the participant's name only if this process is alive in a confirmed generation. Locks the row, so that no other

@@ -361,8 +361,8 @@ impl ReservationJournal {
         })
     }
 
-    /// The address of the other process that holds the branch lock. None if the holder is this process or a dead process. Kills the connection of
-    /// a dead process.
+    /// The address of the other process that holds the branch lock. None if the holder is this process or a dead process. Kills the
+    /// connection of a dead process.
     async fn holder(&self, transaction: TransactionId) -> Result<Option<String>, ResourceError> {
         // Both queries use the same connection, so that a server restart between them causes an error. After an unnoticed restart, the
         // holder's connection id could belong to an unrelated connection.

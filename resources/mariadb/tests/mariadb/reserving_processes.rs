@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use local_processes::MariaDbServer;
 use mysql_async::prelude::Queryable as _;
 use tokio::time::{Instant, sleep};
@@ -378,19 +379,38 @@ async fn xa_without_a_data_folder_is_refused_with_a_remedy() {
     );
 }
 
-/// Galera requires this mode, in which no table lock orders the positions.
+/// Mode 1 is the default. Galera requires mode 2, in which no table lock orders the positions.
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_syncs_keep_the_highest_position() {
-    let server = start_server(&[("innodb_autoinc_lock_mode", "2")]);
-    let world = World::at(&server.url(""), "interleaved").await;
-    let process = ReservingProcess::start(&world, "127.0.0.1:1").await;
-    let mut highest = None;
-    for _ in 0..200 {
-        let synced = futures::future::join_all((0..8).map(|_| process.journal.sync())).await;
-        // While the disk stalls, some calls exceed their lock timeout.
-        highest = highest.max(synced.iter().flatten().map(|witness| witness.position.0).max());
-        let stored: u64 = world.rows("select max(position) from unanimo_promises").await[0];
-        assert!(highest <= Some(stored), "{highest:?}, {stored}");
+    for mode in ["1", "2"] {
+        let server = start_server(&[("innodb_autoinc_lock_mode", mode)]);
+        let world = World::at(&server.url(""), "interleaved").await;
+        let process = ReservingProcess::start(&world, "127.0.0.1:1").await;
+        let mut highest = 0;
+        for _ in 0..200 {
+            for synced in join_all((0..8).map(|_| process.journal.sync())).await {
+                match synced {
+                    Ok(witness) => highest = highest.max(witness.position.0),
+                    // While the disk stalls, some calls exceed their lock timeout.
+                    Err(error) => assert!(!error.to_string().contains("Deadlock"), "mode {mode}: {error}"),
+                }
+            }
+            let stored: u64 = world.rows("select max(position) from unanimo_promises").await[0];
+            assert!(highest <= stored, "mode {mode}: {highest}, {stored}");
+        }
+        assert!(highest > 0);
     }
-    assert!(highest.is_some());
+}
+
+/// A process concludes from this position that a vote has overtaken its registration.
+#[tokio::test]
+async fn a_heartbeat_shows_the_position_of_another_process() {
+    let world = World::new("overtaken").await;
+    let first = ReservingProcess::start(&world, "127.0.0.1:1").await;
+    let second = ReservingProcess::start(&world, "127.0.0.1:2").await;
+    let attend = async || first.journal.attend("127.0.0.1:1").await.unwrap().witness;
+    let synced = first.journal.sync().await.unwrap();
+    assert_eq!(attend().await, synced);
+    assert!(matches!(second.promise(1).await, Promise::Yes(_)));
+    assert!(attend().await > synced);
 }

@@ -1,5 +1,6 @@
 //! One server for most tests, with a database for each test.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{LazyLock, Mutex};
@@ -289,20 +290,35 @@ pub(crate) async fn abort(manager: &impl ResourceManager, number: u64, redo: Opt
 
 /// Waits until the condition holds for the value of a gauge.
 pub(crate) async fn wait_for(metrics: &Snapshotter, name: &str, holds: impl Fn(f64) -> bool) {
+    wait_for_snapshot(metrics, |gauges| {
+        gauges.get(name).is_some_and(|value| holds(*value))
+    })
+    .await;
+}
+
+/// Waits until one snapshot has these values. A zero alone proves nothing, because a snapshot resets all gauges.
+pub(crate) async fn wait_for_all(metrics: &Snapshotter, values: [(&str, f64); 2]) {
+    wait_for_snapshot(metrics, |gauges| {
+        values
+            .iter()
+            .all(|(name, value)| gauges.get(*name) == Some(value))
+    })
+    .await;
+}
+
+async fn wait_for_snapshot(metrics: &Snapshotter, holds: impl Fn(&BTreeMap<String, f64>) -> bool) {
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
-        let all = metrics.snapshot().into_vec();
-        let value = all.into_iter().find_map(|(key, _, _, value)| match value {
-            DebugValue::Gauge(value) if key.key().name() == name => Some(value.into_inner()),
+        let all = metrics.snapshot().into_vec().into_iter();
+        let gauges = all.filter_map(|(key, _, _, value)| match value {
+            DebugValue::Gauge(value) => Some((key.key().name().to_owned(), value.into_inner())),
             _ => None,
         });
-        if value.is_some_and(&holds) {
+        let gauges = gauges.collect();
+        if holds(&gauges) {
             return;
         }
-        assert!(
-            tokio::time::Instant::now() < deadline,
-            "timed out: {name}: {value:?}"
-        );
+        assert!(tokio::time::Instant::now() < deadline, "timed out: {gauges:?}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use metrics_util::debugging::DebuggingRecorder;
 use unanimo_participant::{Preparation, ResourceManager as _};
 
-use crate::support::{Script, World, commit, open_xa, take_lamp, transaction, wait_for, yes};
+use crate::support::{Script, World, commit, open_xa, take_lamp, transaction, wait_for, wait_for_all, yes};
 
 #[tokio::test]
 async fn promise_age_and_lost_promises_are_exported() {
@@ -25,13 +25,27 @@ async fn promise_age_and_lost_promises_are_exported() {
     .await;
     // A committed promise is not reported as lost.
     commit(&manager, 2, redo).await;
-    wait_for(&metrics, "unanimo_mariadb_promises", |count| count == 1.0).await;
-    wait_for(&metrics, "unanimo_mariadb_lost_promises", |lost| lost == 0.0).await;
+    wait_for_all(
+        &metrics,
+        [
+            ("unanimo_mariadb_promises", 1.0),
+            ("unanimo_mariadb_lost_promises", 0.0),
+        ],
+    )
+    .await;
     world.run("delete from unanimo_branches where commits = 0").await;
     wait_for(&metrics, "unanimo_mariadb_lost_promises", |lost| lost == 1.0).await;
     // After a failed commit the participant reports the branch, until an operator has settled it.
     manager.commit(transaction(1), lost).await.unwrap_err();
-    wait_for(&metrics, "unanimo_mariadb_lost_promises", |lost| lost == 0.0).await;
+    yes(&manager, 3, take_lamp()).await;
+    wait_for_all(
+        &metrics,
+        [
+            ("unanimo_mariadb_promises", 1.0),
+            ("unanimo_mariadb_lost_promises", 0.0),
+        ],
+    )
+    .await;
 }
 
 #[tokio::test]
