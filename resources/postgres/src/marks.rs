@@ -35,8 +35,10 @@ pub(crate) const OPEN_TRANSACTION_ID: &str = "case when starts_with(current_sett
 /// the disk and the synchronous standbys. Keeps any other value, including `local`, which waits for the disk only.
 pub(crate) const FORCE_SYNCHRONOUS_COMMIT: &str = "set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true)";
 
-/// Like [`FORCE_SYNCHRONOUS_COMMIT`], for a whole session, because `COMMIT PREPARED` cannot follow a statement in its transaction.
-pub(crate) const KEEP_SYNCHRONOUS_COMMIT: &str = "set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), false)";
+/// Like [`FORCE_SYNCHRONOUS_COMMIT`], for a whole session, because `COMMIT PREPARED` cannot follow a statement in its transaction. A
+/// session's own value hides later configurations, so the weaker values are left alone: a reload may raise them.
+pub(crate) const KEEP_SYNCHRONOUS_COMMIT: &str = "select set_config('synchronous_commit', replace(setting, 'off', 'on'), false) \
+     from current_setting('synchronous_commit') setting where setting not in ('local', 'remote_write')";
 
 /// Inserts the mark. Disables the statement timeout: if it interrupted a `PREPARE TRANSACTION` that waits for a synchronous standby, the
 /// server would report success.

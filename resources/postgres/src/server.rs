@@ -282,7 +282,7 @@ impl Server {
             // database user's default isolation level is meant for operations, so it is overridden: above `read committed`, two processes
             // that write records concurrently would get serialisation failures.
             let set = format!(
-                "set statement_timeout = 0; set default_transaction_isolation = 'read committed'; select {}",
+                "set statement_timeout = 0; set default_transaction_isolation = 'read committed'; {}",
                 marks::KEEP_SYNCHRONOUS_COMMIT
             );
             let set = lease.connection.connection.rows(&set);

@@ -595,31 +595,48 @@ async fn a_process_continues_in_a_rewritten_table_unless_it_has_the_other_kind()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commits_stay_synchronous_after_a_change_of_the_configuration() {
+async fn a_reload_makes_commits_synchronous_but_not_asynchronous() {
+    for (before, after) in [("on", "off"), ("local", "on")] {
+        assert_eq!(
+            settings_of_commits(before, after).await,
+            ["on", "on"],
+            "{before}, {after}"
+        );
+    }
+}
+
+async fn reload_synchronous_commit(world: &World, value: &str) {
+    for statement in [
+        &format!("alter system set synchronous_commit = {value}"),
+        "select pg_reload_conf()",
+    ] {
+        world.client.batch_execute(statement).await.unwrap();
+    }
+    world
+        .wait_until(&format!(
+            "select current_setting('synchronous_commit') = '{value}'"
+        ))
+        .await;
+}
+
+/// The values of `synchronous_commit` in a sync and on a connection for decisions, after a reload.
+async fn settings_of_commits(before: &str, after: &str) -> Vec<String> {
     let server = PostgresServer::start(&fresh_folder(), &[("max_prepared_transactions", "50")]).unwrap();
     let world = World::at(&server.url("postgres"), "reconfigured").await;
+    reload_synchronous_commit(&world, before).await;
     let (_postgres, journal) = registered(&world.options(), "127.0.0.1:1").await;
     let note = "create table settings (setting text not null);
                 create function note() returns trigger language plpgsql as
                     'begin insert into settings values (current_setting(''synchronous_commit'')); return new; end';
                 create trigger note before insert on unanimo_participants for each row execute function note();
                 create trigger note before insert on unanimo_marks for each row execute function note()";
-    for statement in [
-        note,
-        "alter system set synchronous_commit = off",
-        "select pg_reload_conf()",
-    ] {
-        world.client.batch_execute(statement).await.unwrap();
-    }
-    world
-        .wait_until("select current_setting('synchronous_commit') = 'off'")
-        .await;
+    world.client.batch_execute(note).await.unwrap();
+    reload_synchronous_commit(&world, after).await;
     journal.sync().await.unwrap();
-    // Runs on a connection for decisions.
     journal.settle(transaction(1), RequestHash::NONE).await.unwrap();
     let settings = world
         .client
         .query_one("select array_agg(setting) from settings", &[])
         .await;
-    assert_eq!(settings.unwrap().get::<_, Vec<String>>(0), ["on", "on"]);
+    settings.unwrap().get(0)
 }

@@ -1,5 +1,6 @@
 //! The periodic sweep for lost and orphaned transactions.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
@@ -11,22 +12,37 @@ use crate::journal::registered;
 use crate::reservations::take_lamp;
 use crate::support::{TIMEOUT, World, commit, take_seat, transaction, vote, yes};
 
-/// Waits until a gauge satisfies the condition.
+/// Waits until the condition holds for the value of a gauge.
 async fn wait_for(metrics: &Snapshotter, name: &str, holds: impl Fn(f64) -> bool) {
+    wait_for_snapshot(metrics, |gauges| {
+        gauges.get(name).is_some_and(|value| holds(*value))
+    })
+    .await;
+}
+
+/// Waits until one snapshot has these values. A zero alone proves nothing, because a snapshot resets all gauges.
+async fn wait_for_all(metrics: &Snapshotter, values: [(&str, f64); 2]) {
+    wait_for_snapshot(metrics, |gauges| {
+        values
+            .iter()
+            .all(|(name, value)| gauges.get(*name) == Some(value))
+    })
+    .await;
+}
+
+async fn wait_for_snapshot(metrics: &Snapshotter, holds: impl Fn(&BTreeMap<String, f64>) -> bool) {
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
-        let all = metrics.snapshot().into_vec();
-        let value = all.into_iter().find_map(|(key, _, _, value)| match value {
-            DebugValue::Gauge(value) if key.key().name() == name => Some(value.into_inner()),
+        let all = metrics.snapshot().into_vec().into_iter();
+        let gauges = all.filter_map(|(key, _, _, value)| match value {
+            DebugValue::Gauge(value) => Some((key.key().name().to_owned(), value.into_inner())),
             _ => None,
         });
-        if value.is_some_and(&holds) {
+        let gauges = gauges.collect();
+        if holds(&gauges) {
             return;
         }
-        assert!(
-            tokio::time::Instant::now() < deadline,
-            "timed out: {name}: {value:?}"
-        );
+        assert!(tokio::time::Instant::now() < deadline, "timed out: {gauges:?}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -52,11 +68,14 @@ async fn promise_age_and_lost_promises_are_exported() {
     .await;
     // A committed promise is not reported as lost.
     commit(&postgres, 2, redo).await;
-    wait_for(&metrics, "unanimo_postgres_prepared_transactions", |count| {
-        count == 1.0
-    })
+    wait_for_all(
+        &metrics,
+        [
+            ("unanimo_postgres_prepared_transactions", 1.0),
+            ("unanimo_postgres_lost_promises", 0.0),
+        ],
+    )
     .await;
-    wait_for(&metrics, "unanimo_postgres_lost_promises", |lost| lost == 0.0).await;
     let gid = "select gid from pg_prepared_xacts where starts_with(gid, 'unanimo/test/exported/')";
     let gid: String = world.client.query_one(gid, &[]).await.unwrap().get(0);
     let by_hand = format!("rollback prepared '{gid}'");
