@@ -107,17 +107,16 @@ async fn drop_expired(
         page.map_err(DriverError::storage)
     };
     let forget = async |transactions: Vec<TransactionId>| {
-        let forgotten = transactions.clone();
-        let applied = shared.propose(Command::Forget { transactions }).await?;
-        crate::metrics::count_forgotten(forgotten.len());
-        // An abort is forgotten even while its task delivers it to an unreachable member.
-        let running = shared.running();
-        for active in forgotten
-            .iter()
-            .filter_map(|transaction| running.get(transaction))
-        {
-            active.inbox.forget();
+        // An abort expires even while its task delivers it to an unreachable member. The task ends first, because a proposal that times
+        // out may still be applied.
+        for transaction in &transactions {
+            if let Some(active) = shared.running().get(transaction) {
+                active.inbox.forget();
+            }
         }
+        let count = transactions.len();
+        let applied = shared.propose(Command::Forget { transactions }).await?;
+        crate::metrics::count_forgotten(count);
         Ok(applied)
     };
     records.tick(page, forget).await?;

@@ -120,7 +120,7 @@ impl Inbox {
         self.received.notify_one();
     }
 
-    /// Ends the task, because the table has dropped the record of its decision. Members in doubt inquire, and get an Abort (R7).
+    /// Ends the task, because the record of its decision has expired. Members in doubt inquire, and get an Abort (R7).
     pub(crate) fn forget(&self) {
         self.is_forgotten.store(true, Ordering::Release);
         self.received.notify_one();
