@@ -13,7 +13,7 @@ use crate::values::refusal::{ABORTED, TOO_LATE};
 use crate::{IgnoreReason, RequestHash, Timestamp, TransactionId, Vote};
 
 const UNFINISHED: &str = "an operation was still running when the commit was requested";
-const EXPIRED: &str = "the deadline passed before the commit was requested";
+const EXPIRED: &str = "the deadline passed before the commit was requested, or the participant shut down";
 const COMMITTING: &str = "the commit of the transaction has begun here, it takes no more operations";
 
 fn refused(reason: &str) -> JoinAnswer {
