@@ -54,7 +54,7 @@ impl<D: Database> Pool<D> {
             mariadb,
             is_read_committed: false,
             idle: IdleConnections::default(),
-            permits: Arc::new(Semaphore::new(size)),
+            permits: Arc::new(Semaphore::new(size.min(Semaphore::MAX_PERMITS))),
         }
     }
 

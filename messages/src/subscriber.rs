@@ -27,6 +27,15 @@ pub trait Subscriber: Send + 'static {
         &mut self,
         receipts: Vec<Self::Receipt>,
     ) -> impl Future<Output = Result<(), SubscribeError>> + Send;
+
+    /// Ends the subscription, and waits until the broker can give its messages to other subscribers. A [`Consumer`](crate::Consumer) calls
+    /// this when it stops. A drop does not wait, so the process may exit first.
+    fn close(self) -> impl Future<Output = ()> + Send
+    where
+        Self: Sized,
+    {
+        async move { drop(self) }
+    }
 }
 
 /// A delivered message.

@@ -46,6 +46,10 @@ impl<S: Subscriber> Subscriber for RecordingSubscriber<S> {
     async fn acknowledge(&mut self, receipts: Vec<S::Receipt>) -> Result<(), SubscribeError> {
         self.subscriber.acknowledge(receipts).await
     }
+
+    async fn close(self) {
+        self.subscriber.close().await;
+    }
 }
 
 /// The number of messages that were delivered more than once, to any process.

@@ -32,7 +32,7 @@ pub(crate) struct Letter {
     pub(crate) next_attempt: Option<Timestamp>,
     /// The number of messages behind it.
     pub(crate) waiting: u64,
-    /// The saga, if the message is a saga's command.
+    /// The saga, if the message is a command of a saga that has not ended. Only `Letters::find` sets it.
     pub(crate) saga: Option<Instance>,
 }
 
@@ -52,7 +52,7 @@ impl Letter {
         }
     }
 
-    /// The service that has sent the message. None for a message in the outbox, which has a single sender: the service itself.
+    /// The service that has sent the message. None if the message is unreadable, or is in the outbox, whose only sender is the service.
     pub(crate) fn source(&self) -> Option<&str> {
         let message = self.message.as_ref().ok()?;
         Some(&*message.source).filter(|source| !source.is_empty())

@@ -54,7 +54,7 @@ impl<D: Database + Clone> Letters<D> {
         self.has_sagas.then_some(&self.database)
     }
 
-    /// Passes all messages to `show`, page by page, until it returns false.
+    /// Passes the first message of each blocked key to `show`, page by page, until it returns false.
     pub(crate) async fn read(
         &mut self,
         mut show: impl FnMut(Vec<Letter>) -> io::Result<bool>,
@@ -177,7 +177,7 @@ fn unknown(id: LetterId) -> BoxError {
         .into()
 }
 
-/// Passes all dead letters to `show`, page by page. Stops and returns false as soon as `show` returns false.
+/// Passes the first dead letter of each blocked key to `show`, page by page. Stops and returns false as soon as `show` returns false.
 async fn read_inbox<D: Database>(
     inbox: &DeadLetters<D>,
     mut show: impl FnMut(Vec<DeadLetter>) -> io::Result<bool>,

@@ -51,8 +51,8 @@ impl FromStr for SagaId {
 /// The columns of `sagas`.
 pub(crate) const COLUMNS: [&str; 6] = ["SAGA", "ID", "STATUS", "STEP", "SINCE", "ERROR"];
 
-/// Passes all sagas and the names of their kinds to `show`, page by page, until it returns false. Within a kind, the sagas that need an
-/// operator come first.
+/// Passes the sagas that have not ended, and the names of their kinds, to `show`, page by page, until it returns false. Within a kind, the
+/// sagas that need an operator come first.
 pub(crate) async fn read<D: Database + Clone>(
     database: &D,
     mut show: impl FnMut(&str, &[Instance]) -> io::Result<bool>,
@@ -105,8 +105,9 @@ pub(crate) fn row(name: &str, saga: &Instance) -> [String; COLUMNS.len()] {
     // The error of the last attempt is more useful than the reason of the compensation.
     let error = saga.error.as_deref().or(saga.reason.as_deref());
     [
-        cell(name, WIDTH),
-        cell(&saga.id, WIDTH),
+        // Not truncated, because other commands take these two as their argument.
+        cell(name, usize::MAX),
+        cell(&saga.id, usize::MAX),
         status(saga).replace('_', " "),
         cell(&step(saga), WIDTH),
         timestamp(saga.since).date().to_string(),

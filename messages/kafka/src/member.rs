@@ -1,5 +1,6 @@
 //! The membership in a consumer group, from joining to leaving.
 
+use std::convert::Infallible;
 use std::ops::Deref;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
@@ -10,6 +11,7 @@ use krafka::consumer::{
 };
 use krafka::{CloseOptions, ConsumerRecord, KrafkaError};
 use tokio::runtime::Handle;
+use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use unanimo_messages::Offset;
 use unanimo_messages::broker::{Failure, error_chain};
@@ -62,13 +64,17 @@ pub(crate) struct Member<'a> {
 }
 
 /// Drop guard: closes the consumer, also if the join fails or is cancelled.
-struct ConsumerGuard(Arc<Consumer>);
+struct ConsumerGuard {
+    consumer: Arc<Consumer>,
+    /// See [`Source::membership`].
+    membership: mpsc::Sender<Infallible>,
+}
 
 impl Deref for ConsumerGuard {
     type Target = Consumer;
 
     fn deref(&self) -> &Consumer {
-        &self.0
+        &self.consumer
     }
 }
 
@@ -78,12 +84,13 @@ impl Drop for ConsumerGuard {
         let Ok(runtime) = Handle::try_current() else {
             return;
         };
-        let consumer = Arc::clone(&self.0);
+        let (consumer, membership) = (Arc::clone(&self.consumer), self.membership.clone());
         runtime.spawn(async move {
             let options = CloseOptions::new().timeout(CLOSE_TIMEOUT);
             if let Err(error) = consumer.close_with(options).await {
                 tracing::debug!(error = %error_chain(&error), "cannot leave the consumer group");
             }
+            drop(membership);
         });
     }
 }
@@ -162,9 +169,12 @@ impl<'a> Member<'a> {
             .build();
         let consumer = consumer.await;
         let consumer = consumer.map_err(|error| connect_failure(&error, &options.servers))?;
-        let consumer = ConsumerGuard(Arc::new(consumer));
+        let consumer = ConsumerGuard {
+            consumer: Arc::new(consumer),
+            membership: source.membership.clone(),
+        };
         // The cell is set only here.
-        let _ = handover.consumer.set(Arc::downgrade(&consumer.0));
+        let _ = handover.consumer.set(Arc::downgrade(&consumer.consumer));
         let found = metadata(&consumer, topic).await?;
         let start = check_subscription(&consumer, source, stored.as_deref()).await?;
         let joined = consumer.subscribe([topic]).await;
@@ -301,8 +311,8 @@ impl<'a> Member<'a> {
         Ok(())
     }
 
-    /// Returns when a broker cannot be reached. The client itself would only log that, and reconnect with stale passwords and
-    /// certificates.
+    /// Returns when a broker cannot be reached, or the topic is missing or forbidden. The client itself would only log a lost connection,
+    /// and reconnect with stale passwords and certificates.
     pub(crate) async fn monitor_connections(&self) -> Failure {
         let mut turn = 0_usize;
         loop {

@@ -26,7 +26,7 @@ pub(crate) fn read(record: &ConsumerRecord) -> Result<Message, Unreadable> {
     let subject = format!("{PREFIX}subject");
     let header = |name: &str| match record.header_str(name) {
         // Other producers may set only the record's own key.
-        None if name == subject => record.key_str().map(str::to_owned),
+        None if name == subject => record.key.as_deref().map(key_text),
         value => value.map(str::to_owned),
     };
     Message::from_headers(PREFIX, &record.topic, payload.clone(), header).map_err(|reason| Unreadable {
@@ -43,6 +43,14 @@ pub(crate) fn read(record: &ConsumerRecord) -> Result<Message, Unreadable> {
         topic: record.topic.to_string(),
         payload,
     })
+}
+
+/// A record's key as an ordering key. A binary key, such as Java's `long`, becomes hexadecimal, because databases store no NUL in a text.
+fn key_text(key: &[u8]) -> String {
+    match std::str::from_utf8(key) {
+        Ok(text) if !text.contains('\0') => text.to_owned(),
+        _ => hex::encode(key),
+    }
 }
 
 /// Hashes the content as well as the timestamp, because producers may give different records the same timestamp.

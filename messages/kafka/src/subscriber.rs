@@ -1,8 +1,10 @@
 //! Receives messages from a topic.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use tokio::sync::mpsc;
 use unanimo_messages::broker::Deliveries;
 use unanimo_messages::{Delivery, OffsetStore, SubscribeError, Subscriber};
 
@@ -18,6 +20,8 @@ use crate::source::Source;
 #[derive(Debug)]
 pub struct KafkaSubscriber {
     deliveries: Deliveries<KafkaReceipt>,
+    /// Closes when the reader has ended, and has left the group.
+    has_left: mpsc::Receiver<Infallible>,
 }
 
 impl KafkaSubscriber {
@@ -44,15 +48,18 @@ impl KafkaSubscriber {
 
     fn start(options: KafkaOptions, topic: &str, name: &str, offsets: Option<OffsetStore>) -> Self {
         let prefetch = options.prefetch;
+        let (membership, has_left) = mpsc::channel(1);
         let source = Source {
             options,
             topic: topic.to_owned(),
             group: name.to_owned(),
             offsets: offsets.map(Arc::new),
             has_subscribed: AtomicBool::new(false),
+            membership,
         };
         Self {
             deliveries: Deliveries::read(prefetch, |sender| Reader::new(source, sender).run()),
+            has_left,
         }
     }
 }
@@ -67,5 +74,10 @@ impl Subscriber for KafkaSubscriber {
     async fn acknowledge(&mut self, receipts: Vec<KafkaReceipt>) -> Result<(), SubscribeError> {
         receipts.into_iter().for_each(KafkaReceipt::acknowledge);
         Ok(())
+    }
+
+    async fn close(mut self) {
+        drop(self.deliveries);
+        self.has_left.recv().await;
     }
 }

@@ -1,5 +1,6 @@
 //! Consumes a queue.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -7,6 +8,7 @@ use futures::future::join_all;
 use lapin::options::{BasicAckOptions, BasicConsumeOptions, BasicQosOptions};
 use lapin::types::FieldTable;
 use lapin::{Connection, Consumer};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 use unanimo_messages::broker::Failure;
 use unanimo_messages::{Delivery, SubscribeError, Subscriber};
@@ -23,9 +25,11 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Consumes a queue. Without `x-single-active-consumer` several subscribers share its messages, and may process messages of one key out
 /// of order. RabbitMQ 4 drops a message of a quorum queue after 20 unacknowledged deliveries, unless `x-delivery-limit` is -1.
 pub struct RabbitMqSubscriber {
-    target: Target,
+    target: Arc<Target>,
     queue: String,
     prefetch: u16,
+    /// The connection attempt. It is a task, so that it continues if `receive` is cancelled.
+    opening: JoinSet<Result<Subscription, Failure>>,
     subscription: Option<Subscription>,
 }
 
@@ -54,11 +58,27 @@ impl RabbitMqSubscriber {
     /// The URL cannot be used.
     pub fn new(options: RabbitMqOptions, queue: impl Into<String>) -> Result<Self, UrlError> {
         Ok(Self {
-            target: Target::new(&options)?,
+            target: Arc::new(Target::new(&options)?),
+            opening: JoinSet::new(),
             queue: queue.into(),
             prefetch: options.prefetch,
             subscription: None,
         })
+    }
+
+    /// Cancel-safe.
+    async fn open(&mut self) -> Result<Subscription, Failure> {
+        loop {
+            match self.opening.join_next().await {
+                Some(opened) => return opened.map_err(|error| Failure::Unavailable(error.to_string()))?,
+                None => {
+                    let (target, queue, prefetch) =
+                        (Arc::clone(&self.target), self.queue.clone(), self.prefetch);
+                    self.opening
+                        .spawn(async move { Subscription::open(&target, &queue, prefetch).await });
+                }
+            }
+        }
     }
 }
 
@@ -97,7 +117,7 @@ impl Subscriber for RabbitMqSubscriber {
     async fn receive(&mut self) -> Result<Delivery<Self::Receipt>, SubscribeError> {
         let subscription = match self.subscription.take() {
             Some(subscription) => subscription,
-            None => Subscription::open(&self.target, &self.queue, self.prefetch).await?,
+            None => self.open().await?,
         };
         // Stored before the wait, so that the subscription remains if this future is dropped.
         let subscription = self.subscription.insert(subscription);

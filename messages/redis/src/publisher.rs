@@ -10,7 +10,7 @@ use crate::RedisOptions;
 use crate::entry::{append, array, text};
 use crate::session::{Connection, failure};
 
-/// The default maximum size of a value in Redis. It closes the connection for a larger one.
+/// The default maximum size of a value in Redis. The server closes the connection for a larger one.
 const MAX_PAYLOAD: usize = 512 * 1024 * 1024;
 
 /// The lowest value that Redis accepts for `proto-max-bulk-len`.

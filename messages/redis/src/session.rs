@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
 use redis::{
-    AsyncConnectionConfig, Cmd, ConnectionAddr, ErrorKind, IntoConnectionInfo as _, RedisConnectionInfo,
-    RedisError, Value,
+    AsyncConnectionConfig, Cmd, ConnectionAddr, ErrorKind, IntoConnectionInfo as _, ProtocolVersion,
+    RedisConnectionInfo, RedisError, Value,
 };
 use tokio::time::timeout;
 use unanimo_messages::broker::{Failure, Session, Transport, connect, is_local, password, tls};
@@ -45,7 +45,8 @@ impl Connection {
         let ConnectionAddr::Tcp(host, port) = info.addr() else {
             return Err(bad_url());
         };
-        let mut user = info.redis_settings().clone();
+        // Replies are parsed in this version, whatever the URL selects.
+        let mut user = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP2);
         if let Some(password) = password(options.password_file.as_deref()).await? {
             user = user.set_password(password);
         }

@@ -10,13 +10,13 @@ mod reception;
 mod work;
 
 use std::panic::resume_unwind;
-use std::pin::pin;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use tokio::select;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::database::Database;
 use crate::inbox::Inbox;
@@ -82,12 +82,13 @@ impl<S: Subscriber, D: Database> Consumer<S, D> {
     /// Changes the options. A `parallel` or `in_flight` of zero counts as one.
     #[must_use]
     pub fn options(self, mut options: ConsumerOptions) -> Self {
-        options.parallel = options.parallel.max(1);
+        options.parallel = options.parallel.clamp(1, Semaphore::MAX_PERMITS);
         options.in_flight = options.in_flight.max(1);
         Self { options, ..self }
     }
 
-    /// Handles messages until `stop` completes. Then the consumer waits for the running handlers, and starts no others.
+    /// Handles messages until `stop` completes. Then the consumer waits for the running handlers, starts no others, and closes the
+    /// subscriber.
     ///
     /// Each message gets a clone of the handler. Dropping the future stops the consumer immediately, and loses no message.
     pub async fn run<H, R>(self, handler: H, stop: impl Future<Output = ()>)
@@ -103,7 +104,7 @@ impl<S: Subscriber, D: Database> Consumer<S, D> {
         background.spawn(keep_retrying(Arc::clone(&work)));
         background.spawn(keep_cleaning_up(Arc::clone(&work)));
         let mut reception = ReceiveLoop::new(self.subscriber, Arc::clone(&work));
-        let mut receiving = pin!(async {
+        let mut receiving = Box::pin(async {
             reception.run().await;
             reception.drain().await;
         });
@@ -115,6 +116,7 @@ impl<S: Subscriber, D: Database> Consumer<S, D> {
             Some(Err(error)) = background.join_next() => resume_unwind(error.into_panic()),
         }
         // The timeout includes the wait for an acknowledgement that the broker does not answer.
+        let stopped_at = Instant::now();
         let drained = timeout(stop_timeout, async {
             receiving.await;
             while background.join_next().await.is_some() {}
@@ -123,5 +125,9 @@ impl<S: Subscriber, D: Database> Consumer<S, D> {
             let consumer = work.inbox.consumer();
             tracing::warn!(%consumer, "handlers cancelled after {stop_timeout:?}; their messages will be redelivered");
         }
+        drop(background);
+        // After this timeout the broker treats the stop as a crash, which loses no message.
+        let remaining = stop_timeout.saturating_sub(stopped_at.elapsed());
+        let _ = timeout(remaining, reception.into_subscriber().close()).await;
     }
 }

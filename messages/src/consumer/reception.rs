@@ -106,6 +106,11 @@ impl<S: Subscriber, D: Database> ReceiveLoop<S, D> {
         }
     }
 
+    /// Cancels the running handlers.
+    pub(super) fn into_subscriber(self) -> S {
+        self.subscriber
+    }
+
     /// Acknowledges messages whose handlers have ended, while other handlers continue.
     async fn acknowledge(&mut self) {
         let (receipts, after_losses) = self.messages.take_settled();

@@ -24,7 +24,7 @@ use crate::secrets::SecretFile;
 use crate::signature::{Keys, SecretError, SigningKey};
 use crate::subscriber::PendingRequest;
 
-/// Maximum difference between a sender's clock and ours. An older request may be a replay.
+/// Maximum difference between a request's timestamp and this server's clock. An older request may be a replay.
 const TOLERANCE: Duration = Duration::from_secs(5 * 60);
 
 /// Maximum characters of an id, which becomes a key of the inbox.

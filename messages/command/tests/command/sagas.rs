@@ -187,7 +187,8 @@ async fn sagas_that_have_not_ended_are_listed() {
         create_saga_tables(&mut sql).await.unwrap();
         let deliveries = Saga::new("deliveries").step(Step::new("deliver", deliver));
         sql.begin().await.unwrap();
-        for id in ["1", "2"] {
+        let long = "order-019b76da-a800-7000-8000-000000000001";
+        for id in ["1", long] {
             assert!(deliveries.begin(&mut sql, id, &7).await.unwrap());
         }
         assert!(payments().begin(&mut sql, "1", &7).await.unwrap());
@@ -204,11 +205,12 @@ async fn sagas_that_have_not_ended_are_listed() {
             .collect();
         let expected = [
             ["deliveries", "1", "running", "deliver"],
-            ["deliveries", "2", "running", "deliver"],
+            ["deliveries", long, "running", "deliver"],
             ["payments", "1", "running", "charge"],
         ];
         assert_eq!(places, expected);
         let text = run(&world.url, &["sagas"]).await.output;
         assert!(text.starts_with("SAGA ") && text.lines().count() == 4, "{text}");
+        assert!(text.contains(long), "{text}");
     }
 }

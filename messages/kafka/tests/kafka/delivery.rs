@@ -184,22 +184,32 @@ async fn foreign_messages_are_parsed_or_delivered_as_unreadable() {
     create_topic(name, 1).await;
     let producer = client().await.producer().build().await.unwrap();
     let event = [("ce_id", "7"), ("ce_source", "/shop"), ("ce_type", "OrderPlaced")];
-    let event = event
-        .into_iter()
-        .fold(Record::new(name, "{}").key("42"), |record, (header, value)| {
-            record.header(header, value)
-        });
-    for record in [event, Record::new(name, "hello")] {
+    let keys = [
+        (&b"42"[..], "42"),
+        (b"\0\0\0\x2a", "0000002a"),
+        (b"\0\0\0\xc8", "000000c8"),
+    ];
+    let events = keys.map(|(key, _)| {
+        let record = Record::new(name, "{}").key(key);
+        event
+            .into_iter()
+            .fold(record, |record, (header, value)| record.header(header, value))
+    });
+    for record in events.into_iter().chain([Record::new(name, "hello")]) {
         let _ = producer.send(record).await.unwrap();
     }
     producer.close().await.unwrap();
 
     let mut subscriber = subscribe(options(&network), name);
-    let readable = receive(&mut subscriber).await;
-    assert_eq!(readable.message.unwrap().key, "42");
+    let mut receipts = Vec::new();
+    for (_, key) in keys {
+        let readable = receive(&mut subscriber).await;
+        assert_eq!(readable.message.unwrap().key, key);
+        receipts.push(readable.receipt);
+    }
     let delivery = receive(&mut subscriber).await;
     let unreadable = delivery.message.unwrap_err();
-    assert!(unreadable.id.starts_with("foreign/0/1 "), "{}", unreadable.id);
+    assert!(unreadable.id.starts_with("foreign/0/3 "), "{}", unreadable.id);
     assert_eq!(&*unreadable.payload, &b"hello"[..]);
     assert!(unreadable.reason.contains("ce_id"), "{unreadable}");
     drop(delivery.receipt);
@@ -263,4 +273,33 @@ async fn a_backlog_is_fetched_once() {
         delivery = receive(&mut subscriber).await;
     }
     assert_eq!(broker.request_count(ApiKey::Fetch), fetches);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_closed_subscriber_has_left_its_group_before_the_process_exits() {
+    let (name, network) = ("closed", network().await);
+    create_topic(name, 1).await;
+    let publisher = KafkaPublisher::new(options(&network));
+    publish(&publisher, &message(name, "a", 0)).await;
+    let first = options(&network);
+    let process = async move {
+        let mut first = subscribe(first, name);
+        let receipt = receive(&mut first).await.receipt;
+        first.acknowledge(vec![receipt]).await.unwrap();
+        first.close().await;
+    };
+    // The end of this runtime cancels its tasks, as an exit does.
+    let runtime = || {
+        tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .unwrap()
+    };
+    tokio::task::spawn_blocking(move || runtime().block_on(process))
+        .await
+        .unwrap();
+    until_committed(name, 1).await;
+
+    publish(&publisher, &message(name, "a", 1)).await;
+    assert_eq!(number(&receive(&mut subscribe(options(&network), name)).await), 1);
 }

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant, SystemTime};
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use lapin::BasicProperties;
 use lapin::options::BasicPublishOptions;
 use lapin::types::{AMQPValue, FieldTable};
@@ -175,4 +175,22 @@ async fn hundreds_of_publishes_are_in_flight() {
     println!("{rate:.0} confirmed messages a second with 256 in flight");
     let purged = admin.0.queue_purge("many".into(), Default::default()).await;
     assert_eq!(purged.unwrap(), count);
+}
+
+#[tokio::test]
+async fn a_subscriber_connects_although_its_calls_are_cancelled() {
+    let server = SERVER.read().await;
+    Admin::connect(&server).await.declare("cancelled", &[]).await;
+    let sent = message("cancelled", "", 1);
+    publisher(&server).publish(&sent).await.unwrap();
+    let mut subscriber = subscriber(&server, "cancelled");
+    let deadline = Instant::now() + Duration::from_secs(60);
+    let delivery = loop {
+        if let Some(Ok(delivery)) = subscriber.receive().now_or_never() {
+            break delivery;
+        }
+        assert!(Instant::now() < deadline, "the subscriber has not connected");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    };
+    assert_eq!(delivery.message.unwrap().id, sent.id);
 }

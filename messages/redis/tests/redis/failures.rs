@@ -42,7 +42,8 @@ async fn a_key_of_the_wrong_type_is_reported() {
 async fn an_oversized_message_is_refused_without_blocking_others() {
     let limit = [("proto-max-bulk-len", "1048576")];
     let server = RedisServer::start(&fresh_folder(), &limit).unwrap();
-    let publisher = RedisPublisher::new(options(&server.url()));
+    // In this version of the protocol the server reports its limit in another format.
+    let publisher = RedisPublisher::new(options(&format!("{}?protocol=resp3", server.url())));
     for size in [1024 * 1024 + 1, 64 * 1024 * 1024] {
         let large = Message {
             payload: vec![0; size].into(),

@@ -337,3 +337,33 @@ async fn a_handler_that_hangs_stops_other_keys_for_one_timeout_only() {
     wait_until("the other key", async || handled.lock().unwrap().contains("2")).await;
     running.abort();
 }
+
+/// A subscription without messages that reports its `close`.
+struct ClosingSubscription(Arc<Notify>);
+
+impl Subscriber for ClosingSubscription {
+    type Receipt = u64;
+
+    async fn receive(&mut self) -> Result<Delivery<u64>, SubscribeError> {
+        pending().await
+    }
+
+    async fn acknowledge(&mut self, _: Vec<u64>) -> Result<(), SubscribeError> {
+        Ok(())
+    }
+
+    async fn close(self) {
+        tokio::task::yield_now().await;
+        self.0.notify_one();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_consumer_that_stops_waits_until_its_subscriber_is_closed() {
+    let closed = Arc::new(Notify::new());
+    let subscription = ClosingSubscription(Arc::clone(&closed));
+    let consumer = Consumer::new(Inbox::new("billing"), subscription, EmptyDatabase);
+    let handler = async move |_: Message| -> Result<(), BoxError> { Ok(()) };
+    consumer.run(handler, async {}).await;
+    assert!(futures::FutureExt::now_or_never(closed.notified()).is_some());
+}
