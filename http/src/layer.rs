@@ -15,8 +15,8 @@ use crate::caller::Caller;
 use crate::handling::{Failure, RequestHandler};
 use crate::options::IdempotencyOptions;
 
-/// Runs each request once, and replays the stored response to its retries. GET, HEAD, OPTIONS and TRACE requests are forwarded
-/// unchanged.
+/// Runs each request once, and replays the stored response to its retries. Requests with a safe method, such as GET, HEAD and
+/// OPTIONS, are forwarded unchanged.
 ///
 /// Clones share their connections. Routes that share a database may have separate layers, provided that the layers identify callers in the
 /// same way.

@@ -66,7 +66,8 @@ impl Certificate {
         Self::from_der(&der)
     }
 
-    /// The subject in the format of RFC 4514, as `openssl x509 -subject -nameopt RFC2253` prints it: `CN=billing,O=Shop`.
+    /// The subject in the format of RFC 4514, such as `CN=billing,O=Shop`. `openssl x509 -subject -nameopt RFC2253` spells some attribute
+    /// names differently, and escapes characters outside ASCII.
     pub fn subject(&self) -> &str {
         &self.subject
     }

@@ -102,6 +102,7 @@ async fn responses_outlive_the_process_for_their_retention() {
         let for_ever = IdempotencyOptions {
             retention: Duration::MAX,
             wait: Duration::MAX,
+            connections: usize::MAX,
             ..long_timeouts()
         };
         assert_eq!(

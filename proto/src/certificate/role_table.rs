@@ -34,7 +34,8 @@ pub enum Holder {
 pub enum BadEntry {
     /// The subject is malformed.
     #[error(
-        "{0:?} is no subject; write it as `openssl x509 -noout -subject -nameopt RFC2253` does: CN=billing,O=Shop"
+        "{0:?} is no subject; write it as `openssl x509 -noout -subject -nameopt RFC2253` does: CN=billing,O=Shop. Write a rare \
+         attribute as OID=#HEX, as the refusal of a certificate without a role shows it"
     )]
     BadSubject(String),
     /// The role is malformed.
@@ -75,7 +76,8 @@ impl RoleTable {
         }
     }
 
-    /// A table of names, each with its role, such as `("CN=billing,O=Shop", "client/billing")`. A name with a scheme is a URI.
+    /// A table of names, each with its role, such as `("CN=billing,O=Shop", "client/billing")`. A name that begins with `scheme://`
+    /// is a URI; any other name is a subject.
     ///
     /// # Errors
     ///
