@@ -120,17 +120,16 @@ impl SharedRegistrar {
         if !is_known {
             let witness = match state.is_confirmed {
                 // The sync yields a new position, so that a late registration cannot restore an earlier list of addresses.
-                true => match self
-                    .with_heartbeats(
-                        self.supervisor
-                            .try_once("all", "sync", self.shared.journal.sync()),
-                    )
-                    .await
-                {
-                    Some(Some(witness)) => witness,
-                    Some(None) => return HeartbeatOutcome::Failed,
-                    None => return HeartbeatOutcome::Stopped,
-                },
+                true => {
+                    let sync = self
+                        .supervisor
+                        .try_once("all", "sync", self.shared.journal.sync());
+                    match self.with_heartbeats(sync).await {
+                        Some(Some(witness)) => witness,
+                        Some(None) => return HeartbeatOutcome::Failed,
+                        None => return HeartbeatOutcome::Stopped,
+                    }
+                }
                 // Registers the position from when the database server started, because a newer position would hide missing records.
                 false => state.witness,
             };
