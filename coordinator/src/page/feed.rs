@@ -11,7 +11,6 @@ use tokio::time::{Instant, timeout};
 use unanimo_proto::transport::Connector;
 
 use super::decision_history::DecisionHistory;
-use super::shared_channels::SharedChannels;
 use crate::commands::{ClusterOperator, ParticipantCache};
 
 /// Time to live of the cached data.
@@ -80,8 +79,7 @@ impl Feed {
                 }
             }
         }
-        let connector = SharedChannels::new(Arc::clone(&self.connector));
-        let operator = ClusterOperator::new(Arc::new(connector), nodes);
+        let operator = ClusterOperator::new(Arc::clone(&self.connector), nodes);
         let overview = operator.overview(&mut collected.participants).await;
         let overview = overview.map_err(|error| error.to_string())?;
         collected.known.clear();

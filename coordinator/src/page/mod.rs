@@ -9,7 +9,6 @@ mod decision_history;
 mod feed;
 mod local_page;
 mod node_page;
-mod shared_channels;
 
 use std::sync::Arc;
 

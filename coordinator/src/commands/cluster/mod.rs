@@ -1,7 +1,6 @@
 //! Commands of an operator to a whole cluster. The address of any node is enough to find the others.
 
 mod awaited_member;
-mod connections;
 mod diagnosis;
 mod interventions;
 mod leadership;
@@ -9,6 +8,7 @@ mod lock_chain;
 mod overview;
 mod participant_cache;
 mod revocation;
+mod shared_channels;
 mod status;
 mod status_output;
 mod transactions;
@@ -22,9 +22,9 @@ use std::sync::Arc;
 use unanimo_proto::transport::{Connector, TcpConnector};
 
 use super::operator::{Operator, OperatorError};
-use connections::Connections;
 use leadership::NoLeader;
 pub(crate) use participant_cache::ParticipantCache;
+use shared_channels::SharedChannels;
 pub use status::{ClusterCondition, ClusterStatus};
 pub use transactions::{TransactionList, TransactionQuery};
 use view::ClusterView;
@@ -63,6 +63,6 @@ impl ClusterOperator {
     }
 
     async fn view(&self) -> Result<ClusterView, OperatorError> {
-        ClusterView::collect(Connections::new(Arc::clone(&self.connector)), &self.nodes).await
+        ClusterView::collect(SharedChannels::new(Arc::clone(&self.connector)), &self.nodes).await
     }
 }

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, timeout};
 use unanimo_proto::v1;
 
-use super::connections::Connections;
+use super::shared_channels::SharedChannels;
 use super::{Operator, OperatorError};
 
 /// Timeout of a status call. A paused process accepts connections and never answers.
@@ -22,7 +22,7 @@ pub(super) struct ClusterView {
     pub(super) nodes: Vec<NodeView>,
     /// Nodes that the operator named, but that belong to another cluster of the same name. The nodes of a replaced cluster must not run.
     pub(super) foreign: Vec<NodeView>,
-    pub(super) connections: Connections,
+    pub(super) connections: SharedChannels,
 }
 
 pub(super) struct NodeView {
@@ -54,7 +54,7 @@ impl ClusterView {
     ///
     /// None of the given nodes answers, or their clusters have different names.
     pub(super) async fn collect(
-        connections: Connections,
+        connections: SharedChannels,
         addresses: &[String],
     ) -> Result<Self, OperatorError> {
         let begun = Instant::now();
@@ -111,7 +111,7 @@ impl ClusterView {
 
     /// A client for a node, on the connection that has returned its status.
     pub(super) fn operator(&self, node: &NodeView) -> Result<Operator, OperatorError> {
-        self.connections.to(&node.address)
+        Operator::over(&self.connections, &node.address)
     }
 
     /// The node that leads and takes transactions.
@@ -154,8 +154,8 @@ impl ShownCluster {
     }
 }
 
-async fn ask(connections: &Connections, address: &str, begun: Instant) -> Result<NodeAnswer, String> {
-    let operator = connections.to(address).map_err(|error| error.to_string())?;
+async fn ask(connections: &SharedChannels, address: &str, begun: Instant) -> Result<NodeAnswer, String> {
+    let operator = Operator::over(connections, address).map_err(|error| error.to_string())?;
     let asked = Instant::now();
     let status = match timeout(ANSWER_TIMEOUT, operator.status_of_node()).await {
         Ok(Ok(status)) => status,

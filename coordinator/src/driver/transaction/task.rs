@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 use unanimo_core::table::{Command, Proposal};
 use unanimo_core::{
     AbortReason, Decision, ParticipantId, RequestHash, Timestamp, Transaction, TransactionEffect,
-    TransactionId, TransactionInput, TransactionPhase,
+    TransactionInput, TransactionPhase,
 };
 use unanimo_trace::{Span, SpanKind};
 
@@ -44,14 +44,8 @@ enum TaskEvent {
     InboxRequests,
     /// Votes are missing after [`VOTE_OVERDUE`].
     VotesOverdue,
-    /// This node is no longer the leader, or does not know whether the decision was recorded.
-    Lost,
-    /// The proposal was refused, because it could contradict the decision of a lost cluster.
-    PossiblyCommitted,
-    /// The transaction was closed before it was decided. Prepared members inquire, and get an Abort.
-    Expired {
-        watermark: TransactionId,
-    },
+    /// The task ends without a decision, and the initiator gets this result.
+    Undecided(TransactionResult),
 }
 
 /// Runs one transaction in one term of this leader.
@@ -190,7 +184,7 @@ impl TransactionTask {
                         TaskEvent::Input(TransactionInput::TimerFired)
                     }
                 }
-                _ = &mut deposed => TaskEvent::Lost,
+                _ = &mut deposed => TaskEvent::Undecided(TransactionResult::Lost),
             };
             // Outcomes are taken before the event is handled, so that a vote that has arrived is not reported as missing.
             self.take_outcomes().await;
@@ -198,16 +192,8 @@ impl TransactionTask {
                 TaskEvent::Input(input) => self.advance(input, self.shared.time.wall_clock()).await,
                 TaskEvent::InboxRequests if inbox.is_forgotten() => return,
                 TaskEvent::InboxRequests => self.answer_requests().await,
-                TaskEvent::Lost => {
-                    self.answer(TransactionResult::Lost);
-                    return;
-                }
-                TaskEvent::PossiblyCommitted => {
-                    self.answer(TransactionResult::PossiblyCommitted);
-                    return;
-                }
-                TaskEvent::Expired { watermark } => {
-                    self.answer(TransactionResult::Expired { watermark });
+                TaskEvent::Undecided(result) => {
+                    self.answer(result);
                     return;
                 }
                 TaskEvent::VotesOverdue => self.mark_overdue_votes(),
@@ -378,17 +364,20 @@ impl TransactionTask {
                 Ok(ProposalOutcome::Record(record)) => {
                     TaskEvent::Input(TransactionInput::DecisionRecorded(record))
                 }
-                Ok(ProposalOutcome::Expired { watermark }) => TaskEvent::Expired { watermark },
+                // Prepared members inquire, and get an Abort.
+                Ok(ProposalOutcome::Expired { watermark }) => {
+                    TaskEvent::Undecided(TransactionResult::Expired { watermark })
+                }
                 Ok(ProposalOutcome::Superseded(participants)) => {
                     metrics::count_ignored_replies(Reply::Vote, IgnoredReply::Superseded, participants.len());
                     tracing::info!(transaction = %tx, ?participants, "participants restarted after voting; requesting their votes again");
                     TaskEvent::Input(TransactionInput::PromisesSuperseded { participants })
                 }
                 // The members in doubt inquire again.
-                Err(DriverError::Lost { .. }) => TaskEvent::PossiblyCommitted,
+                Err(DriverError::Lost { .. }) => TaskEvent::Undecided(TransactionResult::PossiblyCommitted),
                 Err(error) => {
                     tracing::info!(transaction = %tx, %error, "decision proposal failed; the next leader takes over");
-                    TaskEvent::Lost
+                    TaskEvent::Undecided(TransactionResult::Lost)
                 }
             }
         }));

@@ -1,4 +1,5 @@
-//! Shares connections among the calls that collect the data of the page.
+//! One connection for each address. An address may lead to several nodes, as that of a load balancer does, so a call on a second connection
+//! could reach a follower after the first one has found the leader there.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,6 +19,13 @@ impl SharedChannels {
             connector,
             channels: Mutex::default(),
         }
+    }
+}
+
+#[cfg(test)]
+impl Default for SharedChannels {
+    fn default() -> Self {
+        Self::new(unanimo_proto::transport::TcpConnector::shared())
     }
 }
 
