@@ -240,9 +240,11 @@ impl SharedRegistrar {
         error: CallError,
         refusals: &mut Refusals,
     ) -> HeartbeatOutcome {
+        // Whether the cluster has refused the position at which the current generation began.
+        let mut is_old_copy = false;
         if let CallError::Refused {
             reason: ErrorReason::Outdated,
-            message,
+            ..
         } = &error
         {
             let Some(state) = self.send_heartbeat().await else {
@@ -252,18 +254,20 @@ impl SharedRegistrar {
             if state.is_confirmed && state.witness > refused {
                 return HeartbeatOutcome::Failed;
             }
-            refusals.count(&error);
             // If the witness differs, another process has begun a generation.
-            let is_same = state.witness == refused && !state.is_confirmed;
-            if is_same || refusals.limit_reached() {
-                let message = message.clone();
-                self.lifecycle.stop(StopReason::Outdated { message });
-                return HeartbeatOutcome::Stopped;
-            }
-            return HeartbeatOutcome::Failed;
+            is_old_copy = state.witness == refused && !state.is_confirmed;
         }
         refusals.count(&error);
         match error {
+            CallError::Refused {
+                reason: ErrorReason::Outdated,
+                message,
+            } => {
+                if is_old_copy || refusals.limit_reached() {
+                    self.lifecycle.stop(StopReason::Outdated { message });
+                    return HeartbeatOutcome::Stopped;
+                }
+            }
             CallError::Refused { reason, message } if refusals.are_permanent(reason, &self.client) => {
                 self.lifecycle.stop(StopReason::Refused { message });
                 return HeartbeatOutcome::Stopped;
