@@ -1,6 +1,8 @@
 //! Converts messages to entries of a stream, and back. CloudEvents has no binding for Redis, so the fields are named like the headers of
 //! the HTTP binding.
 
+use std::fmt;
+
 use bytes::Bytes;
 use redis::{Cmd, Value};
 use unanimo_messages::{Message, Unreadable};
@@ -12,9 +14,32 @@ const DATA: &str = "data";
 /// An entry of a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
-    pub(crate) id: String,
+    pub(crate) id: EntryId,
     /// None if the entry was deleted from the stream.
     fields: Option<Vec<(String, Vec<u8>)>>,
+}
+
+/// The id of an entry, ordered as in its stream. The default precedes all entries.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct EntryId {
+    milliseconds: u64,
+    sequence: u64,
+}
+
+impl EntryId {
+    fn parse(text: &str) -> Option<Self> {
+        let (milliseconds, sequence) = text.split_once('-')?;
+        Some(Self {
+            milliseconds: milliseconds.parse().ok()?,
+            sequence: sequence.parse().ok()?,
+        })
+    }
+}
+
+impl fmt::Display for EntryId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.milliseconds, self.sequence)
+    }
 }
 
 /// The command that appends a message to its topic's stream.
@@ -52,7 +77,7 @@ pub(crate) fn array(value: Value) -> Vec<Value> {
 
 fn entry(value: Value) -> Option<Entry> {
     let mut parts = array(value).into_iter();
-    let id = text(parts.next()?)?;
+    let id = EntryId::parse(&text(parts.next()?)?)?;
     let fields = match parts.next()? {
         Value::Array(values) => Some(pairs(values)),
         _ => None,
@@ -87,7 +112,7 @@ impl Entry {
         let read = Message::from_headers(PREFIX, topic, payload.clone(), header);
         Some(read.map_err(|reason| Unreadable {
             reason,
-            id: self.id,
+            id: self.id.to_string(),
             topic: topic.to_owned(),
             payload,
         }))

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use unanimo_messages::Delivery;
 use unanimo_messages::broker::{DeliverySender, Failure, Start};
 
-use crate::entry::{Entry, array, entries};
+use crate::entry::{Entry, EntryId, array, entries};
 use crate::scripts::TakeReply;
 use crate::session::{BLOCK, Connection, failure};
 use crate::source::{RedisReceipt, Source};
@@ -79,34 +79,24 @@ impl Reader {
             );
         }
 
-        let limit = source.options.prefetch.max(1);
-        // First rereads the unacknowledged messages of an earlier connection. Reads them one by one, because an oversized reply may be what
-        // ended that connection.
-        let mut last = "0".to_owned();
-        loop {
-            source.held.room(limit).await;
-            let mut command = redis::cmd("XREADGROUP");
-            command.arg("GROUP").arg(consumer.group).arg(consumer.name);
-            command.arg("COUNT").arg(1).arg("STREAMS").arg(topic).arg(&last);
-            let own = first_stream(connection.run(&command).await.map_err(fail)?);
-            match own.first() {
-                Some(entry) => last.clone_from(&entry.id),
-                None => break,
-            }
-            self.deliver(own).await?;
-        }
-
+        let mut received = self.deliver_pending(&connection, EntryId::default()).await?;
         let deadline = u64::try_from(source.options.redelivery_time().as_millis()).unwrap_or(u64::MAX);
         loop {
-            let room = source.held.room(limit).await;
-            match consumer.take(&connection, deadline, room).await.map_err(fail)? {
+            let room = source.room().await;
+            match consumer
+                .take(&connection, deadline, room, received)
+                .await
+                .map_err(fail)?
+            {
                 TakeReply::Entries(entries, removed) => {
                     self.stands_by = false;
                     for id in removed {
                         report_removed(topic, &id);
                     }
+                    received = entries.iter().map(|entry| entry.id).fold(received, Ord::max);
                     self.deliver(entries).await?;
                 }
+                TakeReply::Missed => received = self.deliver_pending(&connection, received).await?,
                 TakeReply::OtherReader => {
                     if !self.stands_by {
                         let name = &source.name;
@@ -133,10 +123,30 @@ impl Reader {
         }
     }
 
+    /// Delivers the unacknowledged messages above `last` that an earlier connection has taken, and returns the highest id. Reads them one by
+    /// one, because an oversized reply may be what ended that connection.
+    async fn deliver_pending(&self, connection: &Connection, mut last: EntryId) -> Result<EntryId, Failure> {
+        let (topic, consumer) = (&self.source.topic, self.source.consumer());
+        loop {
+            self.source.room().await;
+            let mut command = redis::cmd("XREADGROUP");
+            command.arg("GROUP").arg(consumer.group).arg(consumer.name);
+            command.arg("COUNT").arg(1);
+            command.arg("STREAMS").arg(topic).arg(last.to_string());
+            let reply = connection.run(&command).await;
+            let own = first_stream(reply.map_err(|error| failure(&error, topic))?);
+            match own.first() {
+                Some(entry) => last = entry.id,
+                None => return Ok(last),
+            }
+            self.deliver(own).await?;
+        }
+    }
+
     async fn deliver(&self, entries: Vec<Entry>) -> Result<(), Failure> {
         let source = &self.source;
         for entry in entries {
-            let (id, bytes) = (entry.id.clone(), entry.size());
+            let (id, bytes) = (entry.id.to_string(), entry.size());
             // Skips the redelivery of a message whose receipt this process still has.
             let Some(hold) = source.held.hold(id.clone(), (), bytes) else {
                 continue;

@@ -3,19 +3,22 @@
 use redis::{Cmd, RedisError, Value};
 use unanimo_messages::broker::Room;
 
-use crate::entry::{Entry, array, entries, text};
+use crate::entry::{Entry, EntryId, array, entries, text};
 use crate::session::Connection;
 
 /// Takes the next messages, but none while another process has unacknowledged ones, because two processes would handle the messages of a
 /// key out of order. Overdue messages, such as those of a crashed process, come first. Their deadlines may not expire in stream order, so
 /// the script takes no message until all deadlines of the other process have passed.
 ///
+/// It also takes none while this process owns a message above the highest id that it has received. A call on an abandoned connection may
+/// reach the server after the process has reconnected, and its reply is lost.
+///
 /// The script reads messages one by one, because it has to limit the size of its reply, and learns a message's size only by reading it. If
 /// a reply were too large for the connection, the reader would request the same messages repeatedly. The script avoids `XAUTOCLAIM`, which
 /// in Redis 6.2 omits the id of a removed message.
 const TAKE: &str = r"
 local stream, group, me, deadline = KEYS[1], ARGV[1], ARGV[2], ARGV[3]
-local count, bytes = tonumber(ARGV[4]), tonumber(ARGV[5])
+local count, bytes, received = tonumber(ARGV[4]), tonumber(ARGV[5]), ARGV[6]
 local taken, removed = {}, {}
 local function take(entries)
     for _, entry in ipairs(entries) do
@@ -28,6 +31,9 @@ local function take(entries)
 end
 local pending = redis.call('XPENDING', stream, group)
 if pending[1] > 0 then
+    if pending[3] ~= received and #redis.call('XPENDING', stream, group, '(' .. received, '+', 1, me) > 0 then
+        return {'missed'}
+    end
     local has_other = false
     for _, owner in ipairs(pending[4]) do
         has_other = has_other or owner[1] ~= me
@@ -129,6 +135,8 @@ return 0
 pub(crate) enum TakeReply {
     /// Messages, and the ids of those that were deleted from the stream before they were consumed.
     Entries(Vec<Entry>, Vec<String>),
+    /// This process owns messages that it has not received.
+    Missed,
     /// Another process has unacknowledged messages.
     OtherReader,
     /// No message after this id.
@@ -160,9 +168,11 @@ impl Consumer<'_> {
         connection: &Connection,
         deadline_ms: u64,
         room: Room,
+        received: EntryId,
     ) -> Result<TakeReply, RedisError> {
         let mut take = self.script(TAKE);
         take.arg(deadline_ms).arg(room.messages).arg(room.bytes);
+        take.arg(received.to_string());
         let taken = connection.run(&take).await?;
         let mut parts = array(taken).into_iter();
         let kind = parts.next().and_then(text).unwrap_or_default();
@@ -173,6 +183,7 @@ impl Consumer<'_> {
                 TakeReply::Entries(entries(list), removed.collect())
             }
             ("nothing", Some(last), _) => TakeReply::Nothing(text(last).unwrap_or_default()),
+            ("missed", ..) => TakeReply::Missed,
             _ => TakeReply::OtherReader,
         })
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use unanimo_messages::broker::{Failure, HeldDeliveries, Hold, Link};
+use unanimo_messages::broker::{Failure, HeldDeliveries, Hold, Link, Room};
 use uuid::Uuid;
 
 use crate::RedisOptions;
@@ -41,6 +41,11 @@ impl Source {
     /// A connection for commands that do not block.
     pub(crate) async fn connection(&self) -> Result<Connection, Failure> {
         self.link.session(Connection::open(&self.options)).await
+    }
+
+    /// Waits until the prefetch limit allows another delivery.
+    pub(crate) async fn room(&self) -> Room {
+        self.held.room(self.options.prefetch.max(1)).await
     }
 
     pub(crate) async fn acknowledge(&self, ids: &[String]) -> Result<(), Failure> {

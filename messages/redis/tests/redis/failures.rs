@@ -227,3 +227,35 @@ async fn trimmed_unread_messages_are_logged_as_lost_once() {
         assert_eq!(log::lines(&["messages lost", topic, "at_least=2"]), 1);
     }
 }
+
+#[tokio::test]
+async fn a_late_read_of_an_abandoned_connection_keeps_the_order() {
+    let (url, topic) = (SERVER.url(), "abandoned");
+    let publisher = RedisPublisher::new(options(&url));
+    for n in 1..=4 {
+        publish(&publisher, &message(topic, "a", n)).await;
+    }
+    let one_by_one = RedisOptions {
+        prefetch: 1,
+        ..options(&url)
+    };
+    let mut subscriber = RedisSubscriber::new(one_by_one, topic, "billing");
+    let mut delivery = receive(&mut subscriber).await;
+    let pending = run(&url, "XPENDING abandoned billing - + 1").await.unwrap();
+    let pending: Vec<(String, String, u64, u64)> = from_redis_value(pending).unwrap();
+    // Assigns two messages to the subscriber, which does not get the reply.
+    let late_read = format!(
+        "XREADGROUP GROUP billing {} COUNT 2 STREAMS abandoned >",
+        pending[0].1
+    );
+    run(&url, &late_read).await.unwrap();
+    let mut received = vec![number(&delivery)];
+    while number(&delivery) < 4 {
+        subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
+        delivery = receive(&mut subscriber).await;
+        received.push(number(&delivery));
+    }
+    // A publish that times out is retried, and may be stored twice.
+    received.dedup();
+    assert_eq!(received, [1, 2, 3, 4]);
+}
