@@ -66,6 +66,9 @@ const BEGIN: &str = "select pg_current_snapshot()::text, coalesce(min(position) 
 
 const LAST: &str = "select coalesce(max(position), 0) from unanimo_outbox";
 
+/// The first position above `$1`.
+const NEXT: &str = "select position from unanimo_outbox where position > $1 order by position limit 1";
+
 /// Rows that have become visible since the snapshot `$4`, selected by `written_by`: the index on the position would also scan deleted
 /// rows.
 static READ_NEW: LazyLock<String> = LazyLock::new(|| {
@@ -193,6 +196,19 @@ impl Backlog {
     fn next_stop(&self) -> i64 {
         self.after.saturating_add(MAX_SCAN_POSITIONS).min(self.last)
     }
+
+    /// The last position of the gap that follows `next_stop`. A gap may span any number of reads, for example after a restart of the
+    /// sequence.
+    async fn skip_gap(&self, outbox: &PostgresOutbox) -> Result<i64, BoxError> {
+        let stop = self.next_stop();
+        if stop == self.last {
+            return Ok(stop);
+        }
+        Ok(match outbox.query(NEXT, &[&stop]).await?.first() {
+            Some(next) => next.try_get::<_, i64>(0)? - 1,
+            None => self.last,
+        })
+    }
 }
 
 impl OutboxDatabase for PostgresDatabase {
@@ -276,7 +292,10 @@ impl Store for PostgresStore {
                 });
             }
             (Some(backlog), truncated_at) => {
-                let after = truncated_at.unwrap_or_else(|| backlog.next_stop());
+                let after = match truncated_at {
+                    Some(position) => position,
+                    None => backlog.skip_gap(&self.outbox).await?,
+                };
                 match after < backlog.last {
                     true => self.backlog = Some(Backlog { after, ..backlog }),
                     false => self.read_until = backlog.until,
@@ -410,6 +429,16 @@ mod tests {
 
     use super::*;
 
+    /// Opens an outbox on its own server, which runs until the first value is dropped.
+    async fn open_store(settings: &[(&str, &str)]) -> ((PostgresServer, tempfile::TempDir), PostgresStore) {
+        let folder = tempfile::tempdir().unwrap();
+        let server = PostgresServer::start(&folder.path().join("server"), settings).unwrap();
+        let options = RelayOptions::new(server.url("postgres"), "shop");
+        let database = PostgresDatabase::new(&options).await.unwrap();
+        let store = database.open(&watch::Sender::new(Instant::now())).await.unwrap();
+        ((server, folder), store)
+    }
+
     async fn read_plan_has(outbox: &PostgresOutbox, node: &str) -> bool {
         let explain = format!(
             "prepare read_new (text[], bigint, bigint, text) as {}; explain execute read_new ('{{}}', 1, 1, '{NOTHING}'); \
@@ -432,13 +461,7 @@ mod tests {
             "min_parallel_table_scan_size",
             "min_parallel_index_scan_size",
         ];
-        let folder = tempfile::tempdir().unwrap();
-        let server =
-            PostgresServer::start(&folder.path().join("server"), &settings.map(|name| (name, "0"))).unwrap();
-        let options = RelayOptions::new(server.url("postgres"), "shop");
-        let database = PostgresDatabase::new(&options).await.unwrap();
-        let store = database.open(&watch::Sender::new(Instant::now())).await;
-        let outbox = store.unwrap().outbox;
+        let (_server, PostgresStore { outbox, .. }) = open_store(&settings.map(|name| (name, "0"))).await;
         let backlog = "insert into unanimo_outbox (id, aggregatetype, aggregateid, type) \
              select gen_random_uuid(), 'orders', key, 'Paid' from generate_series(1, 10000) key; analyze unanimo_outbox";
         outbox.sql.client().batch_execute(backlog).await.unwrap();
@@ -454,24 +477,36 @@ mod tests {
 
     #[tokio::test]
     async fn a_read_does_not_compare_each_row_with_all_stopped_keys() {
-        let folder = tempfile::tempdir().unwrap();
-        let server = PostgresServer::start(&folder.path().join("server"), &[]).unwrap();
-        let options = RelayOptions::new(server.url("postgres"), "shop");
-        let database = PostgresDatabase::new(&options).await.unwrap();
-        let store = database.open(&watch::Sender::new(Instant::now())).await;
-        let outbox = store.unwrap().outbox;
+        let (_server, PostgresStore { outbox, .. }) = open_store(&[]).await;
         let vacuum = "vacuum analyze unanimo_outbox, unanimo_outbox_refused";
         outbox.sql.client().batch_execute(vacuum).await.unwrap();
         assert!(!read_plan_has(&outbox, "Anti Join").await);
     }
 
     #[tokio::test]
+    async fn a_backlog_skips_gaps_between_positions() {
+        let (_server, mut store) = open_store(&[]).await;
+        let positions = [1, 1 << 40, (1 << 40) + MAX_SCAN_POSITIONS, 1 << 60];
+        let insert = "insert into unanimo_outbox (position, id, aggregatetype, aggregateid, type) \
+             select unnest($1::bigint[]), gen_random_uuid(), 'orders', 'a', 'Paid'";
+        store
+            .outbox
+            .query(insert, &[&positions.as_slice()])
+            .await
+            .unwrap();
+        store.read_again().await.unwrap();
+        let mut read = Vec::new();
+        for _ in positions {
+            let page = store.read(&[], 10).await.unwrap();
+            read.extend(page.rows.iter().map(|row| row.position));
+        }
+        assert_eq!(read, positions);
+        assert!(store.backlog.is_none());
+    }
+
+    #[tokio::test]
     async fn a_late_delete_keeps_the_messages_of_a_recreated_table() {
-        let folder = tempfile::tempdir().unwrap();
-        let server = PostgresServer::start(&folder.path().join("server"), &[]).unwrap();
-        let options = RelayOptions::new(server.url("postgres"), "shop");
-        let database = PostgresDatabase::new(&options).await.unwrap();
-        let mut store = database.open(&watch::Sender::new(Instant::now())).await.unwrap();
+        let (_server, mut store) = open_store(&[]).await;
         // Prepares the statement for the old table.
         store.delete(&[1]).await.unwrap();
         let recreate =
