@@ -2,10 +2,37 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use serde::Serialize;
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use unanimo_core::Timestamp;
 
 use crate::letter::{Letter, timestamp};
+
+/// A message, with its saga if it is a saga's command.
+#[derive(Serialize)]
+pub(crate) struct LetterObject<'a> {
+    #[serde(flatten)]
+    pub(crate) fields: Value,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    saga: Option<SagaObject<'a>>,
+}
+
+/// A saga with its state as stored: a [`Value`] would round numbers beyond 64 bits.
+#[derive(Serialize)]
+pub(crate) struct SagaObject<'a> {
+    #[serde(flatten)]
+    fields: Value,
+    /// None if the state is not JSON.
+    state: Option<&'a RawValue>,
+}
+
+impl<'a> SagaObject<'a> {
+    pub(crate) fn new(fields: Value, state: &'a [u8]) -> Self {
+        let state = serde_json::from_slice(state).ok();
+        Self { fields, state }
+    }
+}
 
 /// The fields that `list` shows.
 pub(crate) fn summary(letter: &Letter) -> Value {
@@ -34,7 +61,7 @@ pub(crate) fn summary(letter: &Letter) -> Value {
 }
 
 /// All fields of a message.
-pub(crate) fn whole(letter: &Letter) -> Value {
+pub(crate) fn whole(letter: &Letter) -> LetterObject<'_> {
     let mut object = summary(letter);
     if let Ok(message) = &letter.message {
         object["source"] = letter.source().into();
@@ -42,18 +69,18 @@ pub(crate) fn whole(letter: &Letter) -> Value {
         object["trace_parent"] = message.trace_parent.clone().into();
         object["transaction"] = message.transaction.clone().into();
     }
-    if let Some(saga) = &letter.saga {
-        object["saga"] = json!({
+    let saga = letter.saga.as_ref().map(|saga| {
+        let fields = json!({
             "step": saga.step,
             "since_unix_ms": timestamp(saga.since).unix_ms(),
             "compensated_because": saga.reason,
-            "state": serde_json::from_slice::<Value>(&saga.state).unwrap_or_default(),
         });
-    }
+        SagaObject::new(fields, &saga.state)
+    });
     let payload = letter.payload();
     match std::str::from_utf8(payload) {
         Ok(text) => object["payload"] = text.into(),
         Err(_) => object["payload_base64"] = STANDARD.encode(payload).into(),
     }
-    object
+    LetterObject { fields: object, saga }
 }

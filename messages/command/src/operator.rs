@@ -1,5 +1,7 @@
 //! Operators' commands for dead letters, refused messages and sagas.
 
+use std::io;
+
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
 use unanimo_messages::saga::Instance;
@@ -10,7 +12,7 @@ use crate::description::{describe, describe_saga, saga_remedy};
 use crate::json::{summary, whole};
 use crate::letter::{Letter, LetterId};
 use crate::letters::Letters;
-use crate::output::{print, printable, printable_json};
+use crate::output::{json_line, print, printable};
 use crate::sagas::{self, SagaId};
 use crate::table::{LETTERS, Table, letter_row};
 
@@ -89,9 +91,9 @@ impl OperatorCommand {
     async fn run_on<D: Database + Clone>(self, mut letters: Letters<D>) -> Result<(), BoxError> {
         match self {
             Self::List { json: true } => {
-                let line = |letter: Letter| printable_json(&summary(&letter)) + "\n";
+                let line = |letter: Letter| json_line(&summary(&letter));
                 letters
-                    .read(|page| print(&page.into_iter().map(line).collect::<String>()))
+                    .read(|page| print(&page.into_iter().map(line).collect::<io::Result<String>>()?))
                     .await?;
             }
             Self::List { json: false } => {
@@ -106,9 +108,9 @@ impl OperatorCommand {
             Self::Sagas { json } => {
                 let mut table = Table::new(sagas::COLUMNS);
                 let show = |name: &str, page: &[Instance]| {
-                    let line = |saga: &Instance| printable_json(&sagas::object(name, saga)) + "\n";
+                    let line = |saga: &Instance| json_line(&sagas::object(name, saga));
                     let text: String = match json {
-                        true => page.iter().map(line).collect(),
+                        true => page.iter().map(line).collect::<io::Result<_>>()?,
                         false => table.page(page.iter().map(|saga| sagas::row(name, saga))),
                     };
                     print(&text)
@@ -122,10 +124,10 @@ impl OperatorCommand {
             }
             Self::Show { id, json } => {
                 let text = match (&id, json) {
-                    (SagaId::Letter(id), true) => printable_json(&whole(&letters.find(*id).await?)) + "\n",
+                    (SagaId::Letter(id), true) => json_line(&whole(&letters.find(*id).await?))?,
                     (SagaId::Letter(id), false) => describe(&letters.find(*id).await?),
                     (SagaId::Saga { name, .. }, true) => {
-                        printable_json(&sagas::object(name, &letters.saga(&id).await?.1)) + "\n"
+                        json_line(&sagas::object(name, &letters.saga(&id).await?.1))?
                     }
                     (SagaId::Saga { .. }, false) => describe_saga(&id, &letters.saga(&id).await?.1),
                 };
@@ -174,8 +176,8 @@ impl OperatorCommand {
                     .into());
                 }
                 let mut record = whole(&letter);
-                record["reason"] = reason.into();
-                if !print(&(printable_json(&record) + "\n"))? {
+                record.fields["reason"] = reason.into();
+                if !print(&json_line(&record)?)? {
                     return Err(
                         format!("{id} was not dropped, because its content could not be printed").into(),
                     );

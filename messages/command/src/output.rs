@@ -27,10 +27,14 @@ pub(crate) fn printable_lines(text: &str) -> String {
     })
 }
 
-/// As [`printable`], for a JSON object. The result is valid JSON.
-pub(crate) fn printable_json(object: &serde_json::Value) -> String {
-    // In JSON, control characters occur only within strings, where an escape with four hexadecimal digits is valid.
-    escape(&object.to_string(), |c| format!("\\u{:04x}", u32::from(c)))
+/// The object as a line of valid JSON, with escapes for control characters.
+pub(crate) fn json_line(object: &impl serde::Serialize) -> io::Result<String> {
+    let json = escape(&serde_json::to_string(object)?, |c| match c {
+        // In JSON these occur only between tokens, and all others only within strings.
+        '\n' | '\r' | '\t' => String::new(),
+        _ => format!("\\u{:04x}", u32::from(c)),
+    });
+    Ok(json + "\n")
 }
 
 fn escape(text: &str, escaped: impl Fn(char) -> String) -> String {
@@ -60,8 +64,9 @@ mod tests {
             printable_lines(text),
             "Zoë's \"1\\2\"\\r\n\t\\u{1b}[31m\\u{9b}2J\\u{202e}"
         );
-        let json = printable_json(&text.into());
+        let line = json_line(&text).unwrap();
+        let json = line.strip_suffix('\n').unwrap();
         assert!(!json.contains(is_interpreted), "{json}");
-        assert_eq!(serde_json::from_str::<String>(&json).unwrap(), text);
+        assert_eq!(serde_json::from_str::<String>(json).unwrap(), text);
     }
 }

@@ -4,10 +4,11 @@ use std::fmt;
 use std::io;
 use std::str::FromStr;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use unanimo_messages::saga::{Instance, Sagas, Status};
 use unanimo_messages::{BoxError, Database};
 
+use crate::json::SagaObject;
 use crate::letter::{LetterId, timestamp};
 use crate::table::{LAST_WIDTH, WIDTH, cell};
 
@@ -116,8 +117,8 @@ pub(crate) fn row(name: &str, saga: &Instance) -> [String; COLUMNS.len()] {
 }
 
 /// A saga as a JSON object. Scripts read it, so names and meanings must not change.
-pub(crate) fn object(name: &str, saga: &Instance) -> Value {
-    json!({
+pub(crate) fn object<'a>(name: &str, saga: &'a Instance) -> SagaObject<'a> {
+    let fields = json!({
         "saga": name,
         "id": saga.id,
         "status": status(saga),
@@ -125,8 +126,8 @@ pub(crate) fn object(name: &str, saga: &Instance) -> Value {
         "since_unix_ms": timestamp(saga.since).unix_ms(),
         "compensated_because": saga.reason,
         "error": saga.error,
-        "state": serde_json::from_slice::<Value>(&saga.state).unwrap_or_default(),
-    })
+    });
+    SagaObject::new(fields, &saga.state)
 }
 
 fn status(saga: &Instance) -> &'static str {

@@ -66,6 +66,10 @@ async fn operators_skip_a_step_or_compensate_its_saga() {
         ] {
             assert!(shown.contains(text), "{text}: {shown}");
         }
+        let whole = run(&world.url, &["show", id, "--json"]).await.output;
+        let whole: Value = serde_json::from_str(&whole).unwrap();
+        assert_eq!(whole["saga"]["step"], "charge");
+        assert_eq!(whole["saga"]["state"], 7);
         let dropped = run(&world.url, &["drop", id, "--reason", "a test"]).await;
         assert_eq!(
             (dropped.code, dropped.output.as_str()),
@@ -212,5 +216,29 @@ async fn sagas_that_have_not_ended_are_listed() {
         let text = run(&world.url, &["sagas"]).await.output;
         assert!(text.starts_with("SAGA ") && text.lines().count() == 4, "{text}");
         assert!(text.contains(long), "{text}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn json_keeps_every_digit_of_a_state() {
+    for world in World::both("saga_digits").await {
+        let mut sql = world.connect().await;
+        Outbox::create_tables(&mut sql).await.unwrap();
+        create_saga_tables(&mut sql).await.unwrap();
+        sql.begin().await.unwrap();
+        assert!(payments().begin(&mut sql, "1", &7).await.unwrap());
+        sql.commit().await.unwrap();
+        let numbers = [&u128::MAX.to_string(), "0.12345678901234567890123"];
+        let state = numbers.join(",\r\n\t");
+        world
+            .run(&format!("update unanimo_sagas set state = '[{state}]'"))
+            .await;
+        for arguments in [&["sagas", "--json"][..], &["show", "saga/payments/1", "--json"]] {
+            let output = run(&world.url, arguments).await.output;
+            assert!(numbers.iter().all(|number| output.contains(number)), "{output}");
+            assert_eq!(output.lines().count(), 1, "{output}");
+            let saga: Value = serde_json::from_str(&output).unwrap();
+            assert!(saga["state"][1].is_number(), "{output}");
+        }
     }
 }
