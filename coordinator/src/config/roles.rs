@@ -102,7 +102,7 @@ mod tests {
             ),
             (
                 format!("{uri}role = \"node\"\nname = \"one\""),
-                Some("key roles[1]: a node has a number"),
+                Some("key roles[1]: a node id must be a positive integer"),
             ),
             (
                 format!("{uri}role = \"client\"\nname = \"A\""),

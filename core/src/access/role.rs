@@ -50,7 +50,7 @@ pub enum RoleKind {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum RoleError {
     /// The id of a node is not a positive number.
-    #[error("a node has a number from 1")]
+    #[error("a node id must be a positive integer")]
     BadNode,
     /// The name of a participant, client or operator is malformed.
     #[error(transparent)]

@@ -161,11 +161,11 @@ impl State {
         match self.commits(model, transaction, request) {
             Some(decided) if decided == commit => {}
             Some(_) => self.record_violation(
-                Rule::DecideBeforeSpeak,
+                Rule::WriteAheadDecision,
                 "outcome contradicts the recorded decision",
             ),
             None => self.record_violation(
-                Rule::DecideBeforeSpeak,
+                Rule::WriteAheadDecision,
                 "outcome sent before the decision was recorded",
             ),
         }

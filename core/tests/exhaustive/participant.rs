@@ -807,7 +807,7 @@ impl State {
             Some(outcome) => outcome.request.filter(|_| outcome.commit),
             None => {
                 return self
-                    .record_violation(Rule::DecideBeforeSpeak, "a Commit or Abort without a decision");
+                    .record_violation(Rule::WriteAheadDecision, "a Commit or Abort without a decision");
             }
         };
         let durable = from.has_committed(model.names.id(transaction));

@@ -18,8 +18,8 @@ const ALWAYS: [(&str, Check); 13] = [
     ("R1 one decision", |model, state| {
         is_unbroken(state, Rule::OneDecision) && one_decision(model, state)
     }),
-    ("R2 decide before you speak", |_, state| {
-        is_unbroken(state, Rule::DecideBeforeSpeak)
+    ("R2 write-ahead decision", |_, state| {
+        is_unbroken(state, Rule::WriteAheadDecision)
     }),
     ("R3 a Yes is a promise", |model, state| {
         is_unbroken(state, Rule::Promise) && promises_are_held(model, state)
@@ -33,13 +33,13 @@ const ALWAYS: [(&str, Check); 13] = [
     ("R6 takeover adopts", |_, state| {
         is_unbroken(state, Rule::TakeoverAdopts)
     }),
-    ("R7 forget late", |model, state| {
-        is_unbroken(state, Rule::ForgetLate) && forgotten_late(model, state)
+    ("R7 retention", |model, state| {
+        is_unbroken(state, Rule::Retention) && forgotten_late(model, state)
     }),
     ("R9 once", |_, state| is_unbroken(state, Rule::Once)),
     ("R9 no alarm", |_, state| is_unbroken(state, Rule::NoAlarm)),
-    ("R11 know each other", |model, state| {
-        is_unbroken(state, Rule::KnowEachOther) && known_by_the_cluster(model, state)
+    ("R11 identity checks and fencing", |model, state| {
+        is_unbroken(state, Rule::Fencing) && known_by_the_cluster(model, state)
     }),
     ("atomicity", |_, state| is_unbroken(state, Rule::Atomicity)),
     ("validity", |_, state| is_unbroken(state, Rule::Validity)),

@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Rule {
     OneDecision,
-    DecideBeforeSpeak,
+    WriteAheadDecision,
     Promise,
     NoIsRemembered,
     PresumedAbort,
     TakeoverAdopts,
-    ForgetLate,
+    Retention,
     Once,
-    KnowEachOther,
+    Fencing,
     Atomicity,
     Validity,
     NoAlarm,

@@ -2,7 +2,6 @@
 
 mod alarm;
 mod atomicity;
-mod decide_before_speak;
 mod history;
 mod one_decision;
 mod presumed_abort;
@@ -10,6 +9,7 @@ mod promise;
 mod repetition;
 mod takeover;
 mod tombstone;
+mod write_ahead_decision;
 
 use crate::world::{Event, World};
 
@@ -42,7 +42,7 @@ impl Checker {
             seen: 0,
             invariants: vec![
                 Box::new(one_decision::OneDecision::default()),
-                Box::new(decide_before_speak::DecideBeforeSpeak),
+                Box::new(write_ahead_decision::WriteAheadDecision),
                 Box::new(promise::Promise),
                 Box::new(tombstone::Tombstone::default()),
                 Box::new(presumed_abort::PresumedAbort),

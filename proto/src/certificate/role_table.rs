@@ -278,7 +278,7 @@ mod tests {
         for (name, role, reason) in [
             ("billing", "node/1", "\"billing\" is no subject"),
             ("CN=billing", "billing", "no such role"),
-            ("CN=billing", "node/one", "a number from 1"),
+            ("CN=billing", "node/one", "a positive integer"),
         ] {
             let refused = RoleTable::of_names(cluster(), [(name, role)]).unwrap_err();
             assert!(refused.to_string().contains(reason), "{refused}");

@@ -29,7 +29,7 @@ pub(super) struct RetentionWindow {
 }
 
 impl Invariant for RetentionWindow {
-    const NAME: &'static str = "R7 forget late";
+    const NAME: &'static str = "R7 retention";
 
     fn observe(&mut self, history: &History, event: &Event<'_>, now: Time) -> Verdict {
         match event {

@@ -16,7 +16,7 @@ pub(super) struct FinalNo {
 }
 
 impl Invariant for FinalNo {
-    const NAME: &'static str = "R4 a No is final";
+    const NAME: &'static str = "R4 No is remembered";
 
     fn observe(&mut self, _: &History, event: &Event<'_>, _: Time) -> Verdict {
         match event {

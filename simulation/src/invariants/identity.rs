@@ -16,7 +16,7 @@ pub(super) struct Identity {
 }
 
 impl Invariant for Identity {
-    const NAME: &'static str = "R11 know each other";
+    const NAME: &'static str = "R11 identity checks and fencing";
 
     fn observe(&mut self, history: &History, event: &Event<'_>, _: Time) -> Verdict {
         match event {

@@ -4,7 +4,6 @@ mod alarm;
 mod atomicity;
 mod closing;
 mod conservation;
-mod decide_before_speak;
 mod definite;
 mod exactly_once;
 mod fail_stop;
@@ -23,6 +22,7 @@ mod silence;
 mod takeover;
 mod time;
 mod tombstone;
+mod write_ahead_decision;
 
 use crate::event::Event;
 use crate::schedule::Time;
@@ -76,7 +76,7 @@ macro_rules! invariants {
 invariants! {
     log: log::Log,
     one_decision: one_decision::OneDecision,
-    decide_before_speak: decide_before_speak::DecideBeforeSpeak,
+    write_ahead_decision: write_ahead_decision::WriteAheadDecision,
     promise: promise::Promise,
     tombstone: tombstone::Tombstone,
     final_no: final_no::FinalNo,

@@ -293,10 +293,10 @@ fn one_decision() {
 }
 
 #[test]
-fn decide_before_speak() {
+fn write_ahead_decision() {
     let commit = input(BranchInput::Commit { request_hash: HASH });
     let abort_sent = input(BranchInput::Abort);
-    let rule = Some("R2 decide before you speak");
+    let rule = Some("R2 write-ahead decision");
     assert_eq!(Feed::default().see(&sent(&commit)), rule);
     let mut feed = Feed::decided(Decision::Commit);
     assert_eq!(feed.see(&sent(&commit)), None);
@@ -400,7 +400,7 @@ fn final_no() {
     assert_eq!(feed.see(&reached), None);
     assert_eq!(
         feed.see(&moved(Some(&preparing), &commits)),
-        Some("R4 a No is final")
+        Some("R4 No is remembered")
     );
     assert_eq!(feed.see(&moved(None, &preparing)), None, "another run");
     assert_eq!(feed.see(&moved(Some(&preparing), &commits)), None);
@@ -450,7 +450,7 @@ fn takeover() {
 
 #[test]
 fn closing() {
-    let rule = Some("R7 forget late");
+    let rule = Some("R7 retention");
     let kept = record(Decision::Commit);
     let forgotten = Event::Forgotten {
         transaction: t(5),
@@ -507,7 +507,7 @@ fn forgetting_within_the_window() {
         })
     };
     assert_eq!(forgotten(100_000, 100_000 - 64_000), None);
-    assert_eq!(forgotten(100_000, 100_000 - 63_999), Some("R7 forget late"));
+    assert_eq!(forgotten(100_000, 100_000 - 63_999), Some("R7 retention"));
 }
 
 #[test]
@@ -523,8 +523,8 @@ fn closing_within_the_window() {
     };
     assert_eq!(closes(100_000 - 65_000), None);
     // The watermark lags by the window, but not by the extra margin that allows for cluster time running fast.
-    assert_eq!(closes(100_000 - 64_999), Some("R7 forget late"));
-    assert_eq!(closes(100_000), Some("R7 forget late"));
+    assert_eq!(closes(100_000 - 64_999), Some("R7 retention"));
+    assert_eq!(closes(100_000), Some("R7 retention"));
 }
 
 #[test]
@@ -547,7 +547,7 @@ fn closing_by_simulated_time() {
         assert_eq!(applied, None);
         feed.apply_at(advance(time_ms), CommandResult::Advanced, now)
     }
-    let rule = Some("R7 forget late");
+    let rule = Some("R7 retention");
     assert_eq!(closes(100 * SECOND, 166_001, 164 * SECOND), None);
     // Cluster time catches up, and closes ids that are 10 s old.
     assert_eq!(closes(100 * SECOND, 166_001, 110 * SECOND), rule);
@@ -633,7 +633,7 @@ fn fail_stop() {
 
 #[test]
 fn identity() {
-    let rule = Some("R11 know each other");
+    let rule = Some("R11 identity checks and fencing");
     let registered = Event::Registered {
         at: 0,
         generation: Generation::of_start(2, 0),

@@ -5,11 +5,11 @@ use unanimo_core::{RequestHash, TransactionId};
 use super::{History, Invariant};
 use crate::world::{Event, InquiryAnswer, Message};
 
-pub(super) struct DecideBeforeSpeak;
+pub(super) struct WriteAheadDecision;
 
-impl Invariant for DecideBeforeSpeak {
+impl Invariant for WriteAheadDecision {
     fn name(&self) -> &'static str {
-        "R2 decide before you speak"
+        "R2 write-ahead decision"
     }
 
     fn observe(&mut self, history: &History, event: &Event) -> Result<(), String> {

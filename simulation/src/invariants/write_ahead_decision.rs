@@ -8,10 +8,10 @@ use crate::message::{CoordinatorReply, InquiryAnswer, Message};
 use crate::schedule::Time;
 
 #[derive(Debug, Default)]
-pub(super) struct DecideBeforeSpeak;
+pub(super) struct WriteAheadDecision;
 
-impl Invariant for DecideBeforeSpeak {
-    const NAME: &'static str = "R2 decide before you speak";
+impl Invariant for WriteAheadDecision {
+    const NAME: &'static str = "R2 write-ahead decision";
 
     fn observe(&mut self, history: &History, event: &Event<'_>, _: Time) -> Verdict {
         match event {
