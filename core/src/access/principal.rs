@@ -197,11 +197,11 @@ mod tests {
             ("spiffe://Demo/node/1", "cluster name \"Demo\""),
             ("spiffe://demo:7101/node/1", "cluster name \"demo:7101\""),
             ("spiffe:///node/1", "cluster name \"\""),
-            ("spiffe://demo/node/0", "number from 1"),
-            ("spiffe://demo/node/+1", "number from 1"),
-            ("spiffe://demo/node/01", "number from 1"),
-            ("spiffe://demo/node/one", "number from 1"),
-            ("spiffe://demo/node/1/", "number from 1"),
+            ("spiffe://demo/node/0", "positive integer"),
+            ("spiffe://demo/node/+1", "positive integer"),
+            ("spiffe://demo/node/01", "positive integer"),
+            ("spiffe://demo/node/one", "positive integer"),
+            ("spiffe://demo/node/1/", "positive integer"),
             ("spiffe://demo/participant/", "participant name \"\""),
             ("spiffe://demo/participant/a/b", "participant name \"a/b\""),
             ("spiffe://demo/participant/a%2Fb", "participant name \"a%2Fb\""),
@@ -230,7 +230,7 @@ mod tests {
         };
         let many = (0..64).map(|number| ParticipantId::new(&format!("{number:064}")).unwrap());
         for (role, reason) in [
-            (Role::Node(0), "number from 1"),
+            (Role::Node(0), "positive integer"),
             (client(Members::new()), "leave it out to allow all"),
             (client(many.collect()), "name fewer participants"),
         ] {

@@ -16,7 +16,7 @@ pub(super) struct FinalNo {
 }
 
 impl Invariant for FinalNo {
-    const NAME: &'static str = "R4 No is remembered";
+    const NAME: &'static str = "R4 No is remembered by the leader";
 
     fn observe(&mut self, _: &History, event: &Event<'_>, _: Time) -> Verdict {
         match event {

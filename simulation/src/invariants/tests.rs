@@ -400,7 +400,7 @@ fn final_no() {
     assert_eq!(feed.see(&reached), None);
     assert_eq!(
         feed.see(&moved(Some(&preparing), &commits)),
-        Some("R4 No is remembered")
+        Some("R4 No is remembered by the leader")
     );
     assert_eq!(feed.see(&moved(None, &preparing)), None, "another run");
     assert_eq!(feed.see(&moved(Some(&preparing), &commits)), None);
