@@ -140,7 +140,8 @@ pub use options::{ParticipantOptions, Parts, StartOptions};
 pub use participant::Participant;
 pub use resource_error::ResourceError;
 pub use resource_manager::{
-    Durable, LockHolder, NotSetAside, Preparation, ResourceManager, SettleError, StuckBranch, StuckCall,
+    Durable, LockHolder, NotSetAside, Preparation, ResourceManager, SettleError, Settlement, StuckBranch,
+    StuckCall,
 };
 pub use server::{Endpoint, Enlistment, JoinLayer, JoinService};
 pub use statistics::{InDoubtTimes, Statistics};

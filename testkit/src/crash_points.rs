@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::{Notify, watch};
 use unanimo_participant::{
-    Bytes, Durable, LockHolder, Preparation, ResourceError, ResourceManager, TransactionId,
+    Bytes, Durable, LockHolder, Preparation, ResourceError, ResourceManager, Settlement, TransactionId,
 };
 
 /// A call of a resource manager.
@@ -205,6 +205,10 @@ impl<M: ResourceManager> ResourceManager for WatchedManager<M> {
 
     async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
         self.manager.forget(transactions).await
+    }
+
+    async fn settle(&self, transaction: TransactionId, settlement: Settlement) -> Result<(), ResourceError> {
+        self.manager.settle(transaction, settlement).await
     }
 
     async fn lock_holders(&self, transaction: TransactionId) -> Result<Vec<LockHolder>, ResourceError> {

@@ -7,7 +7,7 @@ use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, RequestHash};
 use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
 use unanimo_participant::{
-    Bytes, Durable, LockHolder, Preparation, ResourceError, ResourceManager, TransactionId,
+    Bytes, Durable, LockHolder, Preparation, ResourceError, ResourceManager, Settlement, TransactionId,
 };
 
 use super::reply_log::ReplyLog;
@@ -80,6 +80,10 @@ impl<M: ResourceManager> ResourceManager for DecisionTimes<M> {
 
     async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
         self.manager.forget(transactions).await
+    }
+
+    async fn settle(&self, transaction: TransactionId, settlement: Settlement) -> Result<(), ResourceError> {
+        self.manager.settle(transaction, settlement).await
     }
 
     async fn lock_holders(&self, transaction: TransactionId) -> Result<Vec<LockHolder>, ResourceError> {

@@ -13,7 +13,7 @@ use crate::StopReason;
 use crate::error::Refusal;
 use crate::lifecycle::{Lifecycle, watched};
 use crate::resource_manager::{
-    HoldRestorer, NotSetAside, Release, ResourceCalls, SettleError, StuckBranches, StuckCall,
+    HoldRestorer, NotSetAside, Release, ResourceCalls, SettleError, Settlement, StuckBranches, StuckCall,
 };
 use crate::storage::Store;
 
@@ -57,13 +57,13 @@ impl SetAsideBranches {
         if let Err(Refusal::Stopped(reason)) = self.lifecycle.check_running() {
             return Err(SettleError::Stopped(reason));
         }
-        self.restorer.settle(transaction).await?;
+        let settlement = self.restorer.settle(transaction).await?;
         self.log_release(transaction, Release::Settled);
         let (sender, settled) = oneshot::channel();
         let this = self.clone();
         // A separate task, so that a cancelled caller does not interrupt the settlement. A shutdown waits for the task.
         self.tasks.spawn(watched(&self.lifecycle, async move {
-            if let Some(settled) = this.record_settled(transaction).await {
+            if let Some(settled) = this.record_settled(transaction, settlement).await {
                 // The caller may have been cancelled.
                 let _ = sender.send(settled);
             }
@@ -120,9 +120,20 @@ impl SetAsideBranches {
     }
 
     /// Marks the decision of a branch as applied. Returns when the record is durable. None if the participant stops first.
-    async fn record_settled(&self, transaction: TransactionId) -> Option<Result<(), StopReason>> {
+    async fn record_settled(
+        &self,
+        transaction: TransactionId,
+        settlement: Settlement,
+    ) -> Option<Result<(), StopReason>> {
+        let decision = self.pending_decision(transaction);
+        // In a shared journal only a promise has an empty redo. The abort of unpromised work must not end another process's promise.
+        if self.calls.shared().is_none() || decision.as_ref().is_some_and(|decision| decision.redo.is_empty())
+        {
+            // Precedes the record, because a start refuses a committed transaction that the resource manager still lists.
+            self.calls.settle(transaction, settlement).await?;
+        }
         // An Aborted record is usually not synced (R4). Here it is, or an operator would have to settle the branch again after a crash.
-        if let Some(decision) = self.pending_decision(transaction) {
+        if let Some(decision) = decision {
             self.calls.share_settled(&decision.end).await?;
             if let Err(reason) = self.store.record_end(&decision.end).await {
                 return Some(Err(reason));

@@ -269,7 +269,7 @@ impl SharedBranches {
         generation != Some(self.shared.generation())
     }
 
-    /// Takes over promises whose process may have died, and commits that were settled elsewhere. None if the participant stops.
+    /// Takes over promises whose process may have died, and decisions that were settled elsewhere. None if the participant stops.
     pub(crate) async fn adopt_open_promises(&self) -> Option<()> {
         // While the database is unavailable there is nothing to take over.
         let open = async { self.shared.journal.open_promises().await };
@@ -289,16 +289,15 @@ impl SharedBranches {
         self.retry_settled().await
     }
 
-    /// Retries the commits that are set aside here, and that an operator has settled at another process. None if the participant stops.
+    /// Retries the decisions that are set aside here, and that an operator has settled at another process. None if the participant stops.
     async fn retry_settled(&self) -> Option<()> {
-        let stuck = self.stuck.list().into_iter();
-        let commits = stuck.filter(|branch| branch.set_aside && branch.call == StuckCall::Commit);
-        for transaction in commits.map(|branch| branch.transaction) {
-            if let Some(JournaledBranch::Committed { .. }) =
-                self.calls.try_find(&self.shared, transaction).await?
+        for branch in self.stuck.list().into_iter().filter(|branch| branch.set_aside) {
+            let found = self.calls.try_find(&self.shared, branch.transaction).await?;
+            if let (StuckCall::Commit, Some(JournaledBranch::Committed { .. }))
+            | (StuckCall::Abort, Some(JournaledBranch::Nothing)) = (branch.call, found)
             {
                 // An operator may have released it here as well.
-                let _ = self.stuck.release(transaction, Release::Retry);
+                let _ = self.stuck.release(branch.transaction, Release::Retry);
             }
         }
         Some(())

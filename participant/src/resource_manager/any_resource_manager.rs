@@ -7,7 +7,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use unanimo_core::TransactionId;
 
-use super::api::{Durable, LockHolder, Preparation, ResourceManager, listed};
+use super::api::{Durable, LockHolder, Preparation, ResourceManager, Settlement, listed};
 use crate::ResourceError;
 use crate::shared_journal::SharedJournal;
 
@@ -44,6 +44,11 @@ pub(crate) trait AnyResourceManager: Send + Sync + 'static {
     /// None if the resource manager does not implement it.
     fn prepared(&self) -> BoxFuture<'_, Result<Option<Vec<TransactionId>>, ResourceError>>;
     fn forget<'a>(&'a self, transactions: &'a [TransactionId]) -> BoxFuture<'a, Result<(), ResourceError>>;
+    fn settle(
+        &self,
+        transaction: TransactionId,
+        settlement: Settlement,
+    ) -> BoxFuture<'_, Result<(), ResourceError>>;
     fn lock_holders(
         &self,
         transaction: TransactionId,
@@ -107,6 +112,14 @@ impl<R: ResourceManager> AnyResourceManager for R {
 
     fn forget<'a>(&'a self, transactions: &'a [TransactionId]) -> BoxFuture<'a, Result<(), ResourceError>> {
         ResourceManager::forget(self, transactions).boxed()
+    }
+
+    fn settle(
+        &self,
+        transaction: TransactionId,
+        settlement: Settlement,
+    ) -> BoxFuture<'_, Result<(), ResourceError>> {
+        ResourceManager::settle(self, transaction, settlement).boxed()
     }
 
     fn lock_holders(

@@ -12,6 +12,15 @@ use unanimo_core::TransactionId;
 use crate::ResourceError;
 use crate::shared_journal::SharedJournal;
 
+/// The decision that an operator has applied by hand.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Settlement {
+    /// The effects of the operation are durable.
+    Commit,
+    /// The holds of the operation are released.
+    Abort,
+}
+
 /// The answer of a resource manager to `prepare`, `extend` and `vote`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Preparation {
@@ -325,6 +334,24 @@ pub trait ResourceManager: Send + Sync + 'static {
         transactions: &[TransactionId],
     ) -> impl Future<Output = Result<(), ResourceError>> + Send {
         let _ = transactions;
+        ready(Ok(()))
+    }
+
+    /// Durably removes what is left of a promise whose decision an operator has [applied by hand](crate::Participant::settle_branch), so
+    /// that [`prepared`](Self::prepared) does not list it. It must not apply the decision again. Returns `Ok` also if nothing is left. A
+    /// resource manager that wraps another one has to forward this call.
+    ///
+    /// The default implementation does nothing, which is right if the operator's changes end the promise, too.
+    ///
+    /// # Errors
+    ///
+    /// Retried after `Unavailable`.
+    fn settle(
+        &self,
+        transaction: TransactionId,
+        settlement: Settlement,
+    ) -> impl Future<Output = Result<(), ResourceError>> + Send {
+        let _ = (transaction, settlement);
         ready(Ok(()))
     }
 

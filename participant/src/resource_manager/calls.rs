@@ -20,7 +20,7 @@ use super::stuck::{Release, StuckBranches, StuckCall};
 use super::supervisor::{CallFailure, CallSupervisor, truncated};
 use crate::lifecycle::Lifecycle;
 use crate::resource_error::OtherHolder;
-use crate::{Durable, Preparation, ResourceError};
+use crate::{Durable, Preparation, ResourceError, Settlement};
 
 /// Makes the calls to the resource manager. Once the participant has stopped, the users of this type cancel running calls by dropping them.
 pub(crate) struct ResourceCalls {
@@ -240,6 +240,13 @@ impl ResourceCalls {
     async fn try_abort(&self, transaction: TransactionId, redo: Option<Bytes>) -> Result<(), Interruption> {
         let call = || self.manager.abort(transaction, redo.clone());
         self.carry_out(transaction, StuckCall::Abort, redo.as_ref(), call)
+            .await
+    }
+
+    /// Calls `settle` until it succeeds. None if the participant stops.
+    pub(crate) async fn settle(&self, transaction: TransactionId, settlement: Settlement) -> Option<()> {
+        self.supervisor
+            .retry_until_done("settle", || self.manager.settle(transaction, settlement))
             .await
     }
 

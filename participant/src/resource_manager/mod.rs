@@ -13,7 +13,7 @@ mod stuck;
 mod supervisor;
 
 pub(crate) use any_resource_manager::AnyResourceManager;
-pub use api::{Durable, LockHolder, Preparation, ResourceManager};
+pub use api::{Durable, LockHolder, Preparation, ResourceManager, Settlement};
 pub(crate) use calls::{JournaledBranch, POLL_INTERVAL, ResourceCalls};
 pub(crate) use ended_transactions::EndedTransactions;
 pub(crate) use pending_sync::PendingSync;

@@ -12,6 +12,7 @@ use unanimo_core::participant::{Backoff, RecoveredBranch};
 use unanimo_core::{TransactionId, error_chain};
 
 use super::any_resource_manager::AnyResourceManager;
+use super::api::Settlement;
 use super::missing_holds::{MissingHold, MissingHolds};
 use super::stuck::{NotSetAside, RESTORE_FAILED, Release, StuckBranches, StuckCall};
 use super::supervisor::{BoxError, CallFailure, CallSupervisor};
@@ -217,12 +218,16 @@ impl HoldRestorer {
 
     /// Marks a branch that was set aside as applied by an operator. Waits for a running `restore`, whose holds would otherwise
     /// never be released.
-    pub(crate) async fn settle(&self, transaction: TransactionId) -> Result<(), NotSetAside> {
+    pub(crate) async fn settle(&self, transaction: TransactionId) -> Result<Settlement, NotSetAside> {
         let mut missing = self.missing_holds.lock().await;
-        self.stuck.release(transaction, Release::Settled)?;
+        let call = self.stuck.release(transaction, Release::Settled)?;
         missing
             .promises
             .retain(|promise| promise.transaction != transaction);
-        Ok(())
+        Ok(match call {
+            StuckCall::Commit => Settlement::Commit,
+            StuckCall::Abort => Settlement::Abort,
+            StuckCall::Restore => unreachable!("only a decided branch can be released"),
+        })
     }
 }

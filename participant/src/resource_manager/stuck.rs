@@ -284,13 +284,18 @@ impl StuckBranches {
             .is_some_and(StuckState::waits_for_operator)
     }
 
-    /// Releases a branch that was set aside.
-    pub(crate) fn release(&self, transaction: TransactionId, release: Release) -> Result<(), NotSetAside> {
+    /// Releases a branch that was set aside, and returns the call that had failed.
+    pub(crate) fn release(
+        &self,
+        transaction: TransactionId,
+        release: Release,
+    ) -> Result<StuckCall, NotSetAside> {
         let mut branches = self.lock();
         let stuck = branches
             .get_mut(&transaction)
             .filter(|stuck| stuck.waits_for_operator())
             .ok_or(NotSetAside { transaction })?;
+        let call = stuck.call;
         match release {
             Release::Retry => stuck.retry = RetryState::Alarmed,
             Release::Settled => _ = branches.remove(&transaction),
@@ -298,7 +303,7 @@ impl StuckBranches {
         self.recount(&branches);
         drop(branches);
         self.released.notify_waiters();
-        Ok(())
+        Ok(call)
     }
 
     /// Resolves when a branch that was set aside is released.

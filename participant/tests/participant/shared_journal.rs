@@ -13,7 +13,7 @@ use unanimo_core::{Generation, Position, PromiseState, RequestHash, Vote};
 use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
 use unanimo_participant::{
     Bytes, Durable, Participant, ParticipantOptions, Preparation, ResourceError, ResourceManager,
-    SettleError, StopReason, TransactionId,
+    SettleError, Settlement, StopReason, TransactionId,
 };
 use unanimo_proto::ErrorReason;
 
@@ -41,6 +41,8 @@ struct Journal {
     operating: Arc<tokio::sync::Mutex<()>>,
     /// Whether `settle` fails.
     is_read_only: Arc<AtomicBool>,
+    /// Whether `abort` reports a lost promise while the transaction has a record.
+    loses_aborts: bool,
     /// Whether a process has left.
     was_left: Arc<AtomicBool>,
     /// The reason with which `promise` refuses, if any.
@@ -74,6 +76,7 @@ impl Journal {
             open: Vec::new(),
             operating: Arc::default(),
             is_read_only: Arc::default(),
+            loses_aborts: false,
             was_left: Arc::default(),
             refusal: None,
             is_busy: Arc::default(),
@@ -209,7 +212,17 @@ impl ResourceManager for Journal {
         }
     }
 
-    async fn abort(&self, _: TransactionId, _: Option<Bytes>) -> Result<(), ResourceError> {
+    async fn abort(&self, transaction: TransactionId, _: Option<Bytes>) -> Result<(), ResourceError> {
+        match self.loses_aborts && self.promises.lock().unwrap().contains_key(&transaction) {
+            true => Err(ResourceError::promise_lost("changed by hand")),
+            false => Ok(()),
+        }
+    }
+
+    async fn settle(&self, transaction: TransactionId, settlement: Settlement) -> Result<(), ResourceError> {
+        if settlement == Settlement::Abort {
+            self.promises.lock().unwrap().remove(&transaction);
+        }
         Ok(())
     }
 
@@ -394,6 +407,32 @@ async fn a_commit_that_an_operator_has_settled_at_one_process_is_acknowledged_by
     .await;
     for peer in [&first, &second, &third] {
         peer.commit(lost).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn an_abort_that_an_operator_has_settled_at_one_process_is_acknowledged_by_all() {
+    let coordinator = FakeCoordinator::start();
+    let journal = Journal {
+        loses_aborts: true,
+        ..Journal::new()
+    };
+    let (settling, first) = start(&coordinator, journal.clone()).await;
+    let (waiting, second) = start(&coordinator, journal.clone()).await;
+    let tx = transaction(2);
+    assert_eq!(first.prepare(tx, "x").await.unwrap().vote, Vote::Yes);
+    for (process, peer) in [(&settling, &first), (&waiting, &second)] {
+        let refused = peer.abort(tx).await.unwrap_err();
+        assert_eq!(reason(&refused), Some(ErrorReason::BadState), "{refused}");
+        assert_eq!(process.stuck_branches().len(), 1);
+    }
+    settling.settle_branch(tx).await.unwrap();
+    eventually("the other process has noticed", || {
+        waiting.stuck_branches().is_empty()
+    })
+    .await;
+    for peer in [&first, &second] {
+        peer.abort(tx).await.unwrap();
     }
 }
 

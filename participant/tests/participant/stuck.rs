@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use unanimo_participant::{
-    Participant, ParticipantOptions, SettleError, StartError, StopReason, StuckCall, TransactionId,
+    Participant, ParticipantOptions, SettleError, Settlement, StartError, StopReason, StuckCall,
+    TransactionId,
 };
 use unanimo_proto::ErrorReason;
 use unanimo_proto::v1::{branch_status::State, lock_holder::Holder};
@@ -190,6 +191,33 @@ async fn a_settled_branch_is_durable_and_a_stopped_participant_settles_none() {
         let (participant, _) = copy.start().await;
         assert_eq!(participant.statistics().recovered_in_doubt, 1, "{call:?}");
         assert_eq!(copy.recorder.holds(), [transaction(2)], "{call:?}");
+    }
+}
+
+#[tokio::test]
+async fn settling_ends_a_promise_that_the_resource_manager_still_lists() {
+    for (call, settlement) in [
+        (Call::Commit, Settlement::Commit),
+        (Call::Abort, Settlement::Abort),
+    ] {
+        let (world, tx) = (World::new(), transaction(1));
+        let (participant, peer) = world.start().await;
+        peer.prepare(tx, "kept").await.unwrap();
+        world.recorder.fail_always(call, tx, Failure::PromiseLost);
+        let decided = match settlement {
+            Settlement::Commit => peer.commit(tx).await,
+            Settlement::Abort => peer.abort(tx).await,
+        };
+        assert_eq!(reason(&decided.unwrap_err()), Some(ErrorReason::BadState));
+        participant.settle_branch(tx).await.unwrap();
+        assert_eq!(world.recorder.settled(), [(tx, settlement)]);
+        participant.shutdown().await;
+        world.crash(0);
+
+        // A start refuses a committed transaction that is still listed, and aborts any other again.
+        let (_participant, peer) = world.start().await;
+        peer.yes(transaction(2)).await;
+        assert_eq!(world.recorder.count(call, tx), 1, "{call:?}");
     }
 }
 

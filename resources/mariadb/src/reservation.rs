@@ -12,7 +12,9 @@ use tokio::time::timeout_at;
 use unanimo_core::participant::must_apply;
 use unanimo_core::{HoldId, Vote, holds_of};
 use unanimo_participant::shared_journal::SharedJournal;
-use unanimo_participant::{Bytes, Durable, Preparation, ResourceError, ResourceManager, TransactionId};
+use unanimo_participant::{
+    Bytes, Durable, Preparation, ResourceError, ResourceManager, Settlement, TransactionId,
+};
 
 use crate::branch::branches::Branch;
 use crate::branch::database::Database;
@@ -396,6 +398,20 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
             // The shared journal keeps its rows until their ids are closed.
             true => Ok(()),
         }
+    }
+
+    async fn settle(&self, transaction: TransactionId, settlement: Settlement) -> Result<(), ResourceError> {
+        let names = self.database.names();
+        let end = match (settlement, names.shares_journal) {
+            (Settlement::Commit, false) => table::COUNT_COMMIT,
+            (Settlement::Abort, false) => table::DELETE,
+            (Settlement::Commit, true) => tables::COMMIT,
+            (Settlement::Abort, true) => tables::CANCEL,
+        };
+        self.database.branches().expect_rollback(transaction);
+        self.database.change(end, table::key(names, transaction)).await?;
+        self.database.branches().remove(transaction);
+        Ok(())
     }
 
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {

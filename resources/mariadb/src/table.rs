@@ -64,8 +64,9 @@ pub(crate) const LOCK: &str =
 pub(crate) const COUNT_COMMIT: &str =
     "update unanimo_branches set commits = commits + 1 where participant = ? and transaction = ?";
 
-/// Deletes a reservation, with the values of [`key`].
-pub(crate) const DELETE: &str = "delete from unanimo_branches where participant = ? and transaction = ?";
+/// Deletes a reservation, but not a mark, with the values of [`key`].
+pub(crate) const DELETE: &str =
+    "delete from unanimo_branches where participant = ? and transaction = ? and commits = 0";
 
 /// The values that select the row of a transaction, here and in the shared journal.
 pub(crate) fn key(names: &Names, transaction: TransactionId) -> Params {

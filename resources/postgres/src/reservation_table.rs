@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio_postgres::SimpleQueryRow;
 use unanimo_core::RequestHash;
-use unanimo_participant::{ResourceError, TransactionId};
+use unanimo_participant::{ResourceError, Settlement, TransactionId};
 
 use crate::connections::connection::column;
 use crate::journal::tables::delete_ended;
@@ -82,20 +82,43 @@ pub(crate) fn settle(names: &Names, transaction: TransactionId, request: Request
     )
 }
 
+/// Ends a reservation whose decision an operator has applied: turns it into a mark, or deletes it with its record in the shared journal.
+pub(crate) fn end_by_hand(
+    names: &Names,
+    transaction: TransactionId,
+    settlement: Settlement,
+    shares_journal: bool,
+) -> String {
+    let own = is(names, transaction);
+    let end = match settlement {
+        Settlement::Commit => format!("update {TABLE} set operation = null where {own}"),
+        Settlement::Abort => format!(
+            "delete from {TABLE} where {own} and operation is not null{}",
+            delete_record(&own, shares_journal)
+        ),
+    };
+    format!("begin; {end}; {}", commit())
+}
+
 /// Deletes the reservation with its record in the shared journal, and commits. After that another process may promise the transaction
 /// again.
 pub(crate) fn cancel(names: &Names, transaction: TransactionId, shares_journal: bool) -> String {
     let own = is(names, transaction);
-    let record = match shares_journal {
-        true => format!("delete from unanimo_promises where {own}; "),
-        false => String::new(),
-    };
+    let record = delete_record(&own, shares_journal);
     // Writes the mark only as a guard: the write fails if the service has ended the SQL transaction, or has continued after an error.
     format!(
-        "{}; delete from {TABLE} where {own}; {record}{}",
+        "{}; delete from {TABLE} where {own}{record}; {}",
         leave_mark(names, transaction),
         commit()
     )
+}
+
+/// A further statement that deletes the record of a promise, if the journal is shared.
+fn delete_record(own: &str, shares_journal: bool) -> String {
+    match shares_journal {
+        true => format!("; delete from unanimo_promises where {own}"),
+        false => String::new(),
+    }
 }
 
 fn leave_mark(names: &Names, transaction: TransactionId) -> String {

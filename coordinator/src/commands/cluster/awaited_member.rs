@@ -59,9 +59,8 @@ fn needs_operator(known: &v1::TransactionStatus, member: &v1::MemberStatus) -> O
                  rollback: {error}"
             ),
             format!(
-                "the transaction is {}: correct the data of {name} accordingly. If it keeps marks, as with MariaDB or PostgreSQL and a \
-                 data folder, write the mark and restart it; otherwise run `unanimo settle {} --participant {name} --reason TEXT`; \
-                 see docs/operations/runbook.md, \"Branches changed by hand\"",
+                "the transaction is {}: correct the data of {name} accordingly, then run `unanimo settle {} --participant {name} \
+                 --reason TEXT`; see docs/operations/runbook.md, \"Branches changed by hand\"",
                 decided(known),
                 known.transaction
             ),

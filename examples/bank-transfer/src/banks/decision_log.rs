@@ -9,7 +9,7 @@ use bytes::Bytes;
 use local_processes::EventLog;
 use unanimo_core::{Timestamp, TransactionId};
 use unanimo_participant::shared_journal::SharedJournal;
-use unanimo_participant::{Durable, LockHolder, Preparation, ResourceError, ResourceManager};
+use unanimo_participant::{Durable, LockHolder, Preparation, ResourceError, ResourceManager, Settlement};
 use unanimo_proto::transport::{Clock as _, SystemClock};
 
 use super::promise_log::PromiseLog;
@@ -99,6 +99,10 @@ impl<R: ResourceManager> ResourceManager for DecisionLog<R> {
 
     async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
         self.inner.forget(transactions).await
+    }
+
+    async fn settle(&self, transaction: TransactionId, settlement: Settlement) -> Result<(), ResourceError> {
+        self.inner.settle(transaction, settlement).await
     }
 
     async fn lock_holders(&self, transaction: TransactionId) -> Result<Vec<LockHolder>, ResourceError> {

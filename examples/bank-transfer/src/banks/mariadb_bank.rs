@@ -12,7 +12,7 @@ use unanimo_mariadb::mysql_async::{self, Conn, params};
 use unanimo_mariadb::{BoxError, ConnectError, MariaDb, Reservation, Reservations, Sql, Vote};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
-    Durable, LockHolder, ParticipantOptions, Preparation, ResourceError, ResourceManager,
+    Durable, LockHolder, ParticipantOptions, Preparation, ResourceError, ResourceManager, Settlement,
 };
 use unanimo_proto::transport::{Clock as _, SystemClock};
 
@@ -177,6 +177,10 @@ impl ResourceManager for MariaDbBank {
 
     async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
         self.reservations.forget(transactions).await
+    }
+
+    async fn settle(&self, transaction: TransactionId, settlement: Settlement) -> Result<(), ResourceError> {
+        self.reservations.settle(transaction, settlement).await
     }
 
     async fn lock_holders(&self, transaction: TransactionId) -> Result<Vec<LockHolder>, ResourceError> {

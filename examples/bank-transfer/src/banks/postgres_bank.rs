@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use unanimo_core::TransactionId;
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
-    Durable, LockHolder, ParticipantOptions, Preparation, ResourceError, ResourceManager,
+    Durable, LockHolder, ParticipantOptions, Preparation, ResourceError, ResourceManager, Settlement,
 };
 use unanimo_postgres::{BoxError, ConnectError, Postgres, Sql, Vote};
 
@@ -155,6 +155,10 @@ impl ResourceManager for PostgresBank {
 
     async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
         self.postgres.forget(transactions).await
+    }
+
+    async fn settle(&self, transaction: TransactionId, settlement: Settlement) -> Result<(), ResourceError> {
+        self.postgres.settle(transaction, settlement).await
     }
 
     async fn lock_holders(&self, transaction: TransactionId) -> Result<Vec<LockHolder>, ResourceError> {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use tokio::sync::watch;
 use unanimo_participant::{
-    Bytes, Durable, LockHolder, Preparation, ResourceError, ResourceManager, TransactionId,
+    Bytes, Durable, LockHolder, Preparation, ResourceError, ResourceManager, Settlement, TransactionId,
 };
 
 use super::transaction;
@@ -58,6 +58,7 @@ struct State {
     /// With group commit: the commits that a crash undoes.
     unsynced: BTreeSet<TransactionId>,
     restarts: usize,
+    settled: Vec<(TransactionId, Settlement)>,
     /// Ended transactions for which no call may follow.
     forgotten: BTreeSet<TransactionId>,
     /// The transactions that it lists as prepared.
@@ -203,6 +204,10 @@ impl Recorder {
 
     pub(crate) fn calls(&self) -> Vec<(Call, TransactionId)> {
         self.lock().calls.clone()
+    }
+
+    pub(crate) fn settled(&self) -> Vec<(TransactionId, Settlement)> {
+        self.lock().settled.clone()
     }
 
     /// Every call that broke the contract. It should be empty.
@@ -495,6 +500,13 @@ impl ResourceManager for Recorder {
             .collect();
         state.wrong.extend(held);
         state.forgotten.extend(transactions);
+        Ok(())
+    }
+
+    async fn settle(&self, transaction: TransactionId, settlement: Settlement) -> Result<(), ResourceError> {
+        let mut state = self.lock();
+        state.kept.remove(&transaction);
+        state.settled.push((transaction, settlement));
         Ok(())
     }
 

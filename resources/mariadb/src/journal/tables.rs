@@ -274,9 +274,9 @@ pub(crate) const LOCK: &str = "select operation, is_committed from unanimo_promi
 pub(crate) const COMMIT: &str = "update unanimo_promises set waiting_since = null, record = null, operation = null, is_committed = true \
      where participant = ? and transaction = ?";
 
-/// Stores the abort of a promise. As with [`COMMIT`], the row stays until its id is closed.
+/// Stores the abort of an open promise. As with [`COMMIT`], the row stays until its id is closed.
 pub(crate) const CANCEL: &str = "update unanimo_promises set waiting_since = null, record = null, operation = null, is_committed = false \
-     where participant = ? and transaction = ?";
+     where participant = ? and transaction = ? and waiting_since is not null";
 
 /// Marks a transaction as committed by hand.
 pub(crate) fn settle(names: &Names, transaction: TransactionId, request: RequestHash) -> String {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::{join, join_all};
 use unanimo_mariadb::{BoxError, MariaDb, Reservation, Sql, Vote, mysql_async};
-use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _};
+use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _, Settlement};
 
 use crate::reserving_processes::ReservingProcess;
 use crate::support::{Script, TIMEOUT, World, commit, connected, no, take_lamp, transaction, vote, yes};
@@ -112,6 +112,40 @@ async fn a_service_that_ends_its_transaction_itself_gets_a_no() {
         }
     }
     assert_eq!(manager.prepared().await.unwrap(), []);
+}
+
+#[tokio::test]
+async fn a_settled_reservation_is_neither_listed_nor_applied_again() {
+    for (name, has_folder) in [("settled_by_hand", true), ("settled_by_hand_shared", false)] {
+        let world = World::new(name).await;
+        let (manager, redo) = if has_folder {
+            let manager = world.reserving().await;
+            yes(&manager, 1, take_lamp()).await;
+            let redo = yes(&manager, 2, take_lamp()).await;
+            (manager, redo)
+        } else {
+            let process = ReservingProcess::start(&world, "127.0.0.1:1").await;
+            process.promise(1).await;
+            process.promise(2).await;
+            (process.manager, Bytes::new())
+        };
+        let by_hand =
+            "insert into sold values ('lamp'); update stock set free = free + 1 where item = 'lamp'";
+        world.run(by_hand).await;
+        // A mark survives even a mistaken abort.
+        for (number, settlement) in [
+            (1, Settlement::Commit),
+            (2, Settlement::Abort),
+            (1, Settlement::Abort),
+            (3, Settlement::Commit),
+        ] {
+            manager.settle(transaction(number), settlement).await.unwrap();
+        }
+        assert_eq!(manager.prepared().await.unwrap(), []);
+        commit(&manager, 1, redo.clone()).await;
+        manager.abort(transaction(2), Some(redo)).await.unwrap();
+        assert_eq!(world.lamps().await, (19, 1), "{name}");
+    }
 }
 
 #[tokio::test]

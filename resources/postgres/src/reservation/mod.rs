@@ -13,7 +13,7 @@ use tokio::time::timeout_at;
 use unanimo_core::{BUSY, HoldId, Vote, holds_of};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
-    Bytes, Durable, LockHolder, Preparation, ResourceError, ResourceManager, TransactionId,
+    Bytes, Durable, LockHolder, Preparation, ResourceError, ResourceManager, Settlement, TransactionId,
 };
 
 use crate::branch::branches::Branch;
@@ -338,6 +338,20 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
         database.forget_commits(transactions);
         let delete = table::delete_marks(&database.server().names, transactions);
         database.server().rows(&delete).await.map(drop)
+    }
+
+    async fn settle(&self, transaction: TransactionId, settlement: Settlement) -> Result<(), ResourceError> {
+        let (server, branches) = (self.database.server(), self.database.branches());
+        let end = table::end_by_hand(
+            &server.names,
+            transaction,
+            settlement,
+            self.database.shares_journal(),
+        );
+        branches.expect_rollback(transaction);
+        server.rows(&end).await?;
+        branches.remove(transaction);
+        Ok(())
     }
 
     async fn lock_holders(&self, transaction: TransactionId) -> Result<Vec<LockHolder>, ResourceError> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _};
+use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _, Settlement};
 use unanimo_postgres::{PostgresOptions, Reservations};
 
 use crate::driver::{Driver, Postgres};
@@ -251,12 +251,26 @@ async fn a_decision_that_commits_and_then_fails_is_not_retried() {
     let plan = Plan::new([&[TAKE], &[SELL, "commit", fail], &[PUT_BACK, "commit", fail]]).bytes();
     let redo = yes(&manager, 1, plan.clone()).await;
     yes(&manager, 2, plan).await;
-    let confirmed = manager.commit(transaction(1), redo).await.map(drop);
+    let confirmed = manager.commit(transaction(1), redo.clone()).await.map(drop);
     for ended in [confirmed, manager.abort(transaction(2), None).await] {
         let error = ended.unwrap_err().to_string();
         assert!(error.starts_with("a promise is lost"), "{error}");
         assert!(error.contains("division by zero"), "{error}");
     }
+    assert_eq!(world.lamps().await, (19, 1));
+
+    // An operator finds both decisions applied, and settles them. A mark survives even a mistaken abort.
+    for (number, settlement) in [
+        (1, Settlement::Commit),
+        (2, Settlement::Abort),
+        (1, Settlement::Abort),
+        (3, Settlement::Commit),
+    ] {
+        manager.settle(transaction(number), settlement).await.unwrap();
+    }
+    let restarted = world.reserving().await;
+    assert_eq!(restarted.prepared().await.unwrap(), []);
+    commit(&restarted, 1, redo).await;
     assert_eq!(world.lamps().await, (19, 1));
 }
 

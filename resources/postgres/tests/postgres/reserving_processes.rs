@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use unanimo_core::RequestHash;
 use unanimo_participant::shared_journal::{Lookup, Promise, SharedJournal};
-use unanimo_participant::{Bytes, Preparation, ResourceManager as _};
+use unanimo_participant::{Bytes, Preparation, ResourceManager as _, Settlement};
 use unanimo_postgres::{Postgres, PostgresOptions, Reservations};
 
+use crate::reservations::take_lamp;
 use crate::support::{Plan, Plans, World, transaction};
 
 fn take_sofa() -> Bytes {
@@ -121,6 +122,22 @@ async fn every_process_sees_a_manual_commit() {
     let found = other_journal.find(tx).await.unwrap();
     assert_eq!(found, Lookup::Committed { request });
     second.commit(tx, Bytes::new()).await.unwrap();
+}
+
+#[tokio::test]
+async fn no_process_cancels_a_reservation_after_a_manual_abort() {
+    let world = World::with_stock("settled_abort").await;
+    let (manager, journal) = process(world.options(), "127.0.0.1:1").await;
+    let (tx, request) = (transaction(1), RequestHash::from_bytes([7; 32]));
+    hold(&manager, 1, take_lamp()).await;
+    let promise = journal.promise(tx, request, "record".into()).await;
+    assert!(matches!(promise.unwrap(), Promise::Yes(_)));
+    let put_back = "update stock set free = 20 where item = 'lamp'";
+    world.client.batch_execute(put_back).await.unwrap();
+    manager.settle(tx, Settlement::Abort).await.unwrap();
+    assert_eq!(journal.find(tx).await.unwrap(), Lookup::Nothing);
+    manager.abort(tx, Some(Bytes::new())).await.unwrap();
+    assert_eq!(world.lamps().await, (20, 0));
 }
 
 /// One process may still be committing the reservation of a late Prepare while another process applies the Abort.
