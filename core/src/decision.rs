@@ -170,6 +170,7 @@ mod tests {
             "busy",
             "busy: too many audits",
             "this participant never saw its operation",
+            "the deadline passed before the commit was requested, or the participant shut down",
         ] {
             assert!(voted_no(reason).may_succeed_later(), "{reason}");
         }

@@ -9,11 +9,10 @@ use super::{
     BranchEffect, BranchEffects, JoinAnswer, JoinRequest, Phase, PrepareRequest, Resolution, Transition, Work,
 };
 use super::{finish_aborted, ignored, no, release_holds};
-use crate::values::refusal::{ABORTED, TOO_LATE};
+use crate::values::refusal::{ABORTED, EXPIRED, TOO_LATE};
 use crate::{IgnoreReason, RequestHash, Timestamp, TransactionId, Vote};
 
 const UNFINISHED: &str = "an operation was still running when the commit was requested";
-const EXPIRED: &str = "the deadline passed before the commit was requested, or the participant shut down";
 const COMMITTING: &str = "the commit of the transaction has begun here, it takes no more operations";
 
 fn refused(reason: &str) -> JoinAnswer {

@@ -3,9 +3,11 @@
 pub(crate) const ABORTED: &str = "the transaction is aborted";
 pub(crate) const NEVER_SAW: &str = "this participant never saw its operation";
 pub(crate) const TOO_LATE: &str = "the deadline passed before the participant could promise";
+pub(crate) const EXPIRED: &str =
+    "the deadline passed before the commit was requested, or the participant shut down";
 pub(crate) const OTHER_REQUEST: &str = "the transaction id belongs to another request";
 
 /// Whether a No with this reason is transient, so that the same operation may succeed later.
 pub(crate) fn is_transient(reason: &str) -> bool {
-    [ABORTED, NEVER_SAW, TOO_LATE].contains(&reason)
+    [ABORTED, NEVER_SAW, TOO_LATE, EXPIRED].contains(&reason)
 }
