@@ -103,7 +103,10 @@ impl Driver {
 
     /// The timestamp of a new id.
     pub(crate) fn time_of_new_id(&self) -> Result<unanimo_core::Timestamp, DriverError> {
-        Ok(self.shared.time.of_new_id(self.shared.horizon()?))
+        Ok(self
+            .shared
+            .time
+            .of_new_id(self.shared.horizon()?, self.shared.replica.settings()))
     }
 
     /// The results of recent calls to a participant; none if this node has not called it since it became leader.

@@ -161,16 +161,26 @@ pub fn check_age(
 }
 
 /// The timestamp of a new id: the node's wall clock, clamped to the range from cluster time to half the tolerance after it.
-pub fn time_of_new_id(wall_clock: Timestamp, horizon: Horizon, tolerance: Duration) -> Timestamp {
+///
+/// Downtime leaves cluster time behind the wall clocks, from which [`Settings::accepted`] comes. So the range extends beyond that cutoff, or
+/// a new id would count as one that the lost cluster may have decided.
+pub fn time_of_new_id(
+    wall_clock: Timestamp,
+    horizon: Horizon,
+    settings: Option<Settings>,
+    tolerance: Duration,
+) -> Timestamp {
     if horizon.time == Timestamp::default() {
         return wall_clock;
     }
-    wall_clock.clamp(horizon.time, horizon.time.after(tolerance / 2))
+    let latest = settings.map_or(horizon.time, |settings| settings.accepted.max(horizon.time));
+    wall_clock.clamp(horizon.time, latest.after(tolerance / 2))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::table::{Level, Predecessors};
 
     const DAY: Duration = Duration::from_secs(86_400);
     const SECOND: Duration = Duration::from_secs(1);
@@ -263,10 +273,32 @@ mod tests {
             time: at(100_000),
             ..Horizon::default()
         };
-        let time = |wall_clock, horizon| time_of_new_id(at(wall_clock), horizon, SECOND * 2).unix_ms();
+        let time = |wall_clock, horizon| time_of_new_id(at(wall_clock), horizon, None, SECOND * 2).unix_ms();
         assert_eq!(time(7, Horizon::default()), 7);
         assert_eq!(time(7, horizon), 100_000);
         assert_eq!(time(100_500, horizon), 100_500);
         assert_eq!(time(900_000, horizon), 101_000);
+    }
+
+    #[test]
+    fn a_new_id_postdates_the_acceptance_of_participants_although_cluster_time_lags() {
+        let horizon = Horizon {
+            time: at(100_000),
+            ..Horizon::default()
+        };
+        let settings = Settings {
+            level: Level::RECOVERY,
+            identity: "1".repeat(32).parse().unwrap(),
+            predecessors: Predecessors::default().with("2".repeat(32).parse().unwrap()),
+            window: DAY,
+            since: at(50_000),
+            accepted: at(800_000),
+        };
+        let time = |wall_clock| time_of_new_id(at(wall_clock), horizon, Some(settings), SECOND * 2);
+        assert!(!settings.may_have_lost(TransactionId::first_at(time(800_500))));
+        assert_eq!(
+            [700_000, 800_500, 900_000].map(time),
+            [700_000, 800_500, 801_000].map(at)
+        );
     }
 }

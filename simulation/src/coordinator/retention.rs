@@ -15,10 +15,11 @@ use crate::world::{Timer, World};
 
 impl World {
     pub(crate) fn time_of_new_id(&self, place: usize) -> Timestamp {
-        let Ok(horizon) = self.coordinators[place].replica.table.horizon();
+        let table = &self.coordinators[place].replica.table;
+        let (Ok(horizon), Ok(settings)) = (table.horizon(), table.settings());
         let tolerance = Duration::from_millis(self.knobs.tolerance_ms);
         let now = self.wall_clock(Node::Coordinator(place as u8));
-        time_of_new_id(now, horizon, tolerance)
+        time_of_new_id(now, horizon, settings, tolerance)
     }
 
     /// Advances cluster time according to the clocks of the reachable nodes, and drops expired records and keys.

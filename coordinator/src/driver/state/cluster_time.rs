@@ -69,8 +69,8 @@ impl ClusterTime {
         self.clock().majority_time(self.started.elapsed())
     }
 
-    pub(in crate::driver) fn of_new_id(&self, horizon: Horizon) -> Timestamp {
-        time_of_new_id(self.wall_clock(), horizon, self.tolerance())
+    pub(in crate::driver) fn of_new_id(&self, horizon: Horizon, settings: Option<Settings>) -> Timestamp {
+        time_of_new_id(self.wall_clock(), horizon, settings, self.tolerance())
     }
 
     fn clock(&self) -> MutexGuard<'_, ClusterClock> {
