@@ -96,7 +96,7 @@ impl Client {
     /// cluster refuses the request with [`ErrorReason::WrongCluster`]. The identity also applies to the client's clones.
     #[must_use]
     pub fn with_identity(self, identity: ClusterIdentity) -> Self {
-        self.attempts.nodes.identity().set(Some(identity));
+        self.attempts.nodes.set_identity(identity);
         self
     }
 

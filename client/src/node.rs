@@ -135,6 +135,14 @@ impl Node {
         Ok(connection)
     }
 
+    /// See [`StreamClient::retire_stream`].
+    pub(crate) fn retire_streams(&self) {
+        let connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
+        for (_, connection) in connections.iter() {
+            connection.stream.retire_stream();
+        }
+    }
+
     /// Replaces a connection of the calling runtime in the background. Calls in flight complete on the old one.
     ///
     /// Calls use the old connection until a node has answered on the new one. The reason is that a load balancer without a ready node

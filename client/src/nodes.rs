@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use unanimo_core::table::ClusterIdentity;
 use unanimo_core::{Address, AddressError};
 use unanimo_proto::identity::IdentityHeader;
 use unanimo_proto::transport::{BadAddress, Connector};
@@ -57,9 +58,12 @@ impl Nodes {
         })
     }
 
-    /// The header with the identity of the cluster.
-    pub(crate) fn identity(&self) -> &IdentityHeader {
-        &self.identity
+    /// Adds this identity to later calls. Retires the open streams, because a node checks the identity only when a stream opens.
+    pub(crate) fn set_identity(&self, identity: ClusterIdentity) {
+        self.identity.set(Some(identity));
+        for node in self.nodes.iter() {
+            node.retire_streams();
+        }
     }
 
     /// The number of nodes.

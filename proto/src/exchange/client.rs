@@ -193,6 +193,11 @@ impl<E: Exchange> StreamClient<E> {
         added.map_err(|(call, _)| call)
     }
 
+    /// Makes later calls open another stream, with the metadata of that time. Pending calls complete on the current one.
+    pub fn retire_stream(&self) {
+        self.lock().stream = None;
+    }
+
     /// Applies the client's timeout to a unary call.
     async fn within_timeout<A>(&self, called: impl Future<Output = Result<A, Status>>) -> Result<A, Status> {
         let Some(limit) = self.timeout else {

@@ -177,16 +177,18 @@ async fn a_paid_invoice_is_not_paid_again_after_the_cluster_has_lost_its_data() 
     let lost: ClusterIdentity = rest[..32].parse().unwrap();
 
     // A client with the identity of the old cluster is refused, too.
-    let client = client.with_identity(lost);
-    let refused = pay(&client, INVOICE).await.unwrap_err();
-    let is_wrong_cluster = matches!(
-        &refused,
-        SubmitError::Refused {
-            reason: ErrorReason::WrongCluster,
-            ..
-        }
-    );
-    assert!(is_wrong_cluster, "{refused}");
+    let assert_refused = async |client: Client| {
+        let refused = pay(&client.with_identity(lost), INVOICE).await.unwrap_err();
+        let is_wrong_cluster = matches!(
+            &refused,
+            SubmitError::Refused {
+                reason: ErrorReason::WrongCluster,
+                ..
+            }
+        );
+        assert!(is_wrong_cluster, "{refused}");
+    };
+    assert_refused(client).await;
     assert_eq!(payments(&bank), 1, "nothing is paid again");
 
     // The data is lost permanently, and an operator confirms it.
@@ -203,6 +205,8 @@ async fn a_paid_invoice_is_not_paid_again_after_the_cluster_has_lost_its_data() 
     let (_, decision) = pay(&client, "invoice 4712").await.unwrap();
     assert_eq!(decision, Decision::Commit);
     until_paid(&bank, 3).await;
+    // The identity also applies if the client's stream is open already.
+    assert_refused(client).await;
     service.stop().await;
     coordinator.stop().await;
 }
