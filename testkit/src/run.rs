@@ -148,6 +148,18 @@ impl<S: Service> Run<S> {
         self.world.storage.crash(self.seed);
     }
 
+    /// Restarts after a failure of the resource manager. Fails unless a power cut explains it, because in production the failure ends the
+    /// service's process.
+    fn crash_after_failure(&mut self, error: &str) -> Result<(), String> {
+        if !self.world.storage.is_off() {
+            return Err(format!(
+                "the resource manager stopped the participant without a power cut: {error}"
+            ));
+        }
+        self.crash();
+        Ok(())
+    }
+
     fn ensure_running(&mut self) -> Result<&mut RunningService<S::Manager>, String> {
         let mut attempts = 0;
         while self.running.is_none() {
@@ -156,9 +168,10 @@ impl<S: Service> Run<S> {
             match RunningService::start(&self.world)? {
                 CallResult::Answered(running) => {
                     self.running = Some(running);
-                    self.answer_inquiries();
+                    self.answer_inquiries()?;
                 }
                 CallResult::Crashed => self.crash(),
+                CallResult::Stopped(error) => self.crash_after_failure(&error)?,
                 // A start may fail because the power was cut during it, so the error counts as permanent only after five attempts.
                 CallResult::Refused(why) if attempts >= 5 => return Err(why),
                 CallResult::Refused(_) => self.crash(),
@@ -171,13 +184,16 @@ impl<S: Service> Run<S> {
 
     /// A crash may have lost the record of an acknowledged abort. Then the participant restores the branch and inquires. This
     /// function answers the inquiries with the abort.
-    fn answer_inquiries(&mut self) {
+    fn answer_inquiries(&mut self) -> Result<(), String> {
         for number in self.released.clone() {
-            let Some(running) = &mut self.running else { return };
-            if let CallResult::Crashed = running.send(&Message::Abort(number)) {
-                return self.crash();
+            let Some(running) = &mut self.running else { break };
+            match running.send(&Message::Abort(number)) {
+                CallResult::Crashed => self.crash(),
+                CallResult::Stopped(error) => self.crash_after_failure(&error)?,
+                CallResult::Answered(_) | CallResult::Refused(_) => {}
             }
         }
+        Ok(())
     }
 
     /// Sends a message, and retries until the participant replies, as a coordinator does.
@@ -187,6 +203,7 @@ impl<S: Service> Run<S> {
             match self.ensure_running()?.send(&message) {
                 CallResult::Answered(answer) => return self.handle_answer(message, answer),
                 CallResult::Crashed => self.crash(),
+                CallResult::Stopped(error) => self.crash_after_failure(&error)?,
                 CallResult::Refused(why) => {
                     refusal = why;
                     let power_is_off = self.world.storage.is_off();
@@ -217,7 +234,7 @@ impl<S: Service> Run<S> {
                         "{message:?} was accepted, but its duplicate was refused: {why}"
                     ));
                 }
-                CallResult::Crashed => {
+                CallResult::Crashed | CallResult::Stopped(_) => {
                     return Err("the participant stopped on a duplicate message".to_owned());
                 }
             }
@@ -278,6 +295,10 @@ impl<S: Service> Run<S> {
                 self.crash();
                 self.abort(number)
             }
+            CallResult::Stopped(error) => {
+                self.crash_after_failure(&error)?;
+                self.abort(number)
+            }
             CallResult::Refused(_) => self.abort(number),
         }
     }
@@ -329,7 +350,7 @@ impl<S: Service> Run<S> {
             CallResult::Refused(why) => Err(format!(
                 "a commit with {CONCURRENT_OPERATIONS} concurrent operations did not complete: {why}"
             )),
-            CallResult::Crashed => Err(format!(
+            CallResult::Crashed | CallResult::Stopped(_) => Err(format!(
                 "the participant stopped during a commit with {CONCURRENT_OPERATIONS} concurrent operations"
             )),
         }
@@ -371,7 +392,7 @@ impl<S: Service> Run<S> {
             self.interventions += self.sent.len() as u32;
             for (message, _) in self.sent.clone().into_iter().rev() {
                 // Any reply is allowed: a Prepare of a finished transaction may be answered with either vote.
-                if let CallResult::Crashed = self.ensure_running()?.send(&message) {
+                if let CallResult::Crashed | CallResult::Stopped(_) = self.ensure_running()?.send(&message) {
                     return Err(format!(
                         "the participant stopped on a late duplicate of {message:?}"
                     ));

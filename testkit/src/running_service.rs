@@ -10,9 +10,11 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::Status;
-use unanimo_core::{ClusterId, Operation, ParticipantId, RequestHash, Timestamp, TransactionId, Vote};
+use unanimo_core::{
+    ClusterId, Operation, ParticipantId, RequestHash, Timestamp, TransactionId, Vote, error_chain,
+};
 use unanimo_participant::{
-    Bytes, DiskExecutor, Endpoint, Participant, ParticipantOptions, Parts, ResourceManager,
+    Bytes, DiskExecutor, Endpoint, Participant, ParticipantOptions, Parts, ResourceManager, StopReason,
 };
 use unanimo_proto::transport::SystemClock;
 use unanimo_proto::v1::participant_client::ParticipantClient;
@@ -51,6 +53,8 @@ pub(crate) enum CallResult<T> {
     Refused(String),
     /// The power was cut.
     Crashed,
+    /// The participant has stopped, because the resource manager reported this failure of its storage.
+    Stopped(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -257,7 +261,10 @@ async fn until_crashed<T>(
     tokio::select! {
         biased;
         _ = crashed.wait_for(|crashed| *crashed) => CallResult::Crashed,
-        _ = participant.stopped() => CallResult::Crashed,
+        reason = participant.stopped() => match reason {
+            StopReason::ResourceManagerFailed { source } => CallResult::Stopped(error_chain(&*source)),
+            _ => CallResult::Crashed,
+        },
         answered = timeout(TIMEOUT, call) => match answered {
             Ok(Ok(answer)) => CallResult::Answered(answer),
             Ok(Err(status)) => CallResult::Refused(status.to_string()),

@@ -20,6 +20,8 @@ enum StockFault {
     NoFaultRefusesInVote,
     /// As `NoFaultRefusesInVote`, but `abort` releases a hold only if `vote` has returned Yes.
     ReleasesPromisesOnly,
+    /// As `NoFaultRefusesInVote`, but `abort` fails for the redo of `prepare`.
+    AbortsPromisesOnly,
     /// Does not check whether a commit was applied already.
     CommitsTwice,
     /// `restore` does nothing.
@@ -78,7 +80,9 @@ impl Shop {
     fn refuses_in_vote(&self) -> bool {
         matches!(
             self.fault,
-            StockFault::NoFaultRefusesInVote | StockFault::ReleasesPromisesOnly
+            StockFault::NoFaultRefusesInVote
+                | StockFault::ReleasesPromisesOnly
+                | StockFault::AbortsPromisesOnly
         )
     }
 
@@ -189,6 +193,9 @@ impl ResourceManager for Shop {
     async fn abort(&self, transaction: TransactionId, redo: Option<Bytes>) -> Result<(), ResourceError> {
         if let Some(redo) = redo {
             self.check_redo(transaction, &redo)?;
+            if self.fault == StockFault::AbortsPromisesOnly && redo.len() == 1 {
+                return Err(ResourceError::failed("not a promise"));
+            }
         }
         let is_promised = self.promised.lock().unwrap().remove(&transaction);
         if is_promised || self.fault != StockFault::ReleasesPromisesOnly {
@@ -294,6 +301,17 @@ fn holds_leaked_by_a_no_vote_are_detected() {
         StockFault::ReleasesPromisesOnly,
         "releases-promises-only",
         &["a No leaves nothing"],
+    );
+}
+
+/// A restart would hide this fault, because it clears the holds in memory.
+#[test]
+fn a_failure_without_a_power_cut_is_detected() {
+    let matrix = test(stock(StockFault::AbortsPromisesOnly));
+    assert_eq!(matrix.broken(), ["a No leaves nothing"]);
+    assert!(
+        matrix.to_string().contains("without a power cut: not a promise"),
+        "{matrix}"
     );
 }
 
