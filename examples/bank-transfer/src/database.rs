@@ -174,13 +174,17 @@ impl Database {
         };
         let journal =
             "information_schema.tables where table_schema = database() and table_name = 'unanimo_promises'";
-        match self.product {
-            Product::Postgres => count("pg_prepared_xacts").await,
+        let promises = match self.product {
+            Product::Postgres => return count("pg_prepared_xacts").await,
             Product::MariaDb if count(journal).await? > 0 => {
-                count("unanimo_promises where waiting_since is not null").await
+                "unanimo_promises where waiting_since is not null"
             }
-            Product::MariaDb => count("unanimo_branches where commits = 0").await,
-        }
+            Product::MariaDb => "unanimo_branches where commits = 0",
+        };
+        // The bank's own tables reveal a reservation that the library has dropped without `confirm` or `cancel`.
+        let reserved = count("transfers").await? + count("gate where audit is not null").await?;
+        let held = count("accounts where held_cents <> 0").await?;
+        Ok(count(promises).await?.max(reserved).max(held.min(1)))
     }
 
     /// Reads all tables of the bank.

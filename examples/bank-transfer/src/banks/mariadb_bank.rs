@@ -414,5 +414,17 @@ mod tests {
         assert_eq!(tables.sums[&transaction(6)], 99_940_000);
         assert!(tables.repeated.is_empty());
         assert_eq!(database.prepared().await.unwrap(), 0);
+
+        // A reservation counts until all its traces are gone.
+        reserve(7, debit(one, 1)).await;
+        let mut sql = Conn::from_url(database.url()).await.unwrap();
+        for (remove, left) in [
+            ("delete from unanimo_branches", 1),
+            ("delete from transfers", 1),
+            ("update accounts set held_cents = 0", 0),
+        ] {
+            sql.query_drop(remove).await.unwrap();
+            assert_eq!(database.prepared().await.unwrap(), left, "{remove}");
+        }
     }
 }
