@@ -36,6 +36,8 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(16);
 
 /// Suffix of the message for an unexpected process exit.
 pub(crate) const UNEXPLAINED: &str = "and no fault explains it";
+/// The problem of a run whose final transaction never commits.
+pub(crate) const FINAL_CALL_BLOCKED: &str = "the final transaction did not commit; a lock may have leaked";
 
 /// The plan of a run.
 pub struct Plan {
@@ -181,16 +183,20 @@ async fn run_in_namespace(mut plan: Plan, place: Place, addresses: Addresses) ->
     let executor = Executor::new(&cluster, recorder.clone(), TIMEOUT)?.following(cluster.follow());
     let stop = Arc::new(AtomicBool::new(false));
     let clients = start_clients(&plan, &executor, &recorder, &stop);
-    let (faults, problems) = disturb(&mut plan, &mut cluster, &recorder).await;
+    let (faults, mut problems) = disturb(&mut plan, &mut cluster, &recorder).await;
     stop.store(true, Ordering::Relaxed);
     clients.join_all().await;
-    if let Some(call) = plan.workload.at_the_end(plan.layout) {
-        // Branches in doubt keep their locks until they have inquired. If the call never commits, the checkers report that.
-        retry_until_committed(&executor, &recorder, &call).await;
+    // Retried, because branches in doubt keep their locks until they have inquired.
+    if let Some(call) = plan.workload.at_the_end(plan.layout)
+        && !retry_until_committed(&executor, &recorder, &call).await
+    {
+        problems.push(FINAL_CALL_BLOCKED.to_owned());
     }
     let history = recorder.finish(&history_file)?;
     let mut evidence = collect(&mut cluster, opening, &history).await;
     evidence.began_unix_ms = began_unix_ms(recorder.started());
+    let exits = cluster.unexcused_exits().into_iter();
+    problems.extend(exits.map(|error| format!("after the last fault: {error}, {UNEXPLAINED}")));
     add_files(&mut evidence, &mut cluster);
     evidence.late = plan.faults.iter().flat_map(|fault| fault.answers()).collect();
     write(&plan.folder.join("evidence.json"), &evidence)?;

@@ -32,7 +32,7 @@ impl Checker for LostPromises {
                 findings.miss(format!("whether {} happened", fault.fault));
                 continue;
             };
-            by_hand.extend(transactions_in(evidence));
+            by_hand.extend(Tx::all_in(evidence));
             match fault.response {
                 Some(Response::Settled) => {}
                 Some(Response::Accepted) => findings.violate("loss_accepted", evidence, None),
@@ -41,7 +41,7 @@ impl Checker for LostPromises {
         }
         let mut reported = BTreeSet::new();
         for lost in &case.evidence.lost_promises {
-            let named: BTreeSet<Tx> = transactions_in(&lost.line).collect();
+            let named: BTreeSet<Tx> = Tx::all_in(&lost.line).collect();
             if named.is_disjoint(&by_hand) {
                 findings.violate("promise_lost", format!("{}: {}", lost.member, lost.line), None);
             }
@@ -54,11 +54,6 @@ impl Checker for LostPromises {
         }
         findings
     }
-}
-
-fn transactions_in(text: &str) -> impl Iterator<Item = Tx> {
-    let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-');
-    words.filter_map(|word| word.parse().ok().map(Tx))
 }
 
 #[cfg(test)]

@@ -72,6 +72,16 @@ impl Cluster {
         Ok(found)
     }
 
+    /// The exits of first and second processes that no fault excuses. Restarts nothing.
+    pub fn unexcused_exits(&mut self) -> Vec<ClusterError> {
+        let mut exits = self.ended();
+        exits.retain(|(member, _)| !self.take_excused_exit(*member));
+        let seconds = self.second_processes.exited().into_iter();
+        exits.extend(seconds.map(|(SecondProcess(member), status)| (member, status)));
+        let ended = |(member, status)| ClusterError::Ended { member, status };
+        exits.into_iter().map(ended).collect()
+    }
+
     /// Kills all second processes. Returns their logs, each with its participant.
     pub fn kill_second_processes(&mut self) -> Result<Vec<(Member, PathBuf)>, ClusterError> {
         let mut logs = Vec::new();

@@ -1,11 +1,13 @@
 //! Evidence from the logs of processes: panics, protocol violations and lost promises.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader};
 use std::path::Path;
 
 use super::{Evidence, LogLine};
 use crate::cluster::Member;
+use crate::history::Tx;
 
 /// The text that the standard library prints for a panic.
 const PANIC: &str = "panicked at";
@@ -33,6 +35,7 @@ pub(super) fn read(evidence: &mut Evidence, member: Member, log: &Path) -> io::R
     let mut lines = BufReader::new(File::open(log)?);
     let mut line = Vec::new();
     let (mut panics, mut alarms, mut lost) = (0, 0, 0);
+    let mut named = BTreeSet::new();
     // Not necessarily UTF-8: a killed process may have written half a character.
     while lines.read_until(b'\n', &mut line)? > 0 {
         let text = String::from_utf8_lossy(&line);
@@ -48,9 +51,14 @@ pub(super) fn read(evidence: &mut Evidence, member: Member, log: &Path) -> io::R
             alarms += 1;
             evidence.alarms.push(kept());
         }
-        if LOST.iter().any(|message| text.contains(message)) && lost < MAX_LINES {
-            lost += 1;
-            evidence.lost_promises.push(kept());
+        if LOST.iter().any(|message| text.contains(message)) {
+            let (line, known) = (kept(), named.len());
+            named.extend(Tx::all_in(&line.line));
+            // Each transaction's first line is exempt from the limit, because the checker expects a report of every planned loss.
+            if lost < MAX_LINES || named.len() > known {
+                lost += 1;
+                evidence.lost_promises.push(line);
+            }
         }
         line.clear();
     }
@@ -79,6 +87,22 @@ mod tests {
             let members: Vec<&str> = lines.iter().map(|line| line.member.as_str()).collect();
             assert_eq!(members, [["p1"; MAX_LINES], ["p2"; MAX_LINES]].concat());
         }
+    }
+
+    #[test]
+    fn every_lost_promise_is_reported_however_long_the_run() {
+        let folder = tempfile::tempdir().unwrap();
+        let log = folder.path().join("log");
+        let line = |number| format!("{} transaction=018bcfe5-687b-7fff-bfff-{number:012}\n", LOST[1]);
+        let lines: String = (0..3).map(|number| line(number).repeat(MAX_LINES)).collect();
+        std::fs::write(&log, lines).unwrap();
+        let mut evidence = Evidence::default();
+        read(&mut evidence, Member::Participant(1), &log).unwrap();
+        let last: Vec<&str> = evidence.lost_promises[MAX_LINES..]
+            .iter()
+            .map(|lost| lost.line.as_str())
+            .collect();
+        assert_eq!(last, [line(1).trim_end(), line(2).trim_end()]);
     }
 
     #[test]

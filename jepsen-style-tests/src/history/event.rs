@@ -10,6 +10,14 @@ use unanimo_client::TransactionId;
 #[serde(try_from = "String", into = "String")]
 pub struct Tx(pub TransactionId);
 
+impl Tx {
+    /// The transaction ids in a text.
+    pub(crate) fn all_in(text: &str) -> impl Iterator<Item = Self> {
+        let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-');
+        words.filter_map(|word| word.parse().ok().map(Self))
+    }
+}
+
 /// Part of the error of an operation that its client cancelled on purpose. Stored histories contain this text.
 pub(crate) const CLIENT_GONE: &str = "the client went away";
 /// In an error text, separates the first call's unknown outcome from the refusal of its retry. Stored histories contain this text.

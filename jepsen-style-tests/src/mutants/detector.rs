@@ -13,7 +13,7 @@ use tokio::process::Command;
 use tokio::time::Instant;
 use unanimo_core::mutants::{CHOICE, Mutant};
 
-use crate::run::UNEXPLAINED;
+use crate::run::{FINAL_CALL_BLOCKED, UNEXPLAINED};
 use crate::{nemesis, workload};
 
 /// Duration of the faults in one run.
@@ -282,7 +282,9 @@ const LIVENESS_CHECKERS: [&str; 3] = ["in-doubt", "availability", "non-trivialit
 fn conclusive_violations(result: &Value) -> Option<String> {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let problems: Vec<String> = list(&result["problems"]).iter().map(text).collect();
+    let mut problems: Vec<String> = list(&result["problems"]).iter().map(text).collect();
+    // A symptom of the planted bug, not a problem of the harness.
+    problems.retain(|what| what != FINAL_CALL_BLOCKED);
     if !problems.iter().all(|what| what.contains(ENDED)) {
         return None;
     }

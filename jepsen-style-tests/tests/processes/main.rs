@@ -87,6 +87,25 @@ async fn kills_and_restarts_take_effect() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_exit_without_a_fault_is_unexcused() {
+    let _alone = ALONE.lock().await;
+    let folder = tempfile::tempdir().unwrap();
+    let mut cluster = cluster(folder.path()).await;
+    assert!(cluster.unexcused_exits().is_empty());
+    let process = cluster.process(Member::Participant(2)).unwrap();
+    kill(Pid::from_raw(process.cast_signed()), Signal::SIGKILL).unwrap();
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
+    let exit = loop {
+        if let Some(exit) = cluster.unexcused_exits().pop() {
+            break exit.to_string();
+        }
+        assert!(tokio::time::Instant::now() < deadline, "the exit is not reported");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    };
+    assert!(exit.starts_with("p2 "), "{exit}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn pauses_take_effect() {
     let names = [
         "pause-leader",

@@ -80,12 +80,13 @@ impl Fault for ManualRollback {
                 return Ok(None);
             };
             cluster.note_healed();
+            let is_acknowledged = acknowledges_commit(cluster, member, transaction).await?;
             let deadline = Instant::now() + REPORT;
             loop {
                 let path = cluster.reply_log(member);
                 let replies =
                     reply_log::read(&path).map_err(|error| other(format!("{}: {error}", path.display())))?;
-                if replies.committed.contains(&transaction) {
+                if is_acknowledged || replies.committed.contains(&transaction) {
                     return Ok(Some(Response::Accepted.described_as(format!(
                         "{member} has accepted the commit of the lost {transaction}"
                     ))));
@@ -144,6 +145,24 @@ async fn settle(
     Ok(settled)
 }
 
+/// Whether any process acknowledges the Commit, at the first attempt or at a retry after it has set the branch aside.
+async fn acknowledges_commit(
+    cluster: &Cluster,
+    member: Member,
+    transaction: Tx,
+) -> Result<bool, NemesisError> {
+    let commit = commit_request(member, transaction)?;
+    for channel in channels(cluster, &Caller::Node, member)? {
+        let mut client = ParticipantClient::new(channel);
+        for _ in 0..2 {
+            if client.commit(late(commit.clone())).await.is_ok() {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
 /// Repeats the Commit at each process of the participant. A process that has not set the branch aside learns from the shared journal that
 /// the branch is settled.
 async fn repeat_commit(
@@ -151,16 +170,7 @@ async fn repeat_commit(
     member: Member,
     transaction: Tx,
 ) -> Result<Result<(), tonic::Status>, NemesisError> {
-    let (participant, operation) = branch(member)?;
-    let hash = RequestHash::of_branches([(&participant, &operation)]);
-    let commit = CommitRequest {
-        cluster: CLUSTER.to_owned(),
-        transaction: transaction.to_string(),
-        participant: participant.to_string(),
-        request_hash: hash.as_bytes().to_vec().into(),
-        epoch: 1,
-        watermark: String::new(),
-    };
+    let commit = commit_request(member, transaction)?;
     let deadline = Instant::now() + REPORT;
     for channel in channels(cluster, &Caller::Node, member)? {
         let mut client = ParticipantClient::new(channel);
@@ -173,6 +183,19 @@ async fn repeat_commit(
         }
     }
     Ok(Ok(()))
+}
+
+fn commit_request(member: Member, transaction: Tx) -> Result<CommitRequest, NemesisError> {
+    let (participant, operation) = branch(member)?;
+    let hash = RequestHash::of_branches([(&participant, &operation)]);
+    Ok(CommitRequest {
+        cluster: CLUSTER.to_owned(),
+        transaction: transaction.to_string(),
+        participant: participant.to_string(),
+        request_hash: hash.as_bytes().to_vec().into(),
+        epoch: 1,
+        watermark: String::new(),
+    })
 }
 
 /// The branch of the fault's transaction.

@@ -74,7 +74,9 @@ impl Backend for ReservedCells {
     }
 
     async fn count_holding(&self) -> Result<u64, BoxError> {
-        let waiting = "select count(*) from unanimo_promises where waiting_since is not null";
+        // The cells reveal a reservation that the library has dropped without `confirm` or `cancel`.
+        let waiting = "select count(*) from (select transaction from unanimo_promises where waiting_since is not null \
+                       union select holder from cells where holder is not null) holding";
         let rows = self.tables.rows(waiting, ()).await?;
         let row = rows.into_iter().next().ok_or("the server returned no count")?;
         let (count,): (u64,) = mysql_async::from_row_opt(row)?;
