@@ -13,14 +13,11 @@ use jepsen_style_tests::workload;
 
 use crate::ALONE;
 
-/// The faults of the run without data folders. The run with folders injects the remaining faults, and `database-rollback` as well. Split
-/// this way, the two runs take only slightly longer than a single run with all faults.
-const WITHOUT_FOLDERS: [&str; 4] = [
-    "database-connections",
-    "database-rollback",
-    "database-user",
-    "database-disk-full",
-];
+/// The faults that only the run without data folders injects. The run with folders injects the remaining faults. Split this way, the two
+/// runs take only slightly longer than a single run with all faults.
+const WITHOUT_FOLDERS: [&str; 3] = ["database-connections", "database-user", "database-disk-full"];
+/// The faults of both runs, because a shared journal handles them differently.
+const IN_BOTH: [&str; 2] = ["database-rollback", "database-kill"];
 
 /// Violations of time limits. CPU starvation may cause them.
 const LATE: [&str; 4] = [
@@ -94,14 +91,15 @@ async fn run_once(folder: &Path, is_asked: fn(&str) -> bool, without_folders: bo
 async fn two_processes_without_folders_survive_faults_of_their_databases() {
     let _alone = ALONE.lock().await;
     let folder = tempfile::tempdir().unwrap();
-    run_bank(folder.path(), |name| WITHOUT_FOLDERS.contains(&name), true).await;
+    let is_asked = |name: &str| WITHOUT_FOLDERS.contains(&name) || IN_BOTH.contains(&name);
+    run_bank(folder.path(), is_asked, true).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_bank_survives_faults_of_its_databases_and_an_unexplained_loss_is_found() {
     let _alone = ALONE.lock().await;
     let folder = tempfile::tempdir().unwrap();
-    let is_asked = |name: &str| name == "database-rollback" || !WITHOUT_FOLDERS.contains(&name);
+    let is_asked = |name: &str| !WITHOUT_FOLDERS.contains(&name);
     let (mut result, folder) = run_bank(folder.path(), is_asked, false).await;
 
     // Once the rollback is removed from the recorded faults, the checker has to report the lost promise as a violation.

@@ -6,13 +6,25 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rand::Rng as _;
 use rand::rngs::StdRng;
+use tokio::time::{Instant, sleep};
 
 use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, one};
 use crate::cluster::{Cluster, Database, Member};
+use crate::store::reply_log;
+
+const POLL_EVERY: Duration = Duration::from_millis(100);
 
 struct ServerOutage {
     way: ServerFault,
-    down: Option<(Member, Option<u32>)>,
+    down: Option<StoppedServer>,
+}
+
+/// A server as it was before the fault.
+struct StoppedServer {
+    member: Member,
+    process: Option<u32>,
+    /// See [`shared_generation`].
+    generation: Option<u32>,
 }
 
 #[derive(Clone, Copy)]
@@ -49,7 +61,11 @@ impl Fault for ServerOutage {
     ) -> BoxFuture<'a, Result<String, NemesisError>> {
         async move {
             let member = one(cluster, random)?;
-            self.down = Some((member, process_of(cluster, member)));
+            self.down = Some(StoppedServer {
+                member,
+                process: process_of(cluster, member),
+                generation: shared_generation(cluster, member)?,
+            });
             let way = self.way;
             cluster.at_database(member, |database| match way {
                 ServerFault::Killed => database.kill(),
@@ -68,12 +84,20 @@ impl Fault for ServerOutage {
         cluster: &'a mut Cluster,
     ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
-            let Some((member, before)) = self.down.take() else {
+            let Some(StoppedServer {
+                member,
+                process: before,
+                generation,
+            }) = self.down.take()
+            else {
                 return Ok(None);
             };
             cluster.at_database(member, Database::start_again)?;
             cluster.note_healed();
             cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
+            if let Some(generation) = generation {
+                wait_for_later_generation(cluster, member, generation).await?;
+            }
             let after = process_of(cluster, member);
             let both = before.zip(after).filter(|(before, after)| before != after);
             Ok(both.map(|(before, after)| {
@@ -86,4 +110,33 @@ impl Fault for ServerOutage {
 
 fn process_of(cluster: &Cluster, member: Member) -> Option<u32> {
     cluster.database(member).and_then(Database::process)
+}
+
+/// The latest generation of a participant whose journal is in its database, as a count of starts. None for other participants.
+fn shared_generation(cluster: &Cluster, member: Member) -> Result<Option<u32>, NemesisError> {
+    if !cluster.is_without_folder(member) {
+        return Ok(None);
+    }
+    let path = cluster.reply_log(member);
+    let replies = reply_log::read(&path);
+    let replies = replies.map_err(|error| NemesisError::Other(format!("{}: {error}", path.display())))?;
+    Ok(replies.starts.into_iter().max())
+}
+
+/// Each start of the server has to begin a generation, or the cluster would not notice a restored copy (R11).
+async fn wait_for_later_generation(
+    cluster: &Cluster,
+    member: Member,
+    earlier: u32,
+) -> Result<(), NemesisError> {
+    let deadline = Instant::now() + HEALTHY_TIMEOUT;
+    while shared_generation(cluster, member)? <= Some(earlier) {
+        if Instant::now() > deadline {
+            return Err(NemesisError::Other(format!(
+                "{member} is still in generation {earlier} after the restart of its database server"
+            )));
+        }
+        sleep(POLL_EVERY).await;
+    }
+    Ok(())
 }
