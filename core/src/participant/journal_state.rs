@@ -15,7 +15,7 @@ pub struct DurableWatermark {
 
 impl DurableWatermark {
     /// The position before which the journal may be released. `needed` is the first record that a branch needs. The Closed record is
-    /// retained, because it repeats the facts of released Started and Registered records.
+    /// retained, because it repeats the contents of released Started and Registered records.
     pub fn release_before(self, needed: Option<Position>) -> Position {
         needed.map_or(self.position, |needed| needed.min(self.position))
     }
@@ -47,7 +47,7 @@ impl JournalState {
                 below,
                 ..
             } => {
-                // A Closed record adds facts only at the start of a truncated journal. Elsewhere it repeats earlier records.
+                // A Closed record adds information only at the start of a truncated journal. Elsewhere it repeats earlier records.
                 if self.generation == Generation::default() {
                     self.identity = *identity;
                 }

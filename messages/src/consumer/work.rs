@@ -63,7 +63,7 @@ pub(super) struct Work<D: Database> {
 pub(super) enum Outcome {
     /// Its effects are committed.
     Handled,
-    /// Stored in the database, as a dead letter or behind one.
+    /// Stored in the database, as a dead letter or queued behind one.
     SetAside,
     /// The consumer stopped before the message was handled. The broker redelivers it.
     Stopped,

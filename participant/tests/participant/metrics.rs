@@ -223,7 +223,7 @@ async fn inquiries_are_counted_in_calls_and_in_branches() {
         world.coordinator.commit(transaction(n));
         peer.yes(transaction(n)).await;
     }
-    eventually("all have their decision", || {
+    eventually("all branches have their decision", || {
         participant.statistics().in_doubt == 0
     })
     .await;

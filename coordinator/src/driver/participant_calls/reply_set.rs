@@ -34,7 +34,7 @@ pub(super) struct SentCall {
 pub(super) struct FailedCall {
     pub(super) participant: ParticipantId,
     pub(super) call: MemberCall,
-    /// None if the call was not carried out, because the participant does not support streams.
+    /// None if the call was not executed, because the participant does not support streams.
     pub(super) failed: Option<FailedAttempt>,
 }
 
@@ -140,7 +140,7 @@ impl ReplySet {
         state.sent.len() - 1
     }
 
-    /// Takes back the last call, which could not be sent.
+    /// Removes the last call, which could not be sent.
     pub(super) fn take_back(&self) -> Option<(ParticipantId, MemberCall)> {
         let sent = self.lock().sent.pop()??;
         Some((sent.participant, sent.call))
