@@ -81,10 +81,10 @@ pub enum LockHolder {
 /// A crash before the Yes of `vote` loses the transaction. So `prepare` and `extend` may leave their work in memory, or in an open
 /// transaction of a database, and `vote` makes it durable.
 ///
-/// `commit`, `sync`, `abort` and `restore` are retried after [`ResourceError::Unavailable`] and after a panic, with backoff. Because a
-/// promise cannot be given up, the retries have no limit, except for panics of `restore`. They are also called again after a crash between
-/// their return and the journal record of the result, so they have to be idempotent. When the participant stops, it drops a running call at
-/// its next await, which has the effect of a crash.
+/// `commit`, `sync`, `abort`, `restore` and [`settle`](Self::settle), which follows a decision that an operator has applied, are retried
+/// after [`ResourceError::Unavailable`] and after a panic, with backoff. Because a promise cannot be given up, the retries have no limit,
+/// except for panics of `restore`. They are also called again after a crash between their return and the journal record of the result, so
+/// they have to be idempotent. When the participant stops, it drops a running call at its next await, which has the effect of a crash.
 ///
 /// # Waiting for locks
 ///

@@ -246,7 +246,9 @@ impl ResourceCalls {
     /// Calls `settle` until it succeeds. None if the participant stops.
     pub(crate) async fn settle(&self, transaction: TransactionId, settlement: Settlement) -> Option<()> {
         self.supervisor
-            .retry_until_done("settle", || self.manager.settle(transaction, settlement))
+            .retry_for(transaction, "settle", || {
+                self.manager.settle(transaction, settlement)
+            })
             .await
     }
 

@@ -21,8 +21,8 @@ use crate::StopReason;
 const ALARM_AFTER: Duration = Duration::from_secs(10);
 
 /// The remedy for a decided branch that was set aside.
-const REMEDY: &str = "make the branch's data match the decision by hand, then retry it; docs/operations/runbook.md, \
-                      \"Branches changed by hand\", has the procedure";
+const REMEDY: &str = "make the branch's data match the decision by hand, then run `unanimo settle`; \
+                      docs/operations/runbook.md, \"Branches changed by hand\", has the procedure";
 
 /// The remedy for a branch whose holds are missing. Operators can release the branch only once its decision is known.
 const RESTORE_REMEDY: &str = "fix the cause of the error; the participant retries `restore`, at the latest when \

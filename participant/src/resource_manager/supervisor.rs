@@ -91,9 +91,19 @@ impl CallSupervisor {
         what: &'static str,
         call: impl Fn() -> BoxFuture<'a, Result<T, ResourceError>>,
     ) -> Option<T> {
+        self.retry_for("all", what, call).await
+    }
+
+    /// As [`retry_until_done`](Self::retry_until_done), for a call about one transaction.
+    pub(crate) async fn retry_for<'a, T>(
+        &'a self,
+        transaction: impl std::fmt::Display + Copy,
+        what: &'static str,
+        call: impl Fn() -> BoxFuture<'a, Result<T, ResourceError>>,
+    ) -> Option<T> {
         let mut backoff = self.backoff();
         loop {
-            match self.attempt("all", what, async { call().await }).await {
+            match self.attempt(transaction, what, async { call().await }).await {
                 Ok(done) => return Some(done),
                 Err(failure) => _ = self.reason_if_survivable(failure)?,
             }

@@ -452,7 +452,7 @@ async fn a_branch_without_its_holds_is_aborted_when_they_are_restored() {
         "the branch is in doubt"
     );
     assert_eq!(
-        log.count("then retry it"),
+        log.count("then run `unanimo settle`"),
         0,
         "the log advises a retry, which is refused"
     );

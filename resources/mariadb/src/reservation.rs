@@ -7,6 +7,7 @@ mod journal;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use mysql_async::Params;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout_at;
 use unanimo_core::participant::must_apply;
@@ -408,6 +409,10 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
             (Settlement::Commit, true) => tables::COMMIT,
             (Settlement::Abort, true) => tables::CANCEL,
         };
+        if self.database.hold_expiry().is_enabled() {
+            let settle = hold_table::settle(names, transaction, settlement);
+            self.database.change(&settle, Params::Empty).await?;
+        }
         self.database.branches().expect_rollback(transaction);
         self.database.change(end, table::key(names, transaction)).await?;
         self.database.branches().remove(transaction);

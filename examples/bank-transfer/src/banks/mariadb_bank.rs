@@ -180,7 +180,9 @@ impl ResourceManager for MariaDbBank {
     }
 
     async fn settle(&self, transaction: TransactionId, settlement: Settlement) -> Result<(), ResourceError> {
-        self.reservations.settle(transaction, settlement).await
+        self.reservations.settle(transaction, settlement).await?;
+        self.release(transaction);
+        Ok(())
     }
 
     async fn lock_holders(&self, transaction: TransactionId) -> Result<Vec<LockHolder>, ResourceError> {

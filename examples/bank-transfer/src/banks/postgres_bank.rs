@@ -158,7 +158,9 @@ impl ResourceManager for PostgresBank {
     }
 
     async fn settle(&self, transaction: TransactionId, settlement: Settlement) -> Result<(), ResourceError> {
-        self.postgres.settle(transaction, settlement).await
+        self.postgres.settle(transaction, settlement).await?;
+        self.release(transaction);
+        Ok(())
     }
 
     async fn lock_holders(&self, transaction: TransactionId) -> Result<Vec<LockHolder>, ResourceError> {

@@ -305,7 +305,7 @@ impl ResourceCalls {
             return Some(());
         };
         let settle = || shared.journal.settle(*transaction, *request_hash);
-        self.supervisor.retry_until_done("settle", settle).await?;
+        self.supervisor.retry_for(*transaction, "settle", settle).await?;
         // The acknowledgement needs a position that covers the operator's changes.
         self.sync_shared(shared).await
     }

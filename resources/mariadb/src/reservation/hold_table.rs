@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use unanimo_core::{Hold, HoldId};
-use unanimo_participant::TransactionId;
+use unanimo_participant::{Settlement, TransactionId};
 
 use crate::names::Names;
 use crate::table::bytes_literal;
@@ -74,6 +74,18 @@ pub(super) fn clear_promise(names: &Names, holds: &BTreeSet<HoldId>, transaction
 
 pub(super) fn delete(names: &Names, hold: &HoldId) -> String {
     format!("delete from {TABLE} where {}", row_filter(names, hold))
+}
+
+/// Ends the promise of all holds of a transaction that an operator has settled: deletes them, or returns them to their customer.
+pub(super) fn settle(names: &Names, transaction: TransactionId, settlement: Settlement) -> String {
+    let own = format!(
+        "participant = '{}' and transaction = '{transaction}'",
+        names.owner()
+    );
+    match settlement {
+        Settlement::Commit => format!("delete from {TABLE} where {own}"),
+        Settlement::Abort => format!("update {TABLE} set transaction = null where {own}"),
+    }
 }
 
 /// Reads expired holds, the oldest first, each with the transaction that has promised it.

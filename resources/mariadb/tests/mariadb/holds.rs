@@ -7,7 +7,7 @@ use futures::future::join_all;
 use tokio::time::Instant;
 use unanimo_core::Operation;
 use unanimo_mariadb::{HoldId, Holds, Vote};
-use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
+use unanimo_participant::{Bytes, ResourceError, ResourceManager as _, Settlement};
 
 use crate::support::{HANG, Script, Scripts, TIMEOUT, World, commit, no, take_lamp, transaction, yes};
 
@@ -263,4 +263,19 @@ async fn concurrent_customers_get_exactly_one_hold_for_each_item_in_stock() {
                 (select max(free) from stock where item not in ('lamp', 'sofa'))";
     let all = (ITEMS * IN_STOCK) as i64;
     assert_eq!(world.rows::<(i64, i64, i64)>(left).await, [(all, 0, 0)]);
+}
+
+#[tokio::test]
+async fn settling_ends_the_promise_of_the_remaining_holds() {
+    let world = World::with_one_lamp("settled_holds").await;
+    let manager = world.reserving().await;
+    let (holds, cart) = (manager.holds().await.unwrap(), id("cart"));
+    assert!(try_hold(&holds, &cart, "lamp", HOUR).await);
+    // The second order gets the hold only if the abort has returned it.
+    for (number, settlement) in [(1, Settlement::Abort), (2, Settlement::Commit)] {
+        yes(&manager, number, order(&cart)).await;
+        manager.settle(transaction(number), settlement).await.unwrap();
+    }
+    world.wait_until("select count(*) = 0 from unanimo_holds").await;
+    assert_eq!(world.lamps().await, (0, 0));
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use unanimo_core::{Hold, HoldId};
-use unanimo_participant::TransactionId;
+use unanimo_participant::{Settlement, TransactionId};
 
 use crate::marks::OPEN_TRANSACTION_ID;
 use crate::names::{Names, literal};
@@ -85,6 +85,18 @@ pub(super) fn clear_promise(names: &Names, holds: &BTreeSet<HoldId>, transaction
          and transaction = '{transaction}'",
         holds.join(", ")
     )
+}
+
+/// Ends the promise of all holds of a transaction that an operator has settled: deletes them, or returns them to their customer.
+pub(super) fn settle(names: &Names, transaction: TransactionId, settlement: Settlement) -> String {
+    let own = format!(
+        "participant = {} and transaction = '{transaction}'",
+        literal(&names.owner())
+    );
+    match settlement {
+        Settlement::Commit => format!("delete from {TABLE} where {own}"),
+        Settlement::Abort => format!("update {TABLE} set transaction = null where {own}"),
+    }
 }
 
 /// Reads expired holds, the oldest first, each with the transaction that has promised it.

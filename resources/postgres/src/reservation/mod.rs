@@ -348,6 +348,11 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
             settlement,
             self.database.shares_journal(),
         );
+        if self.database.hold_expiry().is_enabled() {
+            server
+                .rows(&hold_table::settle(&server.names, transaction, settlement))
+                .await?;
+        }
         branches.expect_rollback(transaction);
         server.rows(&end).await?;
         branches.remove(transaction);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use unanimo_core::Operation;
-use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
+use unanimo_participant::{Bytes, ResourceError, ResourceManager as _, Settlement};
 use unanimo_postgres::{HoldId, Holds, Vote};
 
 use crate::driver::Driver;
@@ -157,4 +157,19 @@ async fn a_hold_of_a_participant_without_statistics_is_found_by_its_key() {
     let rows = world.client.query(explain, &[]).await.unwrap();
     let plan: Vec<String> = rows.iter().map(|row| row.get(0)).collect();
     assert!(plan.concat().contains("unanimo_holds_pkey"), "{plan:?}");
+}
+
+#[tokio::test]
+async fn settling_ends_the_promise_of_the_remaining_holds() {
+    let world = World::with_one_lamp("settled_holds").await;
+    let manager = world.reserving().await;
+    let (holds, cart) = (manager.holds().await.unwrap(), id("cart"));
+    assert!(try_hold(&holds, &cart, "lamp", HOUR).await);
+    // The second order gets the hold only if the abort has returned it.
+    for (number, settlement) in [(1, Settlement::Abort), (2, Settlement::Commit)] {
+        yes(&manager, number, order(&cart)).await;
+        manager.settle(transaction(number), settlement).await.unwrap();
+    }
+    world.wait_until("select count(*) = 0 from unanimo_holds").await;
+    assert_eq!(world.lamps().await, (0, 0));
 }
