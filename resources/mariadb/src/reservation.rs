@@ -409,7 +409,8 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
             (Settlement::Commit, true) => tables::COMMIT,
             (Settlement::Abort, true) => tables::CANCEL,
         };
-        if self.database.hold_expiry().is_enabled() {
+        // Asks the server, because the holds may stem from a process that has enabled them while this one has not.
+        if !self.database.read::<u8>(hold_table::EXISTS).await?.is_empty() {
             let settle = hold_table::settle(names, transaction, settlement);
             self.database.change(&settle, Params::Empty).await?;
         }

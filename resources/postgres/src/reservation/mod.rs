@@ -348,7 +348,8 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
             settlement,
             self.database.shares_journal(),
         );
-        if self.database.hold_expiry().is_enabled() {
+        // Asks the server, because the holds may stem from a process that has enabled them while this one has not.
+        if !server.rows(hold_table::EXISTS).await?.is_empty() {
             server
                 .rows(&hold_table::settle(&server.names, transaction, settlement))
                 .await?;

@@ -165,8 +165,11 @@ async fn settling_ends_the_promise_of_the_remaining_holds() {
     let manager = world.reserving().await;
     let (holds, cart) = (manager.holds().await.unwrap(), id("cart"));
     assert!(try_hold(&holds, &cart, "lamp", HOUR).await);
+    drop((holds, manager));
     // The second order gets the hold only if the abort has returned it.
     for (number, settlement) in [(1, Settlement::Abort), (2, Settlement::Commit)] {
+        // A later run, which never enables holds.
+        let manager = world.reserving().await;
         yes(&manager, number, order(&cart)).await;
         manager.settle(transaction(number), settlement).await.unwrap();
     }
