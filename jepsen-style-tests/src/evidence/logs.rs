@@ -20,7 +20,8 @@ const ALARMS: [&str; 3] = [
 ];
 /// The messages that a participant logs when its database has lost a promise.
 const LOST: [&str; 2] = ["has neither the prepared", "the server has lost a promise"];
-/// Maximum number of reported lines of each kind and process. A single unexpected line fails the run, and a log may have millions.
+/// Maximum number of reported lines of each kind and process. A single unexpected line fails the run, and a log may have millions. The
+/// first line about each lost promise is reported beyond this limit.
 const MAX_LINES: usize = 100;
 /// Maximum length of a reported line, in characters.
 const WIDTH: usize = 500;

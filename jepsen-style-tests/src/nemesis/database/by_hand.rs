@@ -14,12 +14,11 @@ use unanimo_core::{ClusterId, ParticipantId, RequestHash};
 use unanimo_proto::v1::CommitRequest;
 use unanimo_proto::v1::participant_client::ParticipantClient;
 
-use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, Response};
+use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, Response, replies};
 use crate::cluster::{CLUSTER, Caller, Cluster, Database, Member, Product};
 use crate::history::Tx;
 use crate::nemesis::messages::{channels, late, send_hold};
 use crate::network::{Host, Rule};
-use crate::store::reply_log;
 use crate::tap::HoldRequest;
 use crate::wire::store_client::StoreClient;
 use crate::wire::{Add, SettleRequest, Step, Steps, step};
@@ -80,16 +79,16 @@ impl Fault for ManualRollback {
                 return Ok(None);
             };
             cluster.note_healed();
-            let is_acknowledged = acknowledges_commit(cluster, member, transaction).await?;
+            let accepted = Response::Accepted.described_as(format!(
+                "{member} has accepted the commit of the lost {transaction}"
+            ));
+            if acknowledges_commit(cluster, member, transaction).await? {
+                return Ok(Some(accepted));
+            }
             let deadline = Instant::now() + REPORT;
             loop {
-                let path = cluster.reply_log(member);
-                let replies =
-                    reply_log::read(&path).map_err(|error| other(format!("{}: {error}", path.display())))?;
-                if is_acknowledged || replies.committed.contains(&transaction) {
-                    return Ok(Some(Response::Accepted.described_as(format!(
-                        "{member} has accepted the commit of the lost {transaction}"
-                    ))));
+                if replies(cluster, member)?.committed.contains(&transaction) {
+                    return Ok(Some(accepted));
                 }
                 // The participant refuses to settle the branch until it has set the branch aside.
                 match settle(cluster, member, transaction).await? {

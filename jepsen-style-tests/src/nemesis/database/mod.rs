@@ -12,6 +12,7 @@ use rand::seq::IndexedRandom as _;
 
 use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, Response};
 use crate::cluster::{Cluster, Member};
+use crate::store::reply_log::{self, BindingReplies};
 
 /// All faults of database servers.
 pub(super) fn all() -> Vec<Box<dyn Fault>> {
@@ -29,4 +30,10 @@ fn one(cluster: &Cluster, random: &mut StdRng) -> Result<Member, NemesisError> {
     let members = cluster.with_databases();
     let one = members.choose(random).copied();
     one.ok_or_else(|| NemesisError::Other("no participant has a database".to_owned()))
+}
+
+/// What a participant has replied so far.
+fn replies(cluster: &Cluster, member: Member) -> Result<BindingReplies, NemesisError> {
+    let path = cluster.reply_log(member);
+    reply_log::read(&path).map_err(|error| NemesisError::Other(format!("{}: {error}", path.display())))
 }

@@ -8,9 +8,8 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep};
 
-use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, one};
+use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, one, replies};
 use crate::cluster::{Cluster, Database, Member};
-use crate::store::reply_log;
 
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
@@ -117,10 +116,7 @@ fn shared_generation(cluster: &Cluster, member: Member) -> Result<Option<u32>, N
     if !cluster.is_without_folder(member) {
         return Ok(None);
     }
-    let path = cluster.reply_log(member);
-    let replies = reply_log::read(&path);
-    let replies = replies.map_err(|error| NemesisError::Other(format!("{}: {error}", path.display())))?;
-    Ok(replies.starts.into_iter().max())
+    Ok(replies(cluster, member)?.starts.into_iter().max())
 }
 
 /// Each start of the server has to begin a generation, or the cluster would not notice a restored copy (R11).
