@@ -11,35 +11,55 @@ use std::process::Command;
 /// such as a test's `CARGO_TARGET_TMPDIR`, and later calls reuse them.
 pub(crate) fn python_with(packages: &[&str], folder: &Path) -> io::Result<PathBuf> {
     let name = packages.join("-").replace("==", "-");
+    let installed = environment(folder, &name, |target| {
+        // All environments share one pip, because installing it takes longer than installing most packages.
+        let pip = environment(folder, "pip", |target| run(venv().arg(target)))?;
+        run(venv().arg("--without-pip").arg(target))?;
+        run(Command::new(pip)
+            .args(["-m", "pip", "--python"])
+            .arg(target)
+            .args(["install", "--quiet", "--no-compile"])
+            .args(packages))
+    });
+    installed.map_err(|error| {
+        io::Error::other(format!(
+            "this needs Python 3 with venv and pip 22.3 or later (Debian: apt-get install python3-venv) and {packages:?}; to install \
+             them by hand: python3 -m venv {0} && {0}/bin/pip install {1} && touch {0}/complete\n{error}",
+            folder.join(name).display(),
+            packages.join(" "),
+        ))
+    })
+}
+
+/// The interpreter of the environment with this name. Calls `create` with the environment's folder, unless an earlier call has succeeded.
+fn environment(
+    folder: &Path,
+    name: &str,
+    create: impl FnOnce(&Path) -> io::Result<()>,
+) -> io::Result<PathBuf> {
     fs::create_dir_all(folder)?;
-    // Another test program may be installing the same packages.
+    // Another test program may be creating the same environment.
     let lock = File::create(folder.join(format!("{name}.lock")))?;
     lock.lock()?;
     let folder = folder.join(name);
-    let (python, complete) = (folder.join("bin/python"), folder.join("complete"));
-    if complete.exists() {
-        return Ok(python);
+    let complete = folder.join("complete");
+    if !complete.exists() {
+        create(&folder)?;
+        fs::write(complete, "")?;
     }
-    let run = |command: &mut Command| {
-        let output = command.output();
-        if output.as_ref().is_ok_and(|output| output.status.success()) {
-            return Ok(());
-        }
-        Err(io::Error::other(format!(
-            "this needs Python 3 with venv (Debian: apt-get install python3-venv) and {packages:?}; to install them by hand: \
-             python3 -m venv {0} && {1} -m pip install {2} && touch {3}\n{output:?}",
-            folder.display(),
-            python.display(),
-            packages.join(" "),
-            complete.display()
-        )))
-    };
-    run(Command::new("python3")
-        .args(["-m", "venv", "--clear"])
-        .arg(&folder))?;
-    run(Command::new(&python)
-        .args(["-m", "pip", "install", "--quiet", "--no-compile"])
-        .args(packages))?;
-    fs::write(complete, "")?;
-    Ok(python)
+    Ok(folder.join("bin/python"))
+}
+
+fn venv() -> Command {
+    let mut command = Command::new("python3");
+    command.args(["-m", "venv", "--clear"]);
+    command
+}
+
+fn run(command: &mut Command) -> io::Result<()> {
+    let output = command.output()?;
+    match output.status.success() {
+        true => Ok(()),
+        false => Err(io::Error::other(format!("{output:?}"))),
+    }
 }
