@@ -20,6 +20,10 @@ use std::process::ExitCode;
 use clap::{Args, Parser, Subcommand};
 use unanimo_coordinator::{LogFormat, log_to};
 
+/// The allocator of the `unanimo` command. A run makes millions of short-lived allocations.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Runs the real coordinator and participant on a simulated network and simulated disks, deterministically from seeds.
 #[derive(Debug, Parser)]
 #[command(name = "unanimo-full-stack", version)]
