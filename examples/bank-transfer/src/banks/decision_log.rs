@@ -85,7 +85,10 @@ impl<R: ResourceManager> ResourceManager for DecisionLog<R> {
     }
 
     async fn abort(&self, transaction: TransactionId, redo: Option<Bytes>) -> Result<(), ResourceError> {
-        self.record_decision(transaction);
+        // Without a redo, a restarted participant releases work that it never promised. A retried Prepare may still promise it.
+        if redo.is_some() {
+            self.record_decision(transaction);
+        }
         self.inner.abort(transaction, redo).await
     }
 
@@ -172,7 +175,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn commits_and_aborts_are_recorded_across_restarts() {
+    async fn only_decisions_are_recorded_across_restarts() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("decisions");
         let transactions = [1, 2, 3].map(|at| TransactionId::new(Timestamp::from_unix_ms(at), 0));
@@ -181,12 +184,13 @@ mod tests {
         for transaction in [committed, aborted] {
             // Reopened each time, as after a kill.
             let log = DecisionLog::new(NullManager, &file).unwrap();
+            log.abort(promised, None).await.unwrap();
             log.prepare(promised, Bytes::new()).await.unwrap();
             log.restore(promised, Bytes::new()).await.unwrap();
             if transaction == committed {
                 log.commit(transaction, Bytes::new()).await.unwrap();
             } else {
-                log.abort(transaction, None).await.unwrap();
+                log.abort(transaction, Some(Bytes::new())).await.unwrap();
             }
         }
         let noted = read(&file).unwrap();
