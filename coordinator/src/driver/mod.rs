@@ -102,11 +102,17 @@ impl Driver {
     }
 
     /// The timestamp of a new id.
-    pub(crate) fn time_of_new_id(&self) -> Result<unanimo_core::Timestamp, DriverError> {
+    fn time_of_new_id(&self) -> Result<unanimo_core::Timestamp, DriverError> {
         Ok(self
             .shared
             .time
             .of_new_id(self.shared.horizon()?, self.shared.replica.settings()))
+    }
+
+    /// The timestamp of the id for a `Begin`; none if the leader has to answer.
+    pub(crate) fn begin(&self) -> Result<Option<unanimo_core::Timestamp>, DriverError> {
+        let (horizon, settings) = (self.shared.horizon()?, self.shared.replica.settings());
+        Ok(self.shared.time.begin(horizon, settings, self.is_ready()))
     }
 
     /// The results of recent calls to a participant; none if this node has not called it since it became leader.

@@ -11,6 +11,14 @@ use unanimo_proto::{ErrorReason, Inquiry, reason_of, v1};
 
 const DAY_MS: i64 = 86_400_000;
 
+async fn begin_at(cluster: &TestCluster, place: usize) -> Result<TransactionId, tonic::Status> {
+    let request = v1::BeginRequest {
+        cluster: "test".to_owned(),
+    };
+    let reply = cluster.coordinator(place).await.begin(request).await?;
+    Ok(reply.into_inner().transaction.parse().unwrap())
+}
+
 async fn outcome_at(
     cluster: &TestCluster,
     place: usize,
@@ -169,14 +177,7 @@ async fn a_clock_that_jumps_by_a_day_closes_no_id_and_refuses_none() {
                 let decision = cluster.submit_at(place, transaction, &[(&a, "x")]).await;
                 assert_eq!(decision.unwrap(), Decision::Commit, "{jumping:?} by {shift}");
             }
-            let begun = cluster.coordinator(jumping[0]).await;
-            let begun = begun
-                .clone()
-                .begin(v1::BeginRequest {
-                    cluster: "test".to_owned(),
-                })
-                .await;
-            let begun: TransactionId = begun.unwrap().into_inner().transaction.parse().unwrap();
+            let begun = eventually("an id", async || begin_at(&cluster, jumping[0]).await.ok()).await;
             let decision = cluster.submit_at(0, begun, &[(&a, "x")]).await;
             assert_eq!(decision.unwrap(), Decision::Commit, "{jumping:?} by {shift}");
             for place in &jumping {
@@ -191,6 +192,24 @@ async fn a_clock_that_jumps_by_a_day_closes_no_id_and_refuses_none() {
             );
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_cut_off_for_a_window_issues_no_id() {
+    let mut cluster = TestCluster::start_with(3, "[retention]\nwindow_seconds = 600\n").await;
+    let leader = cluster.leader().await;
+    let [alone, other] = [1, 2].map(|step| (leader + step) % 3);
+    eventually("a cluster time", async || {
+        (cluster.poll_status(alone).await?.cluster_time_unix_ms > 0).then_some(())
+    })
+    .await;
+    cluster.stop_node(leader).await;
+    cluster.stop_node(other).await;
+    begin_at(&cluster, alone).await.unwrap();
+    cluster.clock(alone).shift(DAY_MS);
+    // The node may have been elected between the two stops, and leads until it misses its quorum.
+    let refused = eventually("a refusal", async || begin_at(&cluster, alone).await.err()).await;
+    assert_eq!(refused.code(), tonic::Code::Unavailable, "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

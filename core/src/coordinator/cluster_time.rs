@@ -177,6 +177,22 @@ pub fn time_of_new_id(
     wall_clock.clamp(horizon.time, latest.after(tolerance / 2))
 }
 
+/// The answer to `Begin`: [`time_of_new_id`], or `None` if the leader has to answer.
+///
+/// A node that is cut off keeps its last cluster time, so its ids would be closed after one window. It cannot tell this from downtime or from
+/// a wrong clock, so it defers to the leader once its ids lag its wall clock by half a window.
+pub fn begin(
+    wall_clock: Timestamp,
+    horizon: Horizon,
+    settings: Option<Settings>,
+    tolerance: Duration,
+    is_ready_leader: bool,
+) -> Option<Timestamp> {
+    let time = time_of_new_id(wall_clock, horizon, settings, tolerance);
+    let window = horizon.time.since(horizon.watermark.timestamp());
+    (is_ready_leader || wall_clock.since(time) <= window / 2).then_some(time)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -278,6 +294,20 @@ mod tests {
         assert_eq!(time(7, horizon), 100_000);
         assert_eq!(time(100_500, horizon), 100_500);
         assert_eq!(time(900_000, horizon), 101_000);
+    }
+
+    #[test]
+    fn only_the_leader_issues_ids_that_lag_by_half_a_window() {
+        let horizon = Horizon {
+            time: at(100_000),
+            watermark: TransactionId::first_at(at(80_000)),
+        };
+        let time = |wall_clock, horizon, leads| begin(at(wall_clock), horizon, None, SECOND * 2, leads);
+        assert_eq!(time(7, Horizon::default(), false), Some(at(7)));
+        assert_eq!(time(7, horizon, false), Some(at(100_000)));
+        assert_eq!(time(111_000, horizon, false), Some(at(101_000)));
+        assert_eq!(time(111_001, horizon, false), None);
+        assert_eq!(time(111_001, horizon, true), Some(at(101_000)));
     }
 
     #[test]

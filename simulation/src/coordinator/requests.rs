@@ -63,7 +63,10 @@ impl World {
         let is_ready = self.coordinators[place].driver.ready.is_some();
         Ok(match &caller.ask {
             CoordinatorRequest::Begin => {
-                RequestStep::Answer(CoordinatorReply::Begun(self.time_of_new_id(place)))
+                let time = self
+                    .time_of_begin(place, is_ready)
+                    .ok_or(RefusalReason::NoLeader)?;
+                RequestStep::Answer(CoordinatorReply::Begun(time))
             }
             CoordinatorRequest::Outcome { transaction } => {
                 match coordinator::outcome(&self.rules(place), *transaction, freshness)? {

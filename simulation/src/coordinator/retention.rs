@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use unanimo_core::Timestamp;
-use unanimo_core::coordinator::{WallClocks, time_of_new_id};
-use unanimo_core::table::{Command, DecisionRecord, View as _};
+use unanimo_core::coordinator::{WallClocks, begin, time_of_new_id};
+use unanimo_core::table::{Command, DecisionRecord, Horizon, Settings, View as _};
 
 use crate::counters::Sometimes;
 use crate::event::Event;
@@ -15,11 +15,21 @@ use crate::world::{Timer, World};
 
 impl World {
     pub(crate) fn time_of_new_id(&self, place: usize) -> Timestamp {
+        let (now, horizon, settings, tolerance) = self.inputs_of_new_id(place);
+        time_of_new_id(now, horizon, settings, tolerance)
+    }
+
+    pub(super) fn time_of_begin(&self, place: usize, is_ready: bool) -> Option<Timestamp> {
+        let (now, horizon, settings, tolerance) = self.inputs_of_new_id(place);
+        begin(now, horizon, settings, tolerance, is_ready)
+    }
+
+    fn inputs_of_new_id(&self, place: usize) -> (Timestamp, Horizon, Option<Settings>, Duration) {
         let table = &self.coordinators[place].replica.table;
         let (Ok(horizon), Ok(settings)) = (table.horizon(), table.settings());
         let tolerance = Duration::from_millis(self.knobs.tolerance_ms);
         let now = self.wall_clock(Node::Coordinator(place as u8));
-        time_of_new_id(now, horizon, settings, tolerance)
+        (now, horizon, settings, tolerance)
     }
 
     /// Advances cluster time according to the clocks of the reachable nodes, and drops expired records and keys.

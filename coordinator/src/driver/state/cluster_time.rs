@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use unanimo_core::Timestamp;
-use unanimo_core::coordinator::{ClusterClock, WallClocks, time_of_new_id};
+use unanimo_core::coordinator::{ClusterClock, WallClocks, begin, time_of_new_id};
 use unanimo_core::table::{Horizon, Settings};
 use unanimo_proto::transport::Clock;
 
@@ -71,6 +71,15 @@ impl ClusterTime {
 
     pub(in crate::driver) fn of_new_id(&self, horizon: Horizon, settings: Option<Settings>) -> Timestamp {
         time_of_new_id(self.wall_clock(), horizon, settings, self.tolerance())
+    }
+
+    pub(in crate::driver) fn begin(
+        &self,
+        horizon: Horizon,
+        settings: Option<Settings>,
+        is_ready: bool,
+    ) -> Option<Timestamp> {
+        begin(self.wall_clock(), horizon, settings, self.tolerance(), is_ready)
     }
 
     fn clock(&self) -> MutexGuard<'_, ClusterClock> {

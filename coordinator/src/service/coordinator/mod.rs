@@ -144,7 +144,11 @@ impl Coordinator for CoordinatorService {
         counted(Call::Begin, request, async |request| {
             check_cluster(&self.cluster, &request.get_ref().cluster)?;
             self.begins.take(self.driver.limits().begins_per_second)?;
-            let transaction = TransactionId::new(self.driver.time_of_new_id()?, self.ids.random());
+            let Some(time) = self.driver.begin()? else {
+                let begin = async |mut leader: LeaderClient, request| leader.begin(request).await;
+                return self.forwarder.forward(request, begin).await;
+            };
+            let transaction = TransactionId::new(time, self.ids.random());
             Ok(Response::new(v1::BeginReply {
                 cluster: self.cluster.as_str().into(),
                 transaction: transaction.into(),
