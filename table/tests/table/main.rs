@@ -14,7 +14,3 @@ mod power_loss;
 mod recovery;
 mod unreadable;
 mod write_back;
-
-/// The allocator of the `unanimo` command. sled allocates for every page that it reads.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
