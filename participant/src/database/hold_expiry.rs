@@ -49,6 +49,11 @@ impl HoldExpiry {
         self.enabled.get_or_try_init(|| start).await.copied()
     }
 
+    /// Whether the service uses holds, so that their table exists.
+    pub fn is_enabled(&self) -> bool {
+        self.enabled.initialized()
+    }
+
     /// Runs `search` periodically, until the database is dropped. `expiry` returns the database's instance of this type.
     pub async fn keep_searching<T, S>(
         database: Weak<T>,
@@ -98,7 +103,7 @@ impl HoldExpiry {
         reason: &str,
         search: impl Future<Output = Result<HoldSearch, ResourceError>>,
     ) -> Option<HoldSearch> {
-        if !self.enabled.initialized() || reason.starts_with(BUSY) {
+        if !self.is_enabled() || reason.starts_with(BUSY) {
             return None;
         }
         match timeout(self.operation_timeout, search).await {

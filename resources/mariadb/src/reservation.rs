@@ -267,6 +267,23 @@ impl<R: Reservation> Reservations<R> {
         Ok(note.is_some())
     }
 
+    /// Whether the stored operation of a reservation takes over holds.
+    async fn has_promised_holds(&self, transaction: TransactionId) -> Result<bool, ResourceError> {
+        let names = self.database.names();
+        let lock = if names.shares_journal {
+            tables::LOCK
+        } else {
+            table::LOCK
+        };
+        let key = table::key(names, transaction);
+        let (session, found) = self.database.finish_reading(Start::EarlyWith(lock, &key)).await?;
+        let found: Option<(Option<Vec<u8>>, u32)> = found.into_iter().next();
+        answer(session.run("commit")).await?;
+        session.end();
+        let operation = found.and_then(|(operation, _)| operation).unwrap_or_default();
+        Ok(holds_of(&operation).is_some())
+    }
+
     async fn apply(
         &self,
         session: &Session,
@@ -409,8 +426,8 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
             (Settlement::Commit, true) => tables::COMMIT,
             (Settlement::Abort, true) => tables::CANCEL,
         };
-        // Asks the server, because the holds may stem from a process that has enabled them while this one has not.
-        if !self.database.read::<u8>(hold_table::EXISTS).await?.is_empty() {
+        // Only the stored operation shows the holds of another run. Only `is_enabled` covers those of a reservation that is lost.
+        if self.database.hold_expiry().is_enabled() || self.has_promised_holds(transaction).await? {
             let settle = hold_table::settle(names, transaction, settlement);
             self.database.change(&settle, Params::Empty).await?;
         }

@@ -11,9 +11,6 @@ use crate::table::bytes_literal;
 
 pub(super) const TABLE: &str = "unanimo_holds";
 
-/// Returns a row if the table exists, and this user has a privilege for it.
-pub(super) const EXISTS: &str = "select 1 from information_schema.tables where table_schema = database() and table_name = 'unanimo_holds'";
-
 /// Creates the table. Its times are UTC, because with local time the change to daylight saving time would shorten holds.
 pub(super) const CREATE: &str = "create table if not exists unanimo_holds (
     participant varchar(129) character set ascii collate ascii_bin not null,

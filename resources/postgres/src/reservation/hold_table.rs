@@ -12,10 +12,6 @@ use crate::reservation_table::commit;
 
 pub(super) const TABLE: &str = "unanimo_holds";
 
-/// Returns a row if the table exists, and this role may change it.
-pub(super) const EXISTS: &str =
-    "select 1 where has_table_privilege(to_regclass('unanimo_holds')::oid, 'update')";
-
 /// Creates the table. The index's predicate is always true. Without it, the planner might use this index instead of the primary key to look
 /// up a single hold, if the participant is missing from the table's statistics.
 pub(super) const CREATE: &str = "create table if not exists unanimo_holds (

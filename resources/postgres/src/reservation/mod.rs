@@ -18,6 +18,7 @@ use unanimo_participant::{
 
 use crate::branch::branches::Branch;
 use crate::branch::refusal::{end_reading, no, refuse};
+use crate::connections::connection::column;
 use crate::connections::driver::{BoxError, Driver};
 use crate::connections::failure::Failure;
 use crate::connections::sql::{Sql, TokioPostgres};
@@ -223,6 +224,14 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         }
     }
 
+    /// Whether the stored operation of a reservation takes over holds.
+    async fn has_promised_holds(&self, transaction: TransactionId) -> Result<bool, ResourceError> {
+        let server = self.database.server();
+        let found = server.rows(&table::lock(&server.names, transaction)).await?;
+        let operation = hex::decode(column(found.first(), 1)).unwrap_or_default();
+        Ok(holds_of(&operation).is_some())
+    }
+
     async fn delete_old_marks(&self, unfinished: Vec<TransactionId>) -> Result<(), ResourceError> {
         let server = self.database.server();
         let delete = table::delete_old_marks(&server.names, &unfinished, BATCH);
@@ -348,8 +357,8 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
             settlement,
             self.database.shares_journal(),
         );
-        // Asks the server, because the holds may stem from a process that has enabled them while this one has not.
-        if !server.rows(hold_table::EXISTS).await?.is_empty() {
+        // Only the stored operation shows the holds of another run. Only `is_enabled` covers those of a reservation that is lost.
+        if self.database.hold_expiry().is_enabled() || self.has_promised_holds(transaction).await? {
             server
                 .rows(&hold_table::settle(&server.names, transaction, settlement))
                 .await?;
