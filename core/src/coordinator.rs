@@ -17,7 +17,7 @@ mod tests;
 mod vote;
 
 pub use audit_clock::AuditClock;
-pub use cluster_time::{ClusterClock, WallClocks, begin, check_age, time_of_new_id};
+pub use cluster_time::{ClusterClock, WallClocks, check_age, time_of_begin, time_of_new_id};
 pub use commit::{
     AbortStep, AbortVotingStep, CommitRequest, CommitStep, OutcomeStep, abort, abort_voting, commit, outcome,
     recorded_answer,

@@ -110,9 +110,9 @@ impl Driver {
     }
 
     /// The timestamp of the id for a `Begin`; none if the leader has to answer.
-    pub(crate) fn begin(&self) -> Result<Option<unanimo_core::Timestamp>, DriverError> {
+    pub(crate) fn time_of_begin(&self) -> Result<Option<unanimo_core::Timestamp>, DriverError> {
         let (horizon, settings) = (self.shared.horizon()?, self.shared.replica.settings());
-        Ok(self.shared.time.begin(horizon, settings, self.is_ready()))
+        Ok(self.shared.time.of_begin(horizon, settings, self.is_ready()))
     }
 
     /// The results of recent calls to a participant; none if this node has not called it since it became leader.

@@ -181,7 +181,7 @@ pub fn time_of_new_id(
 ///
 /// A node that is cut off keeps its last cluster time, so its ids would be closed after one window. It cannot tell this from downtime or from
 /// a wrong clock, so it defers to the leader once its ids lag its wall clock by half a window.
-pub fn begin(
+pub fn time_of_begin(
     wall_clock: Timestamp,
     horizon: Horizon,
     settings: Option<Settings>,
@@ -189,7 +189,9 @@ pub fn begin(
     is_ready_leader: bool,
 ) -> Option<Timestamp> {
     let time = time_of_new_id(wall_clock, horizon, settings, tolerance);
-    let window = horizon.time.since(horizon.watermark.timestamp());
+    // The watermark of a restored cluster lags by more than the window.
+    let retained = horizon.time.since(horizon.watermark.timestamp());
+    let window = settings.map_or(retained, |settings| retained.min(settings.window));
     (is_ready_leader || wall_clock.since(time) <= window / 2).then_some(time)
 }
 
@@ -302,12 +304,23 @@ mod tests {
             time: at(100_000),
             watermark: TransactionId::first_at(at(80_000)),
         };
-        let time = |wall_clock, horizon, leads| begin(at(wall_clock), horizon, None, SECOND * 2, leads);
+        let time =
+            |wall_clock, horizon, leads| time_of_begin(at(wall_clock), horizon, None, SECOND * 2, leads);
         assert_eq!(time(7, Horizon::default(), false), Some(at(7)));
         assert_eq!(time(7, horizon, false), Some(at(100_000)));
         assert_eq!(time(111_000, horizon, false), Some(at(101_000)));
         assert_eq!(time(111_001, horizon, false), None);
         assert_eq!(time(111_001, horizon, true), Some(at(101_000)));
+        let restored = Settings {
+            level: Level::RECOVERY,
+            identity: "1".repeat(32).parse().unwrap(),
+            predecessors: Predecessors::default().with("2".repeat(32).parse().unwrap()),
+            window: SECOND * 4,
+            since: at(99_000),
+            accepted: at(99_000),
+        };
+        let time = |wall_clock| time_of_begin(at(wall_clock), horizon, Some(restored), SECOND * 2, false);
+        assert_eq!([103_000, 103_001].map(time), [Some(at(101_000)), None]);
     }
 
     #[test]

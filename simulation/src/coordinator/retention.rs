@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use unanimo_core::Timestamp;
-use unanimo_core::coordinator::{WallClocks, begin, time_of_new_id};
+use unanimo_core::coordinator::{WallClocks, time_of_begin, time_of_new_id};
 use unanimo_core::table::{Command, DecisionRecord, Horizon, Settings, View as _};
 
 use crate::counters::Sometimes;
@@ -21,7 +21,7 @@ impl World {
 
     pub(super) fn time_of_begin(&self, place: usize, is_ready: bool) -> Option<Timestamp> {
         let (now, horizon, settings, tolerance) = self.inputs_of_new_id(place);
-        begin(now, horizon, settings, tolerance, is_ready)
+        time_of_begin(now, horizon, settings, tolerance, is_ready)
     }
 
     fn inputs_of_new_id(&self, place: usize) -> (Timestamp, Horizon, Option<Settings>, Duration) {

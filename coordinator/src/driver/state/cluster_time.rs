@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use unanimo_core::Timestamp;
-use unanimo_core::coordinator::{ClusterClock, WallClocks, begin, time_of_new_id};
+use unanimo_core::coordinator::{ClusterClock, WallClocks, time_of_begin, time_of_new_id};
 use unanimo_core::table::{Horizon, Settings};
 use unanimo_proto::transport::Clock;
 
@@ -73,13 +73,13 @@ impl ClusterTime {
         time_of_new_id(self.wall_clock(), horizon, settings, self.tolerance())
     }
 
-    pub(in crate::driver) fn begin(
+    pub(in crate::driver) fn of_begin(
         &self,
         horizon: Horizon,
         settings: Option<Settings>,
         is_ready: bool,
     ) -> Option<Timestamp> {
-        begin(self.wall_clock(), horizon, settings, self.tolerance(), is_ready)
+        time_of_begin(self.wall_clock(), horizon, settings, self.tolerance(), is_ready)
     }
 
     fn clock(&self) -> MutexGuard<'_, ClusterClock> {

@@ -85,7 +85,7 @@ impl<R: ResourceManager> ResourceManager for DecisionLog<R> {
     }
 
     async fn abort(&self, transaction: TransactionId, redo: Option<Bytes>) -> Result<(), ResourceError> {
-        // Without a redo, a restarted participant releases work that it never promised. A retried Prepare may still promise it.
+        // An abort without a redo releases work that was never promised, and a retried Prepare may still promise the branch.
         if redo.is_some() {
             self.record_decision(transaction);
         }
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_decisions_are_recorded_across_restarts() {
+    async fn commits_and_aborts_with_a_redo_are_recorded_across_restarts() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("decisions");
         let transactions = [1, 2, 3].map(|at| TransactionId::new(Timestamp::from_unix_ms(at), 0));
