@@ -11,13 +11,14 @@ mod failure_quota;
 mod idempotency_key;
 mod inquiry;
 mod lost_decision;
+mod new_id;
 mod refusal;
 #[cfg(test)]
 mod tests;
 mod vote;
 
 pub use audit_clock::AuditClock;
-pub use cluster_time::{ClusterClock, WallClocks, check_age, time_of_begin, time_of_new_id};
+pub use cluster_time::{ClusterClock, WallClocks, check_age};
 pub use commit::{
     AbortStep, AbortVotingStep, CommitRequest, CommitStep, OutcomeStep, abort, abort_voting, commit, outcome,
     recorded_answer,
@@ -26,6 +27,7 @@ pub use failure_quota::FailureQuota;
 pub use idempotency_key::{KeyStep, bind_key, resolve_key};
 pub use inquiry::{InquiryStep, check_inquirer, inquire, known_decision};
 pub use lost_decision::{InquiredRequest, ResolveStep, check_decision, may_have_lost, resolve};
+pub use new_id::{IdClocks, TimeProgress};
 pub use refusal::Refusal;
 pub use vote::{OtherGeneration, other_generation};
 

@@ -100,7 +100,9 @@ impl Driver {
         let entry = AuditEntry {
             // Only leaders of earlier versions use this time; a leader of this version sets the timestamp itself. If the table cannot be
             // read, the node is about to stop.
-            time: self.time_of_new_id().unwrap_or_else(|_| shared.time.wall_clock()),
+            time: self
+                .id_clocks()
+                .map_or_else(|_| shared.time.wall_clock(), |clocks| clocks.timestamp()),
             number: auditor.number(shared.ids.random()),
             caller,
             node: shared.replica.status().node.0,

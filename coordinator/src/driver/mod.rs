@@ -28,6 +28,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
+use unanimo_core::coordinator::IdClocks;
 use unanimo_core::table::Horizon;
 use unanimo_core::{ClusterId, ParticipantId};
 use unanimo_proto::transport::{Clock, Connector};
@@ -101,18 +102,15 @@ impl Driver {
         self.shared.horizon()
     }
 
-    /// The timestamp of a new id.
-    fn time_of_new_id(&self) -> Result<unanimo_core::Timestamp, DriverError> {
-        Ok(self
-            .shared
-            .time
-            .of_new_id(self.shared.horizon()?, self.shared.replica.settings()))
+    /// For how long this node has seen this cluster time. To be called every second, so that each step is noticed in time.
+    pub(crate) fn observe_time(&self, time: unanimo_core::Timestamp) -> Duration {
+        self.shared.time.observe(time)
     }
 
-    /// The timestamp of the id for a `Begin`; none if the leader has to answer.
-    pub(crate) fn time_of_begin(&self) -> Result<Option<unanimo_core::Timestamp>, DriverError> {
+    /// The inputs for the timestamp of a new id.
+    pub(crate) fn id_clocks(&self) -> Result<IdClocks, DriverError> {
         let (horizon, settings) = (self.shared.horizon()?, self.shared.replica.settings());
-        Ok(self.shared.time.of_begin(horizon, settings, self.is_ready()))
+        Ok(self.shared.time.id_clocks(horizon, settings))
     }
 
     /// The results of recent calls to a participant; none if this node has not called it since it became leader.

@@ -177,7 +177,7 @@ async fn a_clock_that_jumps_by_a_day_closes_no_id_and_refuses_none() {
                 let decision = cluster.submit_at(place, transaction, &[(&a, "x")]).await;
                 assert_eq!(decision.unwrap(), Decision::Commit, "{jumping:?} by {shift}");
             }
-            let begun = eventually("an id", async || begin_at(&cluster, jumping[0]).await.ok()).await;
+            let begun = begin_at(&cluster, jumping[0]).await.unwrap();
             let decision = cluster.submit_at(0, begun, &[(&a, "x")]).await;
             assert_eq!(decision.unwrap(), Decision::Commit, "{jumping:?} by {shift}");
             for place in &jumping {
@@ -194,22 +194,35 @@ async fn a_clock_that_jumps_by_a_day_closes_no_id_and_refuses_none() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_is_cut_off_for_a_window_issues_no_id() {
-    let mut cluster = TestCluster::start_with(3, "[retention]\nwindow_seconds = 600\n").await;
+/// Starts three nodes, and stops all but one follower after it has applied a step of cluster time. Returns that follower.
+async fn cut_off_follower(window_seconds: u64) -> (TestCluster, usize) {
+    let retention = format!("[retention]\nwindow_seconds = {window_seconds}\n");
+    let mut cluster = TestCluster::start_with(3, &retention).await;
     let leader = cluster.leader().await;
     let [alone, other] = [1, 2].map(|step| (leader + step) % 3);
-    eventually("a cluster time", async || {
-        (cluster.poll_status(alone).await?.cluster_time_unix_ms > 0).then_some(())
-    })
-    .await;
-    cluster.stop_node(leader).await;
+    let time = async || Some(cluster.poll_status(alone).await?.cluster_time_unix_ms);
+    let first = eventually("a cluster time", async || time().await.filter(|time| *time > 0)).await;
+    eventually("a step", async || time().await.filter(|time| *time > first)).await;
+    // In this order the follower cannot be elected in between.
     cluster.stop_node(other).await;
+    cluster.stop_node(leader).await;
+    (cluster, alone)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_cut_off_for_a_window_issues_no_id() {
+    let (cluster, alone) = cut_off_follower(4).await;
     begin_at(&cluster, alone).await.unwrap();
     cluster.clock(alone).shift(DAY_MS);
-    // The node may have been elected between the two stops, and leads until it misses its quorum.
     let refused = eventually("a refusal", async || begin_at(&cluster, alone).await.err()).await;
     assert_eq!(refused.code(), tonic::Code::Unavailable, "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_with_a_fast_clock_issues_ids_without_a_leader() {
+    let (cluster, alone) = cut_off_follower(300).await;
+    cluster.clock(alone).shift(DAY_MS);
+    begin_at(&cluster, alone).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

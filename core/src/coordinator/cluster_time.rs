@@ -160,45 +160,9 @@ pub fn check_age(
     })
 }
 
-/// The timestamp of a new id: the node's wall clock, clamped to the range from cluster time to half the tolerance after it.
-///
-/// Downtime leaves cluster time behind the wall clocks, from which [`Settings::accepted`] comes. So the range extends beyond that cutoff, or
-/// a new id would count as one that the lost cluster may have decided.
-pub fn time_of_new_id(
-    wall_clock: Timestamp,
-    horizon: Horizon,
-    settings: Option<Settings>,
-    tolerance: Duration,
-) -> Timestamp {
-    if horizon.time == Timestamp::default() {
-        return wall_clock;
-    }
-    let latest = settings.map_or(horizon.time, |settings| settings.accepted.max(horizon.time));
-    wall_clock.clamp(horizon.time, latest.after(tolerance / 2))
-}
-
-/// The answer to `Begin`: [`time_of_new_id`], or `None` if the leader has to answer.
-///
-/// A node that is cut off keeps its last cluster time, so its ids would be closed after one window. It cannot tell this from downtime or from
-/// a wrong clock, so it defers to the leader once its ids lag its wall clock by half a window.
-pub fn time_of_begin(
-    wall_clock: Timestamp,
-    horizon: Horizon,
-    settings: Option<Settings>,
-    tolerance: Duration,
-    is_ready_leader: bool,
-) -> Option<Timestamp> {
-    let time = time_of_new_id(wall_clock, horizon, settings, tolerance);
-    // The watermark of a restored cluster lags by more than the window.
-    let retained = horizon.time.since(horizon.watermark.timestamp());
-    let window = settings.map_or(retained, |settings| retained.min(settings.window));
-    (is_ready_leader || wall_clock.since(time) <= window / 2).then_some(time)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::{Level, Predecessors};
 
     const DAY: Duration = Duration::from_secs(86_400);
     const SECOND: Duration = Duration::from_secs(1);
@@ -283,65 +247,5 @@ mod tests {
             check(111_001, Some(110_000)),
             Err(Refusal::Premature { ahead, .. }) if ahead.as_millis() == 1001
         ));
-    }
-
-    #[test]
-    fn a_new_ids_timestamp_is_clamped_to_plausible_times() {
-        let horizon = Horizon {
-            time: at(100_000),
-            ..Horizon::default()
-        };
-        let time = |wall_clock, horizon| time_of_new_id(at(wall_clock), horizon, None, SECOND * 2).unix_ms();
-        assert_eq!(time(7, Horizon::default()), 7);
-        assert_eq!(time(7, horizon), 100_000);
-        assert_eq!(time(100_500, horizon), 100_500);
-        assert_eq!(time(900_000, horizon), 101_000);
-    }
-
-    #[test]
-    fn only_the_leader_issues_ids_that_lag_by_half_a_window() {
-        let horizon = Horizon {
-            time: at(100_000),
-            watermark: TransactionId::first_at(at(80_000)),
-        };
-        let time =
-            |wall_clock, horizon, leads| time_of_begin(at(wall_clock), horizon, None, SECOND * 2, leads);
-        assert_eq!(time(7, Horizon::default(), false), Some(at(7)));
-        assert_eq!(time(7, horizon, false), Some(at(100_000)));
-        assert_eq!(time(111_000, horizon, false), Some(at(101_000)));
-        assert_eq!(time(111_001, horizon, false), None);
-        assert_eq!(time(111_001, horizon, true), Some(at(101_000)));
-        let restored = Settings {
-            level: Level::RECOVERY,
-            identity: "1".repeat(32).parse().unwrap(),
-            predecessors: Predecessors::default().with("2".repeat(32).parse().unwrap()),
-            window: SECOND * 4,
-            since: at(99_000),
-            accepted: at(99_000),
-        };
-        let time = |wall_clock| time_of_begin(at(wall_clock), horizon, Some(restored), SECOND * 2, false);
-        assert_eq!([103_000, 103_001].map(time), [Some(at(101_000)), None]);
-    }
-
-    #[test]
-    fn a_new_id_postdates_the_acceptance_of_participants_although_cluster_time_lags() {
-        let horizon = Horizon {
-            time: at(100_000),
-            ..Horizon::default()
-        };
-        let settings = Settings {
-            level: Level::RECOVERY,
-            identity: "1".repeat(32).parse().unwrap(),
-            predecessors: Predecessors::default().with("2".repeat(32).parse().unwrap()),
-            window: DAY,
-            since: at(50_000),
-            accepted: at(800_000),
-        };
-        let time = |wall_clock| time_of_new_id(at(wall_clock), horizon, Some(settings), SECOND * 2);
-        assert!(!settings.may_have_lost(TransactionId::first_at(time(800_500))));
-        assert_eq!(
-            [700_000, 800_500, 900_000].map(time),
-            [700_000, 800_500, 801_000].map(at)
-        );
     }
 }

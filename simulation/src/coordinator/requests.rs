@@ -63,10 +63,8 @@ impl World {
         let is_ready = self.coordinators[place].driver.ready.is_some();
         Ok(match &caller.ask {
             CoordinatorRequest::Begin => {
-                let time = self
-                    .time_of_begin(place, is_ready)
-                    .ok_or(RefusalReason::NoLeader)?;
-                RequestStep::Answer(CoordinatorReply::Begun(time))
+                let time = self.id_clocks(place).begin(is_ready);
+                RequestStep::Answer(CoordinatorReply::Begun(time.ok_or(RefusalReason::NoLeader)?))
             }
             CoordinatorRequest::Outcome { transaction } => {
                 match coordinator::outcome(&self.rules(place), *transaction, freshness)? {

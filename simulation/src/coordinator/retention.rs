@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use unanimo_core::Timestamp;
-use unanimo_core::coordinator::{WallClocks, time_of_begin, time_of_new_id};
-use unanimo_core::table::{Command, DecisionRecord, Horizon, Settings, View as _};
+use unanimo_core::coordinator::{IdClocks, WallClocks};
+use unanimo_core::table::{Command, DecisionRecord, View as _};
 
 use crate::counters::Sometimes;
 use crate::event::Event;
@@ -14,22 +14,25 @@ use crate::state::Coordinator;
 use crate::world::{Timer, World};
 
 impl World {
-    pub(crate) fn time_of_new_id(&self, place: usize) -> Timestamp {
-        let (now, horizon, settings, tolerance) = self.inputs_of_new_id(place);
-        time_of_new_id(now, horizon, settings, tolerance)
+    pub(crate) fn id_clocks(&self, place: usize) -> IdClocks {
+        let Coordinator { replica, driver } = &self.coordinators[place];
+        let (Ok(horizon), Ok(settings)) = (replica.table.horizon(), replica.table.settings());
+        IdClocks {
+            wall_clock: self.wall_clock(Node::Coordinator(place as u8)),
+            monotonic: self.monotonic(place),
+            horizon,
+            progress: driver.progress,
+            settings,
+            tolerance: Duration::from_millis(self.knobs.tolerance_ms),
+        }
     }
 
-    pub(super) fn time_of_begin(&self, place: usize, is_ready: bool) -> Option<Timestamp> {
-        let (now, horizon, settings, tolerance) = self.inputs_of_new_id(place);
-        time_of_begin(now, horizon, settings, tolerance, is_ready)
-    }
-
-    fn inputs_of_new_id(&self, place: usize) -> (Timestamp, Horizon, Option<Settings>, Duration) {
-        let table = &self.coordinators[place].replica.table;
-        let (Ok(horizon), Ok(settings)) = (table.horizon(), table.settings());
-        let tolerance = Duration::from_millis(self.knobs.tolerance_ms);
-        let now = self.wall_clock(Node::Coordinator(place as u8));
-        (now, horizon, settings, tolerance)
+    /// Records the cluster time that a node has applied.
+    pub(crate) fn observe_time(&mut self, place: usize) {
+        let monotonic = self.monotonic(place);
+        let Coordinator { replica, driver } = &mut self.coordinators[place];
+        let Ok(horizon) = replica.table.horizon();
+        driver.progress.observe(horizon.time, monotonic);
     }
 
     /// Advances cluster time according to the clocks of the reachable nodes, and drops expired records and keys.

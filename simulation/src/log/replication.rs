@@ -442,6 +442,7 @@ impl World {
         };
         let before: Vec<_> = touched.into_iter().filter_map(record).collect();
         let applied = entry.command.as_ref().map(|command| replica.table.apply(command));
+        self.observe_time(place);
         self.watch.record_event(&Event::Applied {
             node,
             index,

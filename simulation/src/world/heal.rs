@@ -112,7 +112,7 @@ impl World {
     /// Corrects clocks that are days behind, as an operator would: a participant with such a clock refuses all new transactions, because
     /// their ids seem too far ahead (R7). Smaller errors remain (R8).
     fn correct_lagging_clocks(&mut self) {
-        let new = TransactionId::first_at(self.time_of_new_id(self.leader()));
+        let new = TransactionId::first_at(self.id_clocks(self.leader()).timestamp());
         for (place, participant) in self.participants.iter().enumerate() {
             let host = self.hosts.get_mut(&Node::Participant(place as u8));
             let host = host.filter(|host| participant.watermark.is_far_ahead(new, host.clock.wall(self.now)));
@@ -146,7 +146,7 @@ impl World {
         let is_submitted = matches!(work.want, RequestKind::Submit { .. });
         schedule.works.push(work);
         if is_submitted {
-            self.name_transaction(transaction, self.time_of_new_id(node));
+            self.name_transaction(transaction, self.id_clocks(node).timestamp());
         }
         self.begin_work(self.initiators.len() - 1);
     }

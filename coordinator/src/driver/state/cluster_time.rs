@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use unanimo_core::Timestamp;
-use unanimo_core::coordinator::{ClusterClock, WallClocks, time_of_begin, time_of_new_id};
+use unanimo_core::coordinator::{ClusterClock, IdClocks, TimeProgress, WallClocks};
 use unanimo_core::table::{Horizon, Settings};
 use unanimo_proto::transport::Clock;
 
@@ -17,6 +17,7 @@ pub(in crate::driver) struct ClusterTime {
     wall_clock: Arc<dyn Clock>,
     started: Instant,
     clock: Mutex<ClusterClock>,
+    progress: Mutex<TimeProgress>,
 }
 
 impl ClusterTime {
@@ -26,6 +27,7 @@ impl ClusterTime {
             wall_clock,
             started: Instant::now(),
             clock: Mutex::default(),
+            progress: Mutex::default(),
         }
     }
 
@@ -69,17 +71,25 @@ impl ClusterTime {
         self.clock().majority_time(self.started.elapsed())
     }
 
-    pub(in crate::driver) fn of_new_id(&self, horizon: Horizon, settings: Option<Settings>) -> Timestamp {
-        time_of_new_id(self.wall_clock(), horizon, settings, self.tolerance())
+    /// Records the cluster time that this node has applied. Returns for how long it has had this value.
+    pub(in crate::driver) fn observe(&self, time: Timestamp) -> Duration {
+        self.progress().observe(time, self.started.elapsed())
     }
 
-    pub(in crate::driver) fn of_begin(
-        &self,
-        horizon: Horizon,
-        settings: Option<Settings>,
-        is_ready: bool,
-    ) -> Option<Timestamp> {
-        time_of_begin(self.wall_clock(), horizon, settings, self.tolerance(), is_ready)
+    pub(in crate::driver) fn id_clocks(&self, horizon: Horizon, settings: Option<Settings>) -> IdClocks {
+        self.observe(horizon.time);
+        IdClocks {
+            wall_clock: self.wall_clock(),
+            monotonic: self.started.elapsed(),
+            horizon,
+            progress: *self.progress(),
+            settings,
+            tolerance: self.tolerance(),
+        }
+    }
+
+    fn progress(&self) -> MutexGuard<'_, TimeProgress> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn clock(&self) -> MutexGuard<'_, ClusterClock> {

@@ -144,7 +144,7 @@ impl Coordinator for CoordinatorService {
         counted(Call::Begin, request, async |request| {
             check_cluster(&self.cluster, &request.get_ref().cluster)?;
             self.begins.take(self.driver.limits().begins_per_second)?;
-            let Some(time) = self.driver.time_of_begin()? else {
+            let Some(time) = self.driver.id_clocks()?.begin(self.driver.is_ready()) else {
                 let begin = async |mut leader: LeaderClient, request| leader.begin(request).await;
                 return self.forwarder.forward(request, begin).await;
             };

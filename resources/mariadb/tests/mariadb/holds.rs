@@ -282,3 +282,19 @@ async fn settling_ends_the_promise_of_the_remaining_holds() {
     world.wait_until("select count(*) = 0 from unanimo_holds").await;
     assert_eq!(world.lamps().await, (0, 0));
 }
+
+#[tokio::test]
+async fn settling_a_lost_reservation_ends_the_promise_of_its_holds() {
+    let world = World::with_one_lamp("lost_holds").await;
+    let manager = world.reserving().await;
+    let (holds, cart) = (manager.holds().await.unwrap(), id("cart"));
+    assert!(try_hold(&holds, &cart, "lamp", HOUR).await);
+    // The second order gets the hold only if the abort has returned it.
+    for (number, settlement) in [(1, Settlement::Abort), (2, Settlement::Commit)] {
+        yes(&manager, number, order(&cart)).await;
+        world.run("delete from unanimo_branches").await;
+        manager.settle(transaction(number), settlement).await.unwrap();
+    }
+    world.wait_until("select count(*) = 0 from unanimo_holds").await;
+    assert_eq!(world.lamps().await, (0, 0));
+}
