@@ -110,6 +110,9 @@ enum Request<O> {
     Holds(BTreeSet<HoldId>),
 }
 
+/// The row of a reservation: its operation, and the number of its commits.
+type Row = (Option<Vec<u8>>, u32);
+
 /// What the decision does with a reservation.
 #[derive(Clone, Copy)]
 enum End {
@@ -231,24 +234,12 @@ impl<R: Reservation> Reservations<R> {
 
     /// Applies a decision. Idempotent. Returns false if there is no reservation.
     async fn end(&self, transaction: TransactionId, end: End) -> Result<bool, ResourceError> {
-        let names = self.database.names();
-        let [lock, confirm, cancel] = match names.shares_journal {
-            false => [table::LOCK, table::COUNT_COMMIT, table::DELETE],
-            true => [tables::LOCK, tables::COMMIT, tables::CANCEL],
-        };
-        let key = table::key(names, transaction);
-        let (mut session, found) = self.database.finish_reading(Start::EarlyWith(lock, &key)).await?;
-        let found: Option<(Option<Vec<u8>>, u32)> = found.into_iter().next();
-        let note = match (end, &found) {
-            (_, None) => None,
-            (End::Confirm, Some(_)) => Some(confirm),
-            (End::Cancel, Some((_, 0))) => Some(cancel),
-            (End::Cancel, Some(_)) => {
-                return Err(ResourceError::promise_lost(
-                    "it is committed and cannot be cancelled",
-                ));
-            }
-        };
+        let (mut session, found) = self.lock(transaction).await?;
+        if let (End::Cancel, Some((_, 1..))) = (end, &found) {
+            return Err(ResourceError::promise_lost(
+                "it is committed and cannot be cancelled",
+            ));
+        }
         if let Some((operation, commits)) = &found
             && must_apply(*commits > 0)
         {
@@ -259,25 +250,40 @@ impl<R: Reservation> Reservations<R> {
                 return Err(failure.into());
             }
         }
-        match note {
-            Some(note) => answer(session.commit(note, key)).await?,
+        let key = table::key(self.database.names(), transaction);
+        match found {
+            Some(_) => answer(session.commit(self.end_statement(end), key)).await?,
             None => answer(session.run("commit")).await?,
         }
         session.end();
-        Ok(note.is_some())
+        Ok(found.is_some())
+    }
+
+    /// The statement that records the end of a reservation in its row.
+    fn end_statement(&self, end: End) -> &'static str {
+        match (end, self.database.names().shares_journal) {
+            (End::Confirm, false) => table::COUNT_COMMIT,
+            (End::Cancel, false) => table::DELETE,
+            (End::Confirm, true) => tables::COMMIT,
+            (End::Cancel, true) => tables::CANCEL,
+        }
+    }
+
+    /// Begins an SQL transaction that locks the row of a reservation, and reads the row.
+    async fn lock(&self, transaction: TransactionId) -> Result<(Session, Option<Row>), ResourceError> {
+        let names = self.database.names();
+        let lock = match names.shares_journal {
+            false => table::LOCK,
+            true => tables::LOCK,
+        };
+        let key = table::key(names, transaction);
+        let (session, found) = self.database.finish_reading(Start::EarlyWith(lock, &key)).await?;
+        Ok((session, found.into_iter().next()))
     }
 
     /// Whether the stored operation of a reservation takes over holds.
     async fn has_promised_holds(&self, transaction: TransactionId) -> Result<bool, ResourceError> {
-        let names = self.database.names();
-        let lock = if names.shares_journal {
-            tables::LOCK
-        } else {
-            table::LOCK
-        };
-        let key = table::key(names, transaction);
-        let (session, found) = self.database.finish_reading(Start::EarlyWith(lock, &key)).await?;
-        let found: Option<(Option<Vec<u8>>, u32)> = found.into_iter().next();
+        let (session, found) = self.lock(transaction).await?;
         answer(session.run("commit")).await?;
         session.end();
         let operation = found.and_then(|(operation, _)| operation).unwrap_or_default();
@@ -420,12 +426,10 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
 
     async fn settle(&self, transaction: TransactionId, settlement: Settlement) -> Result<(), ResourceError> {
         let names = self.database.names();
-        let end = match (settlement, names.shares_journal) {
-            (Settlement::Commit, false) => table::COUNT_COMMIT,
-            (Settlement::Abort, false) => table::DELETE,
-            (Settlement::Commit, true) => tables::COMMIT,
-            (Settlement::Abort, true) => tables::CANCEL,
-        };
+        let end = self.end_statement(match settlement {
+            Settlement::Commit => End::Confirm,
+            Settlement::Abort => End::Cancel,
+        });
         // Only the stored operation shows the holds of another run. Only `is_enabled` covers those of a reservation that is lost.
         if self.database.hold_expiry().is_enabled() || self.has_promised_holds(transaction).await? {
             let settle = hold_table::settle(names, transaction, settlement);
