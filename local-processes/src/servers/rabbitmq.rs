@@ -37,7 +37,8 @@ pub struct RabbitMq(PathBuf);
 
 impl Product for RabbitMq {
     const PROGRAM: &'static str = "rabbitmq-server";
-    const TIMEOUT: Duration = Duration::from_secs(120);
+    // A start takes up to ten processor seconds, and Erlang may get only a fifteenth of a processor beside the database tests.
+    const TIMEOUT: Duration = Duration::from_secs(600);
     // High, because Erlang logs a long crash report after the cause of a failed start.
     const REPORTED_LINES: usize = 200;
 
