@@ -27,7 +27,7 @@ pub use failure_quota::FailureQuota;
 pub use idempotency_key::{KeyStep, bind_key, resolve_key};
 pub use inquiry::{InquiryStep, check_inquirer, inquire, known_decision};
 pub use lost_decision::{InquiredRequest, ResolveStep, check_decision, may_have_lost, resolve};
-pub use new_id::{IdClocks, TimeProgress};
+pub use new_id::{IdClocks, ReplicationLag};
 pub use refusal::Refusal;
 pub use vote::{OtherGeneration, other_generation};
 

@@ -102,15 +102,17 @@ impl Driver {
         self.shared.horizon()
     }
 
-    /// For how long this node has seen this cluster time. To be called every second, so that each step is noticed in time.
-    pub(crate) fn observe_time(&self, time: unanimo_core::Timestamp) -> Duration {
-        self.shared.time.observe(time)
-    }
-
     /// The inputs for the timestamp of a new id.
     pub(crate) fn id_clocks(&self) -> Result<IdClocks, DriverError> {
-        let (horizon, settings) = (self.shared.horizon()?, self.shared.replica.settings());
-        Ok(self.shared.time.id_clocks(horizon, settings))
+        let shared = &self.shared;
+        Ok(IdClocks {
+            // Measured first, so that the horizon is at least as recent.
+            lag: shared.replica.lag(),
+            horizon: shared.horizon()?,
+            settings: shared.replica.settings(),
+            wall_clock: shared.time.wall_clock(),
+            tolerance: shared.time.tolerance(),
+        })
     }
 
     /// The results of recent calls to a participant; none if this node has not called it since it became leader.

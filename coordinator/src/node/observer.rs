@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
+use unanimo_core::Timestamp;
 use unanimo_proto::transport::{Clock, Credentials};
 
 use crate::driver::Driver;
@@ -26,7 +27,7 @@ pub(super) async fn observe(
     credentials: Option<Credentials>,
     disk: DiskSpaceReader,
 ) {
-    let mut peers = Peers::default();
+    let (mut peers, mut cluster_time) = (Peers::default(), LastClusterTime::default());
     let (mut leadership, mut readiness) = (replica.leadership(), driver.readiness());
     let mut leader: Option<Leader> = None;
     loop {
@@ -40,7 +41,15 @@ pub(super) async fn observe(
         peers.update(&status, driver.is_ready());
         driver.expire_missed_votes();
         disk.refresh();
-        gauges(&status, &replica, &driver, clock.as_ref(), &disk).set();
+        gauges(
+            &status,
+            &replica,
+            &driver,
+            clock.as_ref(),
+            &disk,
+            &mut cluster_time,
+        )
+        .set();
         count_refused_connections();
         if let Some(credentials) = &credentials {
             count_tls(credentials);
@@ -93,12 +102,30 @@ impl Peers {
     }
 }
 
+/// The last cluster time, and when this node first saw it. None before the first one.
+#[derive(Default)]
+struct LastClusterTime(Option<(Timestamp, Instant)>);
+
+impl LastClusterTime {
+    /// For how long cluster time has had this value.
+    fn unchanged_for(&mut self, time: Timestamp) -> Duration {
+        match self.0 {
+            Some((last, since)) if last == time => since.elapsed(),
+            _ => {
+                self.0 = (time != Timestamp::default()).then(|| (time, Instant::now()));
+                Duration::ZERO
+            }
+        }
+    }
+}
+
 fn gauges(
     status: &ReplicaStatus,
     replica: &Replica,
     driver: &Driver,
     clock: &dyn Clock,
     disk: &DiskSpaceReader,
+    cluster_time: &mut LastClusterTime,
 ) -> NodeGauges {
     let (load, ages) = (driver.load(), driver.ages());
     let space = disk.latest();
@@ -123,7 +150,7 @@ fn gauges(
         unapplied: last_log.saturating_sub(status.applied.unwrap_or_default()),
         retention: driver.window(),
         watermark_age,
-        cluster_time_age: driver.observe_time(horizon.time),
+        cluster_time_age: cluster_time.unchanged_for(horizon.time),
         disk_available_bytes: space.available,
         disk_size_bytes: space.size,
     }

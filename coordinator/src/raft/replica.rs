@@ -101,7 +101,7 @@ impl Replica {
         warn_of_other_address(&raft, &options).await;
         let failure = storage.failure().clone();
         let stopping = CancellationToken::new();
-        let leader_contact = Arc::new(LeaderContact::default());
+        let leader_contact = Arc::new(LeaderContact::new());
         let may_answer = used_before || options.answer_when_new;
         let rejoin_guard = Arc::new(RejoinGuard::new(may_answer, background, failure.clone()));
         let service = RaftService::new(
@@ -198,7 +198,10 @@ impl Replica {
     /// Returns once the entry is applied, or this node can no longer learn its outcome.
     async fn write(&self, encoded: Bytes) -> Result<Vec<CommandResult>, ProposeError> {
         match self.shared.raft.client_write(Commands(encoded)).await {
-            Ok(response) => Ok(response.data.0),
+            Ok(response) => {
+                self.shared.leader_contact.note_own_commit();
+                Ok(response.data.0)
+            }
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
                 Err(self.refused(forward))
             }
@@ -253,6 +256,12 @@ impl Replica {
         let leadership = self.shared.leadership.borrow();
         leadership.this_node_leads
             || (leadership.leader.is_some() && self.shared.leader_contact.within(silence))
+    }
+
+    /// How far this node's table is behind the leader's; none if it has not caught up since its start.
+    pub(crate) fn lag(&self) -> Option<Duration> {
+        let applied = self.shared.storage.machine().applied_index();
+        self.shared.leader_contact.lag(applied)
     }
 
     /// Takes a durable snapshot of everything applied, which lets the log be purged.

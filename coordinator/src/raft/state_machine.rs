@@ -103,6 +103,11 @@ impl StateMachine {
         self.shared.applied().clone()
     }
 
+    /// The index of the last applied entry; zero before the first.
+    pub(super) fn applied_index(&self) -> u64 {
+        self.shared.applied().last_applied.map_or(0, |entry| entry.index)
+    }
+
     pub(super) fn settings(&self) -> Option<Settings> {
         self.shared.applied().settings
     }

@@ -194,18 +194,21 @@ async fn a_clock_that_jumps_by_a_day_closes_no_id_and_refuses_none() {
     }
 }
 
-/// Starts three nodes, and stops all but one follower after it has applied a step of cluster time. Returns that follower.
+/// Starts three nodes, and stops all but one follower after it has applied a cluster time. Returns that follower.
 async fn cut_off_follower(window_seconds: u64) -> (TestCluster, usize) {
     let retention = format!("[retention]\nwindow_seconds = {window_seconds}\n");
     let mut cluster = TestCluster::start_with(3, &retention).await;
     let leader = cluster.leader().await;
     let [alone, other] = [1, 2].map(|step| (leader + step) % 3);
     let time = async || Some(cluster.poll_status(alone).await?.cluster_time_unix_ms);
-    let first = eventually("a cluster time", async || time().await.filter(|time| *time > 0)).await;
-    eventually("a step", async || time().await.filter(|time| *time > first)).await;
-    // In this order the follower cannot be elected in between.
+    eventually("a cluster time", async || time().await.filter(|time| *time > 0)).await;
     cluster.stop_node(other).await;
     cluster.stop_node(leader).await;
+    // A stopping leader hands over to the follower, which leads until it misses its quorum.
+    eventually("no leader", async || {
+        (!cluster.poll_status(alone).await?.ready).then_some(())
+    })
+    .await;
     (cluster, alone)
 }
 
@@ -220,7 +223,7 @@ async fn a_node_that_is_cut_off_for_a_window_issues_no_id() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_with_a_fast_clock_issues_ids_without_a_leader() {
-    let (cluster, alone) = cut_off_follower(300).await;
+    let (cluster, alone) = cut_off_follower(600).await;
     cluster.clock(alone).shift(DAY_MS);
     begin_at(&cluster, alone).await.unwrap();
 }

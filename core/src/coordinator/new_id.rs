@@ -1,38 +1,45 @@
-//! Timestamps of the transaction ids that a node issues. A wrong wall clock makes an id neither closed nor premature (R7, R8).
+//! Timestamps of the transaction ids that a node issues. They follow cluster time, so that one wrong wall clock has no effect (R7, R8).
 
 use std::time::Duration;
 
 use crate::Timestamp;
 use crate::table::{Horizon, Settings};
 
-/// Detects, by a node's monotonic clock, that its cluster time stands still. `now` is the time since a fixed start.
+/// Measures how far a node's table is behind the leader's, by the node's monotonic clock. `now` is the time since a fixed start.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct TimeProgress(Option<Observation>);
-
-#[derive(Clone, Copy, Debug)]
-struct Observation {
-    time: Timestamp,
-    since: Duration,
-    /// False for the time that the node finds at its start, which may be of any age.
-    is_step: bool,
+pub struct ReplicationLag {
+    /// The node has applied everything that was committed at this moment.
+    current_at: Option<Duration>,
+    /// A commit index of the leader that the node has yet to apply, and when it arrived.
+    target: Option<(u64, Duration)>,
 }
 
-impl TimeProgress {
-    /// Records the cluster time that the node has applied. Returns for how long the node has seen this value; zero without a cluster time.
-    pub fn observe(&mut self, time: Timestamp, now: Duration) -> Duration {
-        match self.0 {
-            Some(last) if last.time == time && time != Timestamp::default() => now.saturating_sub(last.since),
-            last => {
-                let (since, is_step) = (now, last.is_some());
-                self.0 = Some(Observation { time, since, is_step });
-                Duration::ZERO
-            }
+impl ReplicationLag {
+    /// Records the commit index in a message of the leader. The oldest unapplied index stays the target, because under load the node never
+    /// reaches the latest one.
+    pub fn receive(&mut self, leader_commit: u64, applied: u64, now: Duration) {
+        self.apply(applied);
+        // A leader without a quorum repeats its last index. One with a quorum commits each step of cluster time.
+        if leader_commit > applied {
+            self.target.get_or_insert((leader_commit, now));
         }
     }
 
-    fn has_advanced_within(&self, limit: Duration, now: Duration) -> bool {
-        self.0
-            .is_some_and(|last| last.is_step && now.saturating_sub(last.since) <= limit)
+    /// Records that the node, as the leader, has applied a proposal.
+    pub fn lead(&mut self, now: Duration) {
+        (self.current_at, self.target) = (Some(now), None);
+    }
+
+    /// The lag; none if the node has not caught up since its start.
+    pub fn measure(mut self, applied: u64, now: Duration) -> Option<Duration> {
+        self.apply(applied);
+        self.current_at.map(|at| now.saturating_sub(at))
+    }
+
+    fn apply(&mut self, applied: u64) {
+        if let Some((_, at)) = self.target.take_if(|(index, _)| *index <= applied) {
+            self.current_at = Some(at);
+        }
     }
 }
 
@@ -41,12 +48,10 @@ impl TimeProgress {
 pub struct IdClocks {
     /// The node's wall clock.
     pub wall_clock: Timestamp,
-    /// The node's monotonic clock.
-    pub monotonic: Duration,
     /// The horizon that the node has applied.
     pub horizon: Horizon,
-    /// When `horizon` last advanced.
-    pub progress: TimeProgress,
+    /// The node's [`ReplicationLag`].
+    pub lag: Option<Duration>,
     /// The settings that the node has applied.
     pub settings: Option<Settings>,
     /// How far the timestamp of an id may lie in the future.
@@ -69,12 +74,12 @@ impl IdClocks {
 
     /// The answer to `Begin`: the [`timestamp`](Self::timestamp), or `None` if the leader has to answer.
     ///
-    /// A node that is cut off keeps its last cluster time, so its ids would be closed after one window. It defers to the leader once both
-    /// clocks show a lag of half a window. The wall clock alone may be wrong, and the monotonic clock alone misses the time before a restart.
+    /// A node that is cut off or catching up has an old cluster time, so its ids may be closed. It defers to the leader once its replication
+    /// lag exceeds half a window, unless its wall clock shows that the id is recent, as after a restart of the whole cluster.
     pub fn begin(&self, is_ready_leader: bool) -> Option<Timestamp> {
         let (timestamp, limit) = (self.timestamp(), self.window() / 2);
-        let is_current = self.wall_clock.since(timestamp) <= limit
-            || self.progress.has_advanced_within(limit, self.monotonic);
+        let is_current =
+            self.lag.is_some_and(|lag| lag <= limit) || self.wall_clock.since(timestamp) <= limit;
         (is_ready_leader || is_current).then_some(timestamp)
     }
 
@@ -100,16 +105,13 @@ mod tests {
 
     /// A node that has just started with a cluster time of 100 s and a window of 20 s.
     fn started(wall_clock: u64) -> IdClocks {
-        let mut progress = TimeProgress::default();
-        progress.observe(at(100_000), Duration::ZERO);
         IdClocks {
             wall_clock: at(wall_clock),
-            monotonic: Duration::ZERO,
             horizon: Horizon {
                 time: at(100_000),
                 watermark: TransactionId::first_at(at(80_000)),
             },
-            progress,
+            lag: None,
             settings: None,
             tolerance: SECOND * 2,
         }
@@ -150,24 +152,31 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_issues_ids_for_half_a_window_after_a_step_whatever_its_wall_clock_shows() {
-        let mut clocks = started(900_000);
-        clocks.horizon.time = at(100_002);
-        let mut begin = |milliseconds| {
-            clocks.monotonic = Duration::from_millis(milliseconds);
-            clocks.progress.observe(clocks.horizon.time, clocks.monotonic);
+    fn a_current_follower_issues_ids_whatever_its_wall_clock_shows() {
+        let begin = |lag_ms| {
+            let mut clocks = started(900_000);
+            clocks.lag = Some(Duration::from_millis(lag_ms));
             clocks.begin(false)
         };
-        let answer = Some(at(101_002));
-        assert_eq!([5_000, 15_001, 15_002].map(&mut begin), [answer, answer, None]);
+        assert_eq!([10_000, 10_001].map(begin), [Some(at(101_000)), None]);
     }
 
     #[test]
-    fn the_age_of_cluster_time_counts_from_its_first_observation() {
-        let mut progress = TimeProgress::default();
-        let age = |(time, now)| progress.observe(at(time), SECOND * now).as_secs();
-        let observations = [(0, 1), (0, 5), (7, 6), (7, 9), (8, 10), (8, 11)];
-        assert_eq!(observations.map(age), [0, 0, 0, 3, 0, 1]);
+    fn the_lag_counts_from_the_last_commit_index_that_was_applied() {
+        let mut lag = ReplicationLag::default();
+        // The node catches up while the leader continues to commit.
+        lag.receive(5000, 10, SECOND);
+        lag.receive(5100, 1010, SECOND * 2);
+        assert_eq!(lag.measure(4999, SECOND * 3), None);
+        assert_eq!(lag.measure(5000, SECOND * 3), Some(SECOND * 2));
+        lag.receive(5200, 5000, SECOND * 4);
+        assert_eq!(lag.measure(5199, SECOND * 9), Some(SECOND * 8));
+        assert_eq!(lag.measure(5200, SECOND * 9), Some(SECOND * 5));
+        // The leader has lost its quorum.
+        lag.receive(5200, 5200, SECOND * 9);
+        assert_eq!(lag.measure(5200, SECOND * 9), Some(SECOND * 5));
+        lag.lead(SECOND * 10);
+        assert_eq!(lag.measure(5300, SECOND * 11), Some(SECOND));
     }
 
     #[test]

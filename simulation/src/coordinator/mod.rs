@@ -40,7 +40,7 @@ impl World {
     }
 
     /// The monotonic clock of a node.
-    fn monotonic(&self, place: usize) -> Duration {
+    pub(crate) fn monotonic(&self, place: usize) -> Duration {
         let host = &self.hosts[&Node::Coordinator(place as u8)];
         Duration::from_micros(host.clock.monotonic(self.now))
     }

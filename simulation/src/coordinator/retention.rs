@@ -19,20 +19,11 @@ impl World {
         let (Ok(horizon), Ok(settings)) = (replica.table.horizon(), replica.table.settings());
         IdClocks {
             wall_clock: self.wall_clock(Node::Coordinator(place as u8)),
-            monotonic: self.monotonic(place),
             horizon,
-            progress: driver.progress,
+            lag: driver.lag.measure(replica.applied, self.monotonic(place)),
             settings,
             tolerance: Duration::from_millis(self.knobs.tolerance_ms),
         }
-    }
-
-    /// Records the cluster time that a node has applied.
-    pub(crate) fn observe_time(&mut self, place: usize) {
-        let monotonic = self.monotonic(place);
-        let Coordinator { replica, driver } = &mut self.coordinators[place];
-        let Ok(horizon) = replica.table.horizon();
-        driver.progress.observe(horizon.time, monotonic);
     }
 
     /// Advances cluster time according to the clocks of the reachable nodes, and drops expired records and keys.

@@ -231,7 +231,9 @@ impl World {
         if !self.follow(place, from, term, round) {
             return;
         }
-        let replica = &mut self.coordinators[place].replica;
+        let now = self.monotonic(place);
+        let Coordinator { replica, driver } = &mut self.coordinators[place];
+        driver.lag.receive(commit, replica.applied, now);
         let known = replica.term_at(previous_index);
         let before_snapshot = previous_index < replica.snapshot.index;
         if !before_snapshot && known != Some(previous_term) {
@@ -401,6 +403,11 @@ impl World {
                 break;
             }
             self.apply_next(place);
+            let now = self.monotonic(place);
+            let driver = &mut self.coordinators[place].driver;
+            if driver.ready.is_some() {
+                driver.lag.lead(now);
+            }
             self.crash_point(node);
         }
         if self.is_running(node, incarnation) {
@@ -442,7 +449,6 @@ impl World {
         };
         let before: Vec<_> = touched.into_iter().filter_map(record).collect();
         let applied = entry.command.as_ref().map(|command| replica.table.apply(command));
-        self.observe_time(place);
         self.watch.record_event(&Event::Applied {
             node,
             index,

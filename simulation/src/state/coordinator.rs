@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use unanimo_core::coordinator::{ClusterClock, TimeProgress};
+use unanimo_core::coordinator::{ClusterClock, ReplicationLag};
 use unanimo_core::{RequestHash, Transaction, TransactionEffect, TransactionId, TransactionPhase};
 
 use super::continuation::{Caller, RunId};
@@ -41,7 +41,7 @@ pub(crate) struct Driver {
     pub(crate) runs: BTreeMap<TransactionId, Run>,
     pub(crate) run_count: u64,
     pub(crate) time: ClusterClock,
-    pub(crate) progress: TimeProgress,
+    pub(crate) lag: ReplicationLag,
 }
 
 impl Driver {

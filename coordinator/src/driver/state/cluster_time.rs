@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use unanimo_core::Timestamp;
-use unanimo_core::coordinator::{ClusterClock, IdClocks, TimeProgress, WallClocks};
+use unanimo_core::coordinator::{ClusterClock, WallClocks};
 use unanimo_core::table::{Horizon, Settings};
 use unanimo_proto::transport::Clock;
 
@@ -17,7 +17,6 @@ pub(in crate::driver) struct ClusterTime {
     wall_clock: Arc<dyn Clock>,
     started: Instant,
     clock: Mutex<ClusterClock>,
-    progress: Mutex<TimeProgress>,
 }
 
 impl ClusterTime {
@@ -27,7 +26,6 @@ impl ClusterTime {
             wall_clock,
             started: Instant::now(),
             clock: Mutex::default(),
-            progress: Mutex::default(),
         }
     }
 
@@ -69,27 +67,6 @@ impl ClusterTime {
     /// The time by a majority's clocks; none before this node has read them.
     pub(in crate::driver) fn majority_time(&self) -> Option<Timestamp> {
         self.clock().majority_time(self.started.elapsed())
-    }
-
-    /// Records the cluster time that this node has applied. Returns for how long it has had this value.
-    pub(in crate::driver) fn observe(&self, time: Timestamp) -> Duration {
-        self.progress().observe(time, self.started.elapsed())
-    }
-
-    pub(in crate::driver) fn id_clocks(&self, horizon: Horizon, settings: Option<Settings>) -> IdClocks {
-        self.observe(horizon.time);
-        IdClocks {
-            wall_clock: self.wall_clock(),
-            monotonic: self.started.elapsed(),
-            horizon,
-            progress: *self.progress(),
-            settings,
-            tolerance: self.tolerance(),
-        }
-    }
-
-    fn progress(&self) -> MutexGuard<'_, TimeProgress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn clock(&self) -> MutexGuard<'_, ClusterClock> {

@@ -123,6 +123,10 @@ impl RaftService {
             );
             return Err(refusal(ErrorReason::Malformed, message));
         }
+        if let Some(committed) = request.leader_commit {
+            let applied = self.machine.applied_index();
+            self.leader_contact.note_commit_index(committed.index, applied);
+        }
         Ok(request)
     }
 

@@ -16,7 +16,6 @@ use crate::server::{Admin, SERVER, options, publisher, subscriber};
 use crate::support::{message, number};
 
 /// Longer than the start of a server may take.
-/// Longer than the timeout of the server's start.
 const TIMEOUT: Duration = Duration::from_secs(900);
 const PAUSE: Duration = Duration::from_millis(50);
 
