@@ -197,9 +197,10 @@ impl Replica {
 
     /// Returns once the entry is applied, or this node can no longer learn its outcome.
     async fn write(&self, encoded: Bytes) -> Result<Vec<CommandResult>, ProposeError> {
+        let proposed_at = Instant::now();
         match self.shared.raft.client_write(Commands(encoded)).await {
             Ok(response) => {
-                self.shared.leader_contact.note_own_commit();
+                self.shared.leader_contact.note_own_commit(proposed_at);
                 Ok(response.data.0)
             }
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {

@@ -194,17 +194,19 @@ async fn a_clock_that_jumps_by_a_day_closes_no_id_and_refuses_none() {
     }
 }
 
-/// Starts three nodes, and stops all but one follower after it has applied a cluster time. Returns that follower.
+/// Starts five nodes, and stops all but one follower after it has applied a cluster time. Returns that follower.
 async fn cut_off_follower(window_seconds: u64) -> (TestCluster, usize) {
     let retention = format!("[retention]\nwindow_seconds = {window_seconds}\n");
-    let mut cluster = TestCluster::start_with(3, &retention).await;
+    let mut cluster = TestCluster::start_with(5, &retention).await;
     let leader = cluster.leader().await;
-    let [alone, other] = [1, 2].map(|step| (leader + step) % 3);
+    let alone = (leader + 1) % 5;
     let time = async || Some(cluster.poll_status(alone).await?.cluster_time_unix_ms);
     eventually("a cluster time", async || time().await.filter(|time| *time > 0)).await;
-    cluster.stop_node(other).await;
-    cluster.stop_node(leader).await;
-    // A stopping leader hands over to the follower, which leads until it misses its quorum.
+    // The leader stops last, when no quorum is left to elect its successor.
+    for step in 2..=5 {
+        cluster.stop_node((leader + step) % 5).await;
+    }
+    // An earlier election may have chosen the follower, which then leads until it misses its quorum.
     eventually("no leader", async || {
         (!cluster.poll_status(alone).await?.ready).then_some(())
     })

@@ -1,4 +1,7 @@
-//! Timestamps of the transaction ids that a node issues. They follow cluster time, so that one wrong wall clock has no effect (R7, R8).
+//! Timestamps of the transaction ids that a node issues. They follow cluster time (R7, R8).
+//!
+//! A lagging node may still issue closed ids if its wall clock is slow, its host was suspended, or its leader's commit index is stale. Their
+//! transactions are refused with `EXPIRED`.
 
 use std::time::Duration;
 
@@ -8,7 +11,7 @@ use crate::table::{Horizon, Settings};
 /// Measures how far a node's table is behind the leader's, by the node's monotonic clock. `now` is the time since a fixed start.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReplicationLag {
-    /// The node has applied everything that was committed at this moment.
+    /// The node has applied the commit index that it learned at this moment.
     current_at: Option<Duration>,
     /// A commit index of the leader that the node has yet to apply, and when it arrived.
     target: Option<(u64, Duration)>,
@@ -25,9 +28,9 @@ impl ReplicationLag {
         }
     }
 
-    /// Records that the node, as the leader, has applied a proposal.
-    pub fn lead(&mut self, now: Duration) {
-        (self.current_at, self.target) = (Some(now), None);
+    /// Records that the node has applied its own proposal. The lag counts from `proposed_at`, because the node may have been deposed since.
+    pub fn lead(&mut self, proposed_at: Duration) {
+        self.current_at = self.current_at.max(Some(proposed_at));
     }
 
     /// The lag; none if the node has not caught up since its start.
@@ -38,7 +41,7 @@ impl ReplicationLag {
 
     fn apply(&mut self, applied: u64) {
         if let Some((_, at)) = self.target.take_if(|(index, _)| *index <= applied) {
-            self.current_at = Some(at);
+            self.current_at = self.current_at.max(Some(at));
         }
     }
 }
@@ -74,8 +77,8 @@ impl IdClocks {
 
     /// The answer to `Begin`: the [`timestamp`](Self::timestamp), or `None` if the leader has to answer.
     ///
-    /// A node that is cut off or catching up has an old cluster time, so its ids may be closed. It defers to the leader once its replication
-    /// lag exceeds half a window, unless its wall clock shows that the id is recent, as after a restart of the whole cluster.
+    /// A node that is cut off or catching up has an old cluster time, so its ids may be closed. It defers to the leader if its replication
+    /// lag is unknown or exceeds half a window, unless its wall clock shows that the id is recent, as after a restart of the whole cluster.
     pub fn begin(&self, is_ready_leader: bool) -> Option<Timestamp> {
         let (timestamp, limit) = (self.timestamp(), self.window() / 2);
         let is_current =
@@ -138,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_leader_issues_ids_that_lag_by_half_a_window() {
+    fn a_follower_of_unknown_lag_issues_only_ids_of_the_last_half_window() {
         assert_eq!(started(7).begin(false), Some(at(100_000)));
         assert_eq!(started(111_000).begin(false), Some(at(101_000)));
         assert_eq!(started(111_001).begin(false), None);
@@ -176,6 +179,8 @@ mod tests {
         lag.receive(5200, 5200, SECOND * 9);
         assert_eq!(lag.measure(5200, SECOND * 9), Some(SECOND * 5));
         lag.lead(SECOND * 10);
+        // An earlier proposal is applied late.
+        lag.lead(SECOND);
         assert_eq!(lag.measure(5300, SECOND * 11), Some(SECOND));
     }
 

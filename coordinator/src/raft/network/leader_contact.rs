@@ -39,8 +39,8 @@ impl LeaderContact {
             .receive(leader_commit, applied, self.started.elapsed());
     }
 
-    pub(in crate::raft) fn note_own_commit(&self) {
-        self.lock_lag().lead(self.started.elapsed());
+    pub(in crate::raft) fn note_own_commit(&self, proposed_at: Instant) {
+        self.lock_lag().lead(proposed_at.duration_since(self.started));
     }
 
     pub(in crate::raft) fn lag(&self, applied: u64) -> Option<Duration> {
