@@ -164,7 +164,7 @@ impl Comparison {
             source,
         })?;
         let SinglePoint {
-            way,
+            mode,
             in_flight,
             size,
             lasting,
@@ -176,7 +176,7 @@ impl Comparison {
         }
         let output = command
             .args(self.pools.arguments())
-            .args(["--json", "--only", way.name()])
+            .args(["--json", "--only", mode.name()])
             .args(["--in-flight", &in_flight.to_string()])
             .args(["--members", &size.members.to_string()])
             .args(["--nodes", &size.nodes.to_string()])
@@ -276,7 +276,7 @@ mod tests {
             storage: Storage::Journal,
             pools: PoolSizes::default(),
             one: SinglePoint {
-                way: PaymentMode::Unanimo,
+                mode: PaymentMode::Unanimo,
                 in_flight: 16,
                 size: Size::USUAL,
                 lasting: Duration::from_secs(1),

@@ -129,7 +129,7 @@ impl Arguments {
     /// The single point that was requested, if any.
     pub(crate) fn one(&self) -> Option<SinglePoint> {
         Some(SinglePoint {
-            way: self
+            mode: self
                 .only
                 .or(self.against.as_ref().map(|_| PaymentMode::Unanimo))?,
             in_flight: usize::from(self.in_flight),

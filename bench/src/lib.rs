@@ -24,7 +24,7 @@ pub mod sql_comparison;
 
 pub use cluster::coordinator::{CoordinatorError, serve as serve_coordinator};
 pub use cluster::stage::StageError;
-pub use cluster::world::{MAX_MEMBERS, Place, Size};
+pub use cluster::world::{ClusterSettings, MAX_MEMBERS, Size};
 pub use databases::{DatabaseUrl, PoolSizes, Storage};
 pub use experiments::in_turns::MembersTurn;
 pub use experiments::leader_kill::{Kill, LeaderKills};

@@ -8,7 +8,7 @@ use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use bench::against::Comparison;
-use bench::{Place, Plan, Storage, folder_on_disk, retained, single_point, sql_comparison};
+use bench::{ClusterSettings, Plan, Storage, folder_on_disk, retained, single_point, sql_comparison};
 use clap::Parser as _;
 use local_processes::{end_with_parent, open_log};
 use serde::Serialize;
@@ -69,7 +69,7 @@ async fn measure(arguments: Arguments) -> Result<ExitCode, AnyError> {
 
 async fn run(arguments: Arguments) -> Result<(), AnyError> {
     let executable = std::env::current_exe()?;
-    let place = Place {
+    let settings = ClusterSettings {
         folder: folder_on_disk(arguments.data.as_deref(), &executable)?,
         executable,
         storage: arguments.bank,
@@ -86,27 +86,27 @@ async fn run(arguments: Arguments) -> Result<(), AnyError> {
     if let (Some(one), Some(other)) = (arguments.one(), &arguments.against) {
         let comparison = Comparison {
             other: other.clone(),
-            this: place.executable,
-            folder: place.folder,
-            storage: place.storage,
-            pools: place.pools,
+            this: settings.executable,
+            folder: settings.folder,
+            storage: settings.storage,
+            pools: settings.pools,
             one,
             pairs: arguments.pairs,
         };
         return print(&comparison.run(say).await?, arguments.json);
     }
     if let Some(one) = arguments.one() {
-        return print(&single_point::measure(&place, one).await?, arguments.json);
+        return print(&single_point::measure(&settings, one).await?, arguments.json);
     }
     if let Some(decisions) = arguments.retained {
-        let retained = retained::measure(&place, decisions, plan.turns, say).await?;
+        let retained = retained::measure(&settings, decisions, plan.turns, say).await?;
         return print(&retained, arguments.json);
     }
-    if place.storage != Storage::Journal {
-        let compared = sql_comparison::measure(&place, &plan, say).await?;
+    if settings.storage != Storage::Journal {
+        let compared = sql_comparison::measure(&settings, &plan, say).await?;
         return print_lines(&compared, compared.to_json_lines(), arguments.json);
     }
-    let results = bench::run(&place, &plan, say).await?;
+    let results = bench::run(&settings, &plan, say).await?;
     // Prints the figures first, so that they are not lost if writing the HTML page fails.
     print_lines(&results, results.to_json_lines(), arguments.json)?;
     if let Some(file) = &arguments.html {

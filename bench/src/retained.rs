@@ -7,7 +7,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::cluster::stage::{Problem, Stage, StageError, on_stage};
-use crate::cluster::world::{Place, Role, Size};
+use crate::cluster::world::{ClusterSettings, Role, Size};
 use crate::experiments::in_turns::in_turns;
 use crate::load::{Pace, PaymentMode};
 use crate::{Figures, Turns};
@@ -36,12 +36,12 @@ pub struct RetentionCost {
 
 /// Runs transactions until this many decisions are retained, and compares that cluster with a new one.
 pub async fn measure(
-    place: &Place,
+    settings: &ClusterSettings,
     decisions: u64,
     turns: Turns,
     say: impl Fn(&str),
 ) -> Result<RetentionCost, StageError> {
-    on_stage(place, Size::USUAL, false, async |full| {
+    on_stage(settings, Size::USUAL, false, async |full| {
         let mut remembered = 0;
         while remembered < decisions {
             say(&format!("{remembered} decisions are retained"));
@@ -51,7 +51,7 @@ pub async fn measure(
                 .made;
         }
         // Measured alternately, because the machine's speed may have changed while decisions accumulated.
-        let compared = on_stage(place, Size::USUAL, false, async |new| {
+        let compared = on_stage(settings, Size::USUAL, false, async |new| {
             in_turns(new, full, MEASURED, turns).await
         });
         let (new, filled) = compared.await.map_err(Box::new)?;

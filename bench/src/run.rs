@@ -12,8 +12,8 @@ use crate::experiments::{single_transaction, tls_cost};
 use crate::summary::find;
 use crate::system::cpu_steal::ProcessorTime;
 use crate::{
-    Figures, MembersTurn, Pace, PaymentMode, Place, Point, PointResult, SingleTransactionTurn, Size, Summary,
-    Turns,
+    ClusterSettings, Figures, MembersTurn, Pace, PaymentMode, Point, PointResult, SingleTransactionTurn,
+    Size, Summary, Turns,
 };
 
 /// The plan of a run.
@@ -59,11 +59,11 @@ pub enum RunError {
     Stage(#[from] StageError),
     /// Payments were acknowledged without a forced write.
     #[error(
-        "{way:?} requested {syncs:.2} forced writes per payment at 1 in flight, expected at least 1; payments are not durable, so no figures"
+        "{mode:?} requested {syncs:.2} forced writes per payment at 1 in flight, expected at least 1; payments are not durable; run aborted"
     )]
     TooFewForcedWrites {
         /// The payment mode.
-        way: PaymentMode,
+        mode: PaymentMode,
         /// Forced writes for each payment.
         syncs: f64,
     },
@@ -74,7 +74,7 @@ impl Plan {
     pub fn full() -> Self {
         let in_flight = |count| Point::new(Pace::InFlight(count));
         let stepwise = |point: Point| Point {
-            ways: vec![
+            modes: vec![
                 PaymentMode::Baseline,
                 PaymentMode::Unanimo,
                 PaymentMode::Interactive,
@@ -93,7 +93,7 @@ impl Plan {
                 nodes: 5,
                 ..Size::USUAL
             },
-            ways: vec![PaymentMode::Unanimo],
+            modes: vec![PaymentMode::Unanimo],
             ..in_flight(64)
         };
         let hot = Point {
@@ -144,22 +144,22 @@ impl Plan {
 }
 
 /// Measures everything. `say` receives progress messages.
-pub async fn run(place: &Place, plan: &Plan, say: impl Fn(&str)) -> Result<Results, RunError> {
+pub async fn run(settings: &ClusterSettings, plan: &Plan, say: impl Fn(&str)) -> Result<Results, RunError> {
     let begun = ProcessorTime::now();
     let (mut alone, mut members, mut measured) = (Vec::new(), Vec::new(), Vec::new());
     for points in plan.points.chunks(plan.points.len().div_ceil(plan.groups.get())) {
         say("1 in flight, with the hardware floor");
-        alone.extend(single_transaction::measure(place, plan.turns).await?);
+        alone.extend(single_transaction::measure(settings, plan.turns).await?);
         if plan.members {
             say("16 in flight, 2 and 10 members in turns");
-            members.extend(measure_members(place, plan.turns).await?);
+            members.extend(measure_members(settings, plan.turns).await?);
         }
         for point in points {
             say(&point.to_string());
-            let point = point.measure(place, plan.turns).await?;
+            let point = point.measure(settings, plan.turns).await?;
             if point.point.pace == Pace::InFlight(1) {
-                let mut ways = point.ways.iter();
-                ways.try_for_each(|(&way, figures)| check_forced(way, figures))?;
+                let mut modes = point.modes.iter();
+                modes.try_for_each(|(&mode, figures)| check_forced(mode, figures))?;
             }
             measured.push(point);
         }
@@ -168,17 +168,17 @@ pub async fn run(place: &Place, plan: &Plan, say: impl Fn(&str)) -> Result<Resul
     if let Some(per_second) = half_rate.filter(|_| plan.open_loop) {
         let point = Point::new(Pace::PerSecond(per_second.round()));
         say(&point.to_string());
-        measured.push(point.measure(place, plan.turns).await?);
+        measured.push(point.measure(settings, plan.turns).await?);
     }
     let mut tls = None;
     if plan.tls {
         say("1 and 256 in flight, with TLS and in plain text in turns");
-        tls = Some(tls_cost::measure(place, plan.turns).await?);
+        tls = Some(tls_cost::measure(settings, plan.turns).await?);
     }
     let mut kills = None;
     if plan.kills > 0 {
         say("the leader is killed");
-        kills = Some(leader_kill::measure(place, plan.kills).await?);
+        kills = Some(leader_kill::measure(settings, plan.kills).await?);
     }
     let processors = ProcessorTime::now().zip(begun);
     let stolen_share = processors.map(|(now, begun)| now.stolen_since(begun));
@@ -191,12 +191,11 @@ pub async fn run(place: &Place, plan: &Plan, say: impl Fn(&str)) -> Result<Resul
     })
 }
 
-/// Checks that payments were acknowledged after forced writes. Applies to single payments only: concurrent ones share a forced
-/// write.
-fn check_forced(way: PaymentMode, figures: &Figures) -> Result<(), RunError> {
+/// Checks that payments were acknowledged after forced writes. Applies only at 1 in flight, where group commit has no effect.
+fn check_forced(mode: PaymentMode, figures: &Figures) -> Result<(), RunError> {
     let syncs = figures.syncs;
     if syncs < 1.0 {
-        return Err(RunError::TooFewForcedWrites { way, syncs });
+        return Err(RunError::TooFewForcedWrites { mode, syncs });
     }
     Ok(())
 }

@@ -6,13 +6,13 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::cluster::stage::{StageError, on_stage};
-use crate::{Figures, Pace, PaymentMode, Place, Size};
+use crate::{ClusterSettings, Figures, Pace, PaymentMode, Size};
 
 /// A single point.
 #[derive(Clone, Copy, Debug)]
 pub struct SinglePoint {
     /// The payment mode.
-    pub way: PaymentMode,
+    pub mode: PaymentMode,
     /// Payments in flight.
     pub in_flight: usize,
     /// Number of banks and of coordinators.
@@ -31,10 +31,10 @@ pub struct PointReport {
 }
 
 /// Measures one point in a single slice.
-pub async fn measure(place: &Place, one: SinglePoint) -> Result<PointReport, StageError> {
-    on_stage(place, one.size, false, async |stage| {
+pub async fn measure(settings: &ClusterSettings, one: SinglePoint) -> Result<PointReport, StageError> {
+    on_stage(settings, one.size, false, async |stage| {
         let slice = stage
-            .slice(one.way, Pace::InFlight(one.in_flight), one.lasting)
+            .slice(one.mode, Pace::InFlight(one.in_flight), one.lasting)
             .await?;
         let leader = stage.observer.wait_until_idle().await?.node;
         Ok(PointReport {

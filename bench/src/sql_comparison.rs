@@ -15,7 +15,7 @@ use crate::ratio::{Ratio, write_ratios};
 use crate::report::table::{point_lines, write_points};
 use crate::run::Plan;
 use crate::system::cpu_steal::ProcessorTime;
-use crate::{Figures, Pace, PaymentMode, Place, Point, PointResult};
+use crate::{ClusterSettings, Figures, Pace, PaymentMode, Point, PointResult};
 
 /// The results: the figures of each mode, and the ratios.
 #[derive(Clone, Debug)]
@@ -72,20 +72,20 @@ pub enum SqlComparisonError {
 
 /// Counts the forced writes of promises, then measures the three modes at each concurrency. `say` receives progress messages.
 pub async fn measure(
-    place: &Place,
+    settings: &ClusterSettings,
     plan: &Plan,
     say: impl Fn(&str),
 ) -> Result<SqlComparison, SqlComparisonError> {
     let begun = ProcessorTime::now();
     say("forced writes of promises");
-    let counted = count_promise_writes(place).await;
+    let counted = count_promise_writes(settings).await;
     let forced_writes_per_promise = counted.map_err(SqlComparisonError::PromiseWrites)?;
     let turns = plan.turns.count * plan.groups.get();
     let point = async |in_flight| {
         let mut point = Point::new(Pace::InFlight(in_flight));
-        point.ways = vec![PaymentMode::Baseline, PaymentMode::Prepared, PaymentMode::Unanimo];
+        point.modes = vec![PaymentMode::Baseline, PaymentMode::Prepared, PaymentMode::Unanimo];
         say(&point.to_string());
-        MeasuredPoint::measure(place, point, turns, plan.turns.lasting).await
+        MeasuredPoint::measure(settings, point, turns, plan.turns.lasting).await
     };
     let [one, sixteen, sixty_four] = [point(1).await?, point(16).await?, point(64).await?];
     let per_second = |slice: &Slice| slice.per_second;
@@ -120,21 +120,21 @@ struct MeasuredPoint {
 
 impl MeasuredPoint {
     async fn measure(
-        place: &Place,
+        settings: &ClusterSettings,
         point: Point,
         turns: usize,
         lasting: Duration,
     ) -> Result<Self, StageError> {
-        let (pace, mut ways) = (point.pace, point.ways.clone());
-        let slices = on_stage(place, point.size, point.hot, async |stage| {
+        let (pace, mut modes) = (point.pace, point.modes.clone());
+        let slices = on_stage(settings, point.size, point.hot, async |stage| {
             let mut slices: BTreeMap<PaymentMode, Vec<Slice>> = BTreeMap::new();
             for _ in 0..turns {
-                for &way in &ways {
-                    let slice = stage.slice(way, pace, lasting).await?;
-                    slices.entry(way).or_default().push(slice);
+                for &mode in &modes {
+                    let slice = stage.slice(mode, pace, lasting).await?;
+                    slices.entry(mode).or_default().push(slice);
                 }
                 // The order alternates, so that a machine that slows down favours no mode.
-                ways.reverse();
+                modes.reverse();
             }
             Ok(slices)
         });
@@ -153,10 +153,10 @@ impl MeasuredPoint {
     }
 
     fn into_result(self) -> PointResult {
-        let figures = |(way, slices): (PaymentMode, Vec<Slice>)| (way, Figures::of(&slices));
+        let figures = |(mode, slices): (PaymentMode, Vec<Slice>)| (mode, Figures::of(&slices));
         PointResult {
             point: self.point,
-            ways: self.slices.into_iter().map(figures).collect(),
+            modes: self.slices.into_iter().map(figures).collect(),
         }
     }
 }

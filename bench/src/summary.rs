@@ -55,7 +55,7 @@ impl Summary {
         kills: Option<&LeaderKills>,
         stolen_share: Option<f64>,
     ) -> Self {
-        let figures = |way, in_flight, members| find(measured, way, in_flight, members);
+        let figures = |mode, in_flight, members| find(measured, mode, in_flight, members);
         let unanimo = |in_flight| figures(PaymentMode::Unanimo, in_flight, 2);
         let baseline_256 = figures(PaymentMode::Baseline, 256, 2).map(|figures| figures.per_second);
         let transfers_256 = unanimo(256).map(|figures| figures.per_second);
@@ -90,7 +90,7 @@ fn ratio(of: Option<f64>, to: Option<f64>) -> Option<f64> {
 /// The figures of a mode at the point that has the given `in_flight` and `members`, three coordinators and no hot account.
 pub(crate) fn find(
     measured: &[PointResult],
-    way: PaymentMode,
+    mode: PaymentMode,
     in_flight: usize,
     members: u16,
 ) -> Option<&Figures> {
@@ -102,7 +102,7 @@ pub(crate) fn find(
         };
         point.pace == Pace::InFlight(in_flight) && point.size == size && !point.hot
     });
-    point?.ways.get(&way)
+    point?.modes.get(&mode)
 }
 
 #[cfg(test)]
@@ -140,7 +140,7 @@ mod tests {
         point.size.members = members;
         PointResult {
             point,
-            ways: BTreeMap::from([
+            modes: BTreeMap::from([
                 (PaymentMode::Baseline, figures(per_second * 2.0, p50 / 2.0)),
                 (PaymentMode::Unanimo, figures(per_second, p50)),
             ]),

@@ -20,12 +20,12 @@ fn folder() -> tempfile::TempDir {
 }
 
 /// The figures of a payment mode, measured for five seconds. None if the run failed.
-fn measure(data: &Path, way: &str, tls: Option<&str>) -> Option<serde_json::Value> {
-    let arguments = ["--only", way, "--in-flight", "1", "--seconds", "5", "--json"];
+fn measure(data: &Path, mode: &str, tls: Option<&str>) -> Option<serde_json::Value> {
+    let arguments = ["--only", mode, "--in-flight", "1", "--seconds", "5", "--json"];
     let arguments: Vec<&str> = arguments.into_iter().chain(tls).collect();
     let output = bench(data, &arguments);
     if !output.status.success() {
-        eprintln!("{way}: {}", String::from_utf8_lossy(&output.stderr));
+        eprintln!("{mode}: {}", String::from_utf8_lossy(&output.stderr));
         return None;
     }
     let mut report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -35,23 +35,23 @@ fn measure(data: &Path, way: &str, tls: Option<&str>) -> Option<serde_json::Valu
 #[test]
 fn each_way_to_pay_gives_figures_and_removes_its_data() {
     let data = folder();
-    for (way, tls) in [
+    for (mode, tls) in [
         ("baseline", None),
         ("unanimo", Some("--tls")),
         ("interactive", Some("--tls")),
     ] {
         // Tries up to three times, because a disk that stalls for longer than the voting timeout makes the cluster refuse a payment, and a
         // broken connection ends the run.
-        let mut runs = (0..3).filter_map(|_| measure(data.path(), way, tls));
+        let mut runs = (0..3).filter_map(|_| measure(data.path(), mode, tls));
         let figures = runs.find(|figures| figures["refused"] == 0);
-        let figures = figures.unwrap_or_else(|| panic!("{way}: every run fails or has refused payments"));
+        let figures = figures.unwrap_or_else(|| panic!("{mode}: every run fails or has refused payments"));
         let text = figures.to_string();
-        assert!(figures["made"].as_u64() > Some(0), "{way}: {text}");
-        assert!(figures["syncs"].as_f64() > Some(0.0), "{way}: {text}");
+        assert!(figures["made"].as_u64() > Some(0), "{mode}: {text}");
+        assert!(figures["syncs"].as_f64() > Some(0.0), "{mode}: {text}");
         // Three coordinators, two banks, and the load generator.
         assert_eq!(figures["processes"].as_object().unwrap().len(), 6);
         let left = std::fs::read_dir(data.path()).unwrap().count();
-        assert_eq!(left, 0, "{way} left its data behind");
+        assert_eq!(left, 0, "{mode} left its data behind");
     }
 }
 

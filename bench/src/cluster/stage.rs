@@ -13,7 +13,7 @@ use unanimo_core::{IdError, ParticipantId};
 use unanimo_proto::transport::{BadAddress, Connector, PlainText, TcpConnector, TlsConnector};
 
 use super::observer::{Observer, ObserverError};
-use super::world::{Addresses, CLUSTER, Place, Role, Size, World, WorldError};
+use super::world::{Addresses, CLUSTER, ClusterSettings, Role, Size, World, WorldError};
 use crate::figures::Slice;
 use crate::floor::time_fdatasync;
 use crate::load::{AccountRange, Calls, Pace, PayError, Payer, PaymentMode};
@@ -99,12 +99,12 @@ pub(crate) enum Problem {
 /// Starts a cluster, runs `play` on it, and audits the balances. When this returns or is dropped, all processes have ended and
 /// their data is removed.
 pub(crate) async fn on_stage<T>(
-    place: &Place,
+    settings: &ClusterSettings,
     size: Size,
     hot: bool,
     play: impl AsyncFnOnce(&mut Stage<'_>) -> Result<T, Problem>,
 ) -> Result<T, StageError> {
-    let started = World::start(place, size).await;
+    let started = World::start(settings, size).await;
     let mut world = started.map_err(|error| StageError {
         problem: Box::new(error.into()),
         logs: String::new(),
@@ -161,7 +161,7 @@ impl<'a> Stage<'a> {
     /// that interval, for example because the disk stalls, the slice is repeated with twice the duration.
     pub(crate) async fn slice(
         &mut self,
-        way: PaymentMode,
+        mode: PaymentMode,
         pace: Pace,
         mut lasting: Duration,
     ) -> Result<Slice, Problem> {
@@ -169,7 +169,7 @@ impl<'a> Stage<'a> {
             let before = self.observer.counters(self.world).await?;
             let from = Instant::now() + WARM_UP;
             let until = from + lasting;
-            let calls = pace.pay(&self.payer, way, until).await?;
+            let calls = pace.pay(&self.payer, mode, until).await?;
             self.count_for_audit(&calls);
             let (per_second, latencies) = (calls.per_second(from, until), calls.latencies(from, until));
             if per_second > 0.0 && !latencies.is_empty() {

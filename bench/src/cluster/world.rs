@@ -25,7 +25,7 @@ pub const MAX_MEMBERS: u16 = 10;
 
 /// Settings for starting a cluster: the executable, the data folder and the kind of banks.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct ClusterSettings {
     /// The path of this executable, which also runs as each coordinator and bank.
     pub executable: PathBuf,
     /// The folder for the data of all processes, on a disk that honours fsync.
@@ -155,24 +155,27 @@ pub(crate) fn new_folder(parent: &Path) -> Result<TempDir, WorldError> {
 
 impl World {
     /// Starts all processes with their data in a new folder.
-    pub(crate) async fn start(place: &Place, size: Size) -> Result<Self, WorldError> {
-        let folder = new_folder(&place.folder)?;
+    pub(crate) async fn start(settings: &ClusterSettings, size: Size) -> Result<Self, WorldError> {
+        let folder = new_folder(&settings.folder)?;
         let ports = PortBlock::claim().map_err(ProcessError::from)?;
-        let certificates = match place.tls {
+        let certificates = match settings.tls {
             true => Some(make_certificates(folder.path(), size)?),
             false => None,
         };
         let mut world = Self {
             processes: Processes::new(folder.path()),
-            databases: place.storage.start_servers(folder.path(), size.members).await?,
-            pools: place.pools,
+            databases: settings
+                .storage
+                .start_servers(folder.path(), size.members)
+                .await?,
+            pools: settings.pools,
             addresses: Addresses { ports, size },
             certificates,
             folder,
         };
         for role in world.addresses.roles() {
             let program = Program {
-                executable: place.executable.clone(),
+                executable: settings.executable.clone(),
                 arguments: world.arguments(role)?,
             };
             world.processes.set_program(role, program);

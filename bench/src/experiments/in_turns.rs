@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use crate::cluster::stage::{Problem, Stage, StageError, on_stage};
 use crate::figures::{Slice, median};
-use crate::{Pace, PaymentMode, Place, Size, Turns};
+use crate::{ClusterSettings, Pace, PaymentMode, Size, Turns};
 
 /// The load when ten members are compared with two.
 const MEMBERS_LOAD: Pace = Pace::InFlight(16);
@@ -19,13 +19,16 @@ pub struct MembersTurn {
 }
 
 /// Alternates between a cluster whose transactions have two members and a cluster whose transactions have ten.
-pub(crate) async fn measure_members(place: &Place, turns: Turns) -> Result<Vec<MembersTurn>, StageError> {
+pub(crate) async fn measure_members(
+    settings: &ClusterSettings,
+    turns: Turns,
+) -> Result<Vec<MembersTurn>, StageError> {
     let size = |members| Size {
         members,
         ..Size::USUAL
     };
-    on_stage(place, size(2), false, async |two| {
-        let compared = on_stage(place, size(10), false, async |ten| {
+    on_stage(settings, size(2), false, async |two| {
+        let compared = on_stage(settings, size(10), false, async |ten| {
             in_turns(two, ten, MEMBERS_LOAD, turns).await
         });
         let (two, ten) = compared.await.map_err(Box::new)?;

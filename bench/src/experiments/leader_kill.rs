@@ -6,7 +6,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep_until};
 
 use crate::cluster::stage::{Problem, Stage, StageError, on_stage};
-use crate::cluster::world::{Place, Role, Size};
+use crate::cluster::world::{ClusterSettings, Role, Size};
 use crate::load::{Call, Pace, PaymentMode};
 
 /// Payments in flight.
@@ -63,8 +63,8 @@ struct Outage {
 }
 
 /// Kills the leader several times under load, and restarts it each time.
-pub(crate) async fn measure(place: &Place, kills: u32) -> Result<LeaderKills, StageError> {
-    on_stage(place, Size::USUAL, false, async |stage| {
+pub(crate) async fn measure(settings: &ClusterSettings, kills: u32) -> Result<LeaderKills, StageError> {
+    on_stage(settings, Size::USUAL, false, async |stage| {
         let started = Instant::now();
         let until = started + WARM_UP + KILL_INTERVAL * kills;
         let payer = stage.payer.clone();
@@ -98,8 +98,8 @@ pub(crate) async fn measure(place: &Place, kills: u32) -> Result<LeaderKills, St
 
 async fn kill_leaders(stage: &mut Stage<'_>, started: Instant, kills: u32) -> Result<Vec<Outage>, Problem> {
     let mut outages = Vec::new();
-    for place in 0..kills {
-        sleep_until(started + WARM_UP + KILL_INTERVAL * place).await;
+    for kill in 0..kills {
+        sleep_until(started + WARM_UP + KILL_INTERVAL * kill).await;
         let leader = stage.observer.wait_for_leader().await?.node;
         let role = Role::Coordinator(leader as u16);
         let at = Instant::now();

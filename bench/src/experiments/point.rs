@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::cluster::stage::{StageError, on_stage};
 use crate::load::{Pace, PaymentMode};
-use crate::{Figures, Place, Size};
+use crate::{ClusterSettings, Figures, Size};
 
 /// The parameters of one point.
 #[derive(Clone, Debug, Serialize)]
@@ -22,7 +22,7 @@ pub struct Point {
     pub hot: bool,
     /// The compared payment modes.
     #[serde(skip)]
-    pub ways: Vec<PaymentMode>,
+    pub modes: Vec<PaymentMode>,
 }
 
 /// Number and length of turns.
@@ -40,7 +40,7 @@ pub struct PointResult {
     /// The settings that were measured.
     pub point: Point,
     /// The figures of each mode.
-    pub ways: BTreeMap<PaymentMode, Figures>,
+    pub modes: BTreeMap<PaymentMode, Figures>,
 }
 
 impl Point {
@@ -50,24 +50,28 @@ impl Point {
             pace,
             size: Size::USUAL,
             hot: false,
-            ways: vec![PaymentMode::Baseline, PaymentMode::Unanimo],
+            modes: vec![PaymentMode::Baseline, PaymentMode::Unanimo],
         }
     }
 
     /// Measures the point on a cluster of its own.
-    pub(crate) async fn measure(&self, place: &Place, turns: Turns) -> Result<PointResult, StageError> {
-        on_stage(place, self.size, self.hot, async |stage| {
+    pub(crate) async fn measure(
+        &self,
+        settings: &ClusterSettings,
+        turns: Turns,
+    ) -> Result<PointResult, StageError> {
+        on_stage(settings, self.size, self.hot, async |stage| {
             let mut slices = BTreeMap::new();
             for _ in 0..turns.count {
-                for &way in &self.ways {
-                    let slice = stage.slice(way, self.pace, turns.lasting).await?;
-                    slices.entry(way).or_insert_with(Vec::new).push(slice);
+                for &mode in &self.modes {
+                    let slice = stage.slice(mode, self.pace, turns.lasting).await?;
+                    slices.entry(mode).or_insert_with(Vec::new).push(slice);
                 }
             }
-            let figures = |(way, slices): (PaymentMode, Vec<_>)| (way, Figures::of(&slices));
+            let figures = |(mode, slices): (PaymentMode, Vec<_>)| (mode, Figures::of(&slices));
             Ok(PointResult {
                 point: self.clone(),
-                ways: slices.into_iter().map(figures).collect(),
+                modes: slices.into_iter().map(figures).collect(),
             })
         })
         .await

@@ -11,7 +11,7 @@ use unanimo_participant::{Bytes, ParticipantOptions, Preparation, ResourceManage
 use unanimo_postgres::BoxError;
 use unanimo_postgres::tokio_postgres::{Client, NoTls, connect};
 
-use crate::Place;
+use crate::ClusterSettings;
 use crate::cluster::world::{CLUSTER, new_folder};
 use crate::databases::{DatabaseServer, PoolSizes};
 use crate::vault::{Change, MariaDbVault, PostgresVault};
@@ -24,9 +24,9 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const UNUSED_ADDRESS: &str = "127.0.0.1:9";
 
 /// Forced writes of the server for each promise.
-pub(crate) async fn count_promise_writes(place: &Place) -> Result<f64, BoxError> {
-    let folder = new_folder(&place.folder)?;
-    let servers = place.storage.start_servers(folder.path(), 1).await?;
+pub(crate) async fn count_promise_writes(settings: &ClusterSettings) -> Result<f64, BoxError> {
+    let folder = new_folder(&settings.folder)?;
+    let servers = settings.storage.start_servers(folder.path(), 1).await?;
     let writes = match servers.first() {
         Some(DatabaseServer::Postgres(server)) => count_on_postgres(&server.url("postgres")).await?,
         Some(DatabaseServer::MariaDb(server)) => count_on_mariadb(&server.url("main")).await?,

@@ -5,7 +5,7 @@ use serde::Serialize;
 use crate::cluster::stage::{Problem, Stage, StageError, on_stage};
 use crate::figures::median;
 use crate::floor::{time_echo, time_fdatasync};
-use crate::{Floor, Pace, PaymentMode, Place, Size, Turns};
+use crate::{ClusterSettings, Floor, Pace, PaymentMode, Size, Turns};
 
 /// The latencies measured in one turn, in microseconds. Both values are measured within the same few seconds, so a slow machine affects
 /// both.
@@ -18,8 +18,11 @@ pub struct SingleTransactionTurn {
 }
 
 /// Starts a new cluster. Each turn measures the hardware floor, then transactions one at a time.
-pub(crate) async fn measure(place: &Place, turns: Turns) -> Result<Vec<SingleTransactionTurn>, StageError> {
-    on_stage(place, Size::USUAL, false, async |stage| {
+pub(crate) async fn measure(
+    settings: &ClusterSettings,
+    turns: Turns,
+) -> Result<Vec<SingleTransactionTurn>, StageError> {
+    on_stage(settings, Size::USUAL, false, async |stage| {
         let mut alone = Vec::new();
         for _ in 0..turns.count {
             let floor = measure_floor(stage).await?;

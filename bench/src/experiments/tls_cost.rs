@@ -5,7 +5,7 @@ use serde::Serialize;
 use super::in_turns::in_turns;
 use crate::cluster::stage::{StageError, on_stage};
 use crate::figures::Slice;
-use crate::{Pace, Place, Ratio, Size, Turns};
+use crate::{ClusterSettings, Pace, Ratio, Size, Turns};
 
 /// Transactions with TLS, relative to those in plain text.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
@@ -17,8 +17,11 @@ pub struct TlsCost {
 }
 
 /// Alternates between a TLS cluster and a plaintext cluster, with 1 and then 256 in flight.
-pub(crate) async fn measure(place: &Place, turns: Turns) -> Result<TlsCost, StageError> {
-    let [secured, open] = [true, false].map(|tls| Place { tls, ..place.clone() });
+pub(crate) async fn measure(settings: &ClusterSettings, turns: Turns) -> Result<TlsCost, StageError> {
+    let [secured, open] = [true, false].map(|tls| ClusterSettings {
+        tls,
+        ..settings.clone()
+    });
     on_stage(&secured, Size::USUAL, false, async |with_tls| {
         let compared = on_stage(&open, Size::USUAL, false, async |plain| {
             let alone = in_turns(with_tls, plain, Pace::InFlight(1), turns).await?;

@@ -30,19 +30,19 @@ impl Pace {
     pub(crate) async fn pay(
         self,
         payer: &Payer,
-        way: PaymentMode,
+        mode: PaymentMode,
         until: Instant,
     ) -> Result<Calls, PayError> {
         match self {
-            Self::InFlight(in_flight) => closed_loop(payer, way, in_flight, until).await,
-            Self::PerSecond(per_second) => open_loop(payer, way, per_second, until).await,
+            Self::InFlight(in_flight) => closed_loop(payer, mode, in_flight, until).await,
+            Self::PerSecond(per_second) => open_loop(payer, mode, per_second, until).await,
         }
     }
 }
 
 async fn closed_loop(
     payer: &Payer,
-    way: PaymentMode,
+    mode: PaymentMode,
     in_flight: usize,
     until: Instant,
 ) -> Result<Calls, PayError> {
@@ -53,7 +53,7 @@ async fn closed_loop(
             let mut calls = Calls::default();
             let mut began = Instant::now();
             while began < until {
-                let paid = payer.pay(way).await?;
+                let paid = payer.pay(mode).await?;
                 let ended = Instant::now();
                 calls.record(paid, Call { began, ended });
                 began = ended;
@@ -67,7 +67,7 @@ async fn closed_loop(
 /// Latency counts from the scheduled time, so queueing is included (no coordinated omission).
 async fn open_loop(
     payer: &Payer,
-    way: PaymentMode,
+    mode: PaymentMode,
     per_second: f64,
     until: Instant,
 ) -> Result<Calls, PayError> {
@@ -82,7 +82,7 @@ async fn open_loop(
         let payer = payer.clone();
         payments.spawn(async move {
             let mut calls = Calls::default();
-            let paid = payer.pay(way).await?;
+            let paid = payer.pay(mode).await?;
             let ended = Instant::now();
             calls.record(paid, Call { began: due, ended });
             Ok(calls)

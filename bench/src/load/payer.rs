@@ -94,15 +94,15 @@ pub(crate) struct Payer {
 }
 
 impl Payer {
-    pub(crate) async fn pay(&self, way: PaymentMode) -> Result<PaymentResult, PayError> {
-        match way {
-            PaymentMode::Baseline | PaymentMode::Prepared => self.pay_plainly(way).await,
+    pub(crate) async fn pay(&self, mode: PaymentMode) -> Result<PaymentResult, PayError> {
+        match mode {
+            PaymentMode::Baseline | PaymentMode::Prepared => self.pay_plainly(mode).await,
             PaymentMode::Unanimo => self.pay_one_shot().await,
             PaymentMode::Interactive => self.pay_interactively().await,
         }
     }
 
-    async fn pay_plainly(&self, way: PaymentMode) -> Result<PaymentResult, PayError> {
+    async fn pay_plainly(&self, mode: PaymentMode) -> Result<PaymentResult, PayError> {
         let id = self.client.new_transaction().as_u128().to_be_bytes();
         let id = Bytes::copy_from_slice(&id);
         let calls = self.banks.iter().zip(self.changes()).map(|((_, bank), change)| {
@@ -114,7 +114,7 @@ impl Payer {
             });
             request.set_timeout(TIMEOUT);
             async move {
-                match way {
+                match mode {
                     PaymentMode::Prepared => bank.change_in_two_phases(request).await,
                     _ => bank.change_plainly(request).await,
                 }

@@ -62,12 +62,12 @@ fn in_flight(point: &Point) -> Option<f64> {
 
 /// One line for each payment mode.
 fn lines(along: &SortedPoints<'_>, place: impl Fn(f64, &Figures) -> (f64, f64)) -> Vec<Series> {
-    let line = |way: PaymentMode| {
+    let line = |mode: PaymentMode| {
         let figures = along
             .iter()
-            .filter_map(|(at, measured)| Some((*at, measured.ways.get(&way)?)));
+            .filter_map(|(at, measured)| Some((*at, measured.modes.get(&mode)?)));
         Series {
-            name: way.name().to_owned(),
+            name: mode.name().to_owned(),
             points: figures.map(|(at, figures)| place(at, figures)).collect(),
         }
     };

@@ -15,7 +15,8 @@ use crate::{
 struct Line<'a> {
     #[serde(flatten)]
     point: &'a Point,
-    way: PaymentMode,
+    #[serde(rename = "way")]
+    mode: PaymentMode,
     #[serde(flatten)]
     figures: &'a Figures,
 }
@@ -52,9 +53,9 @@ impl Results {
 /// The JSON objects of all points.
 pub(crate) fn point_lines(measured: &[PointResult]) -> serde_json::Result<Vec<String>> {
     let mut lines = Vec::new();
-    for PointResult { point, ways } in measured {
-        for (&way, figures) in ways {
-            lines.push(serde_json::to_string(&Line { point, way, figures })?);
+    for PointResult { point, modes } in measured {
+        for (&mode, figures) in modes {
+            lines.push(serde_json::to_string(&Line { point, mode, figures })?);
         }
     }
     Ok(lines)
@@ -100,10 +101,10 @@ pub(crate) fn write_points(f: &mut fmt::Formatter<'_>, measured: &[PointResult])
         "KiB",
         "MiB"
     )?;
-    for PointResult { point, ways } in measured {
+    for PointResult { point, modes } in measured {
         writeln!(f, "{point}")?;
-        for (way, figures) in ways {
-            write_figures(f, *way, figures)?;
+        for (mode, figures) in modes {
+            write_figures(f, *mode, figures)?;
         }
     }
     writeln!(
@@ -113,7 +114,7 @@ pub(crate) fn write_points(f: &mut fmt::Formatter<'_>, measured: &[PointResult])
     )
 }
 
-fn write_figures(f: &mut fmt::Formatter<'_>, way: PaymentMode, figures: &Figures) -> fmt::Result {
+fn write_figures(f: &mut fmt::Formatter<'_>, mode: PaymentMode, figures: &Figures) -> fmt::Result {
     let latency = figures.latency_us;
     let milliseconds = [latency.p50, latency.p99, latency.p999, latency.max].map(|us| us / 1000.0);
     let [p50, p99, p999, max] = milliseconds;
@@ -125,7 +126,7 @@ fn write_figures(f: &mut fmt::Formatter<'_>, way: PaymentMode, figures: &Figures
         f,
         "  {:10} {:9.0} {p50:8.2} {p99:8.2} {p999:8.2} {max:8.2}   {:6.3} {:6.3}   {coordinators:6.3} {banks:6.3} \
          {load:6.3}   {written:6.2} {resident:5.0}",
-        way.name(),
+        mode.name(),
         figures.per_second,
         figures.raft_entries,
         figures.syncs,
