@@ -81,7 +81,10 @@ fn check_machine(draft: &mut Draft) {
             .as_ref()
             .is_some_and(|listen| share_port(listen, metrics))
         {
-            let problem = format!("port {} is that of the key listen; use another", metrics.port());
+            let problem = format!(
+                "port {} is already used by `listen`; choose another",
+                metrics.port()
+            );
             draft.findings.add("metrics_address", problem);
         }
     }

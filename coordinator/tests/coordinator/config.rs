@@ -45,7 +45,7 @@ fn config_check_finds_startup_errors_without_side_effects() {
     let (code, _, problems) = check("missing", "occupied/data", "7101");
     assert_eq!(code, Some(1), "{problems}");
     for problem in [
-        "line 4, key metrics_address: port 7101 is that of the key listen",
+        "line 4, key metrics_address: port 7101 is already used by `listen`",
         "line 5, key certificates: cannot read",
         "line 6, key data: ",
     ] {
@@ -80,7 +80,7 @@ fn config_check_finds_a_port_clash_behind_a_host_name() {
     fs::write(&file, text).unwrap();
     let problems = String::from_utf8(unanimo(&["config", "check", &file]).stderr).unwrap();
     assert!(
-        problems.contains("port 7101 is that of the key listen"),
+        problems.contains("port 7101 is already used by `listen`"),
         "{problems}"
     );
 }

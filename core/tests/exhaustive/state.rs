@@ -106,7 +106,7 @@ impl State {
         }
     }
 
-    /// Whether this member has ever sent such a vote.
+    /// Whether `member` has ever sent the vote `wanted` for `request`.
     pub(crate) fn has_voted(&self, member: u8, request: u8, wanted: MemberVote) -> bool {
         self.network.iter().any(|envelope| {
             let said = matches!(envelope.message, Message::Voted { request: asked, vote, .. }

@@ -35,7 +35,7 @@ const DELETE_BATCH: u64 = 1000;
 pub(crate) struct Store<D: Database> {
     pool: Pool<D>,
     /// Statement and idle transaction timeout. After it the server releases the keys of a crashed process.
-    limit: Duration,
+    server_timeout: Duration,
     /// How long responses are kept, in seconds.
     retention: i64,
 }
@@ -47,7 +47,7 @@ pub(crate) enum ClaimError {
     /// committed, too.
     #[error("a handler ended its own SQL transaction, which committed the key without a response")]
     EndedByHandler,
-    #[error("the response with the id {id:032x} cannot be read")]
+    #[error("cannot decrypt the stored response with the id {id:032x}")]
     Unreadable { id: u128, source: CipherError },
     #[error("all connections are in use")]
     NoConnection,
@@ -68,7 +68,7 @@ impl<D: Database> Store<D> {
         let retention = i64::try_from(options.retention.as_secs());
         Self {
             pool: Pool::new(database, options.connections, mariadb::SESSION),
-            limit: options.time_limit.saturating_add(MARGIN).min(MAX_TIMEOUT),
+            server_timeout: options.time_limit.saturating_add(MARGIN).min(MAX_TIMEOUT),
             retention: retention.map_or(MAX_RETENTION, |seconds| seconds.min(MAX_RETENTION)),
         }
     }
@@ -86,7 +86,7 @@ impl<D: Database> Store<D> {
                 let mut lease = self.set_limits(lease.ok_or(ClaimError::NoConnection)?).await?;
                 let sql = &mut lease.connection;
                 let state = match sql.dialect() {
-                    Dialect::Postgres => postgres::take(sql, &request.id, self.limit).await,
+                    Dialect::Postgres => postgres::take(sql, &request.id, self.server_timeout).await,
                     Dialect::MariaDb => mariadb::take(sql, request, self.expiry()).await,
                 };
                 let claim = match state {
@@ -115,7 +115,8 @@ impl<D: Database> Store<D> {
     /// Seconds after which a committed key without a response is free again. At least the timeout, because the key's handler may run until
     /// then.
     fn expiry(&self) -> i64 {
-        self.retention.max(self.limit.as_secs_f64().ceil() as i64)
+        self.retention
+            .max(self.server_timeout.as_secs_f64().ceil() as i64)
     }
 
     /// Sets the statement and idle timeouts of a new session.
@@ -125,8 +126,8 @@ impl<D: Database> Store<D> {
         }
         let sql = &mut lease.connection;
         match sql.dialect() {
-            Dialect::Postgres => postgres::set_limits(sql, self.limit).await?,
-            Dialect::MariaDb => mariadb::set_limits(sql, self.limit).await?,
+            Dialect::Postgres => postgres::set_limits(sql, self.server_timeout).await?,
+            Dialect::MariaDb => mariadb::set_limits(sql, self.server_timeout).await?,
         }
         Ok(lease)
     }

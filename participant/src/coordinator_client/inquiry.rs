@@ -167,7 +167,7 @@ impl Rounds {
         }
     }
 
-    /// Records the result of a round, which says whether any branch was decided. True if the round begins an outage.
+    /// Records a round's result, in which `Ok(true)` means that a branch was decided. Returns true if the round begins an outage.
     fn record_round<E>(&mut self, asked: &Result<bool, E>) -> bool {
         if matches!(asked, Ok(true)) {
             self.backoff.reset();

@@ -238,7 +238,7 @@ fn a_bad_row_is_named_with_file_row_column_and_value() {
         ),
         (
             "north-000001,south-000002,1,k1",
-            "column key: \"k1\" is the key of row 2 already",
+            "column key: \"k1\" duplicates the key of row 2",
         ),
     ];
     for (row, says) in cases {

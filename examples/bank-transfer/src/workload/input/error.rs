@@ -163,7 +163,7 @@ pub enum RowProblem {
         value: String,
     },
     /// An earlier row has the same key.
-    #[error("column key: {value:?} is the key of row {first} already; a key names one transfer")]
+    #[error("column key: {value:?} duplicates the key of row {first}; keys must be unique")]
     RepeatedKey {
         /// The key that both rows have.
         value: String,
