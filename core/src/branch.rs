@@ -166,18 +166,18 @@ impl Branch {
         let transaction = self.transaction;
         let (phase, effects) = match input {
             BranchInput::Join(request) => join::join(transaction, self.phase, request, now),
-            BranchInput::DeadlinePassed => join::deadline_passed(transaction, self.phase),
+            BranchInput::DeadlinePassed => join::handle_deadline(transaction, self.phase),
             BranchInput::Prepare(request) => prepare(transaction, self.phase, request, now),
-            BranchInput::Resolved(resolution) => resolved(transaction, self.phase, resolution, now),
-            BranchInput::Recorded => recorded(self.phase),
+            BranchInput::Resolved(resolution) => handle_resolution(transaction, self.phase, resolution, now),
+            BranchInput::Recorded => handle_recorded(self.phase),
             BranchInput::Commit { request_hash } => commit(self.phase, request_hash),
             BranchInput::Abort => abort(transaction, self.phase),
             BranchInput::Answered {
                 request_hash,
                 decision,
-            } => answered(transaction, self.phase, request_hash, &decision),
-            BranchInput::Applied => applied(transaction, self.phase),
-            BranchInput::TimerFired => timer_fired(transaction, self.phase),
+            } => handle_inquiry_answer(transaction, self.phase, request_hash, &decision),
+            BranchInput::Applied => handle_applied(transaction, self.phase),
+            BranchInput::TimerFired => handle_timer(transaction, self.phase),
         };
         (Self { transaction, phase }, effects)
     }
@@ -191,7 +191,7 @@ fn no(reason: &str) -> Vote {
     }
 }
 
-fn ignored(phase: Phase, why: IgnoreReason) -> Transition {
+fn ignore(phase: Phase, why: IgnoreReason) -> Transition {
     (phase, smallvec![BranchEffect::Ignored(why)])
 }
 
@@ -251,10 +251,10 @@ fn prepare(transaction: TransactionId, phase: Phase, request: PrepareRequest, no
         Phase::Joining { done, .. } => join::prepare_unfinished(done),
         Phase::Joined { work, .. } => join::prepare(transaction, work, request, now),
         Phase::Preparing(first) if same(&first.request_hash) => {
-            ignored(Phase::Preparing(first), IgnoreReason::AlreadyPreparing)
+            ignore(Phase::Preparing(first), IgnoreReason::AlreadyPreparing)
         }
         Phase::Promising(first) if same(&first.request_hash) => {
-            ignored(Phase::Promising(first), IgnoreReason::AlreadyPreparing)
+            ignore(Phase::Promising(first), IgnoreReason::AlreadyPreparing)
         }
         Phase::Prepared(first) if same(&first.request_hash) => answer(Phase::Prepared(first), Vote::Yes),
         Phase::Committing(first) if same(&first.request_hash) => answer(Phase::Committing(first), Vote::Yes),
@@ -308,13 +308,18 @@ fn shared_yes(request: &PrepareRequest, found: RequestHash) -> Vote {
     }
 }
 
-fn resolved(transaction: TransactionId, phase: Phase, resolution: Resolution, now: Timestamp) -> Transition {
+fn handle_resolution(
+    transaction: TransactionId,
+    phase: Phase,
+    resolution: Resolution,
+    now: Timestamp,
+) -> Transition {
     match (phase, resolution) {
         (Phase::Joining { request, done }, resolution) => {
-            join::resolved(transaction, request, done, resolution, now)
+            join::handle_resolution(transaction, request, done, resolution, now)
         }
         (Phase::Interrupted { done, reason }, resolution) => {
-            join::resolved_interrupted(transaction, done, &reason, resolution)
+            join::handle_interrupted_resolution(transaction, done, &reason, resolution)
         }
         (Phase::Preparing(request), Resolution::Yes { redo }) => {
             if now >= request.deadline {
@@ -378,11 +383,11 @@ fn resolved(transaction: TransactionId, phase: Phase, resolution: Resolution, no
             | Resolution::NoWithHolds { .. }
             | Resolution::Promised { .. }
             | Resolution::Committed { .. },
-        ) => ignored(phase, IgnoreReason::LateCompletion),
+        ) => ignore(phase, IgnoreReason::LateCompletion),
     }
 }
 
-fn recorded(phase: Phase) -> Transition {
+fn handle_recorded(phase: Phase) -> Transition {
     match phase {
         // The promise is durable, so the vote may be sent (R3).
         Phase::Promising(prepared) => (
@@ -393,7 +398,8 @@ fn recorded(phase: Phase) -> Transition {
             Phase::Finished(Finish::Committed { request_hash }),
             smallvec![BranchEffect::Acknowledge],
         ),
-        // The record completes late if an Abort arrived before the promise was durable. The pending Prepares have then already got a No.
+        // The record completes late if an Abort arrived before the promise was durable. That Abort has already answered the pending
+        // Prepares with No.
         phase @ (Phase::Unknown
         | Phase::Joining { .. }
         | Phase::Joined { .. }
@@ -403,23 +409,23 @@ fn recorded(phase: Phase) -> Transition {
         | Phase::Prepared(_)
         | Phase::Committing(_)
         | Phase::Aborting { .. }
-        | Phase::Finished(_)) => ignored(phase, IgnoreReason::LateCompletion),
+        | Phase::Finished(_)) => ignore(phase, IgnoreReason::LateCompletion),
     }
 }
 
 fn commit(phase: Phase, request_hash: RequestHash) -> Transition {
-    let any = mutants::is_on(Mutant::M15);
+    let ignores_hash = mutants::is_on(Mutant::M15);
     match phase {
-        Phase::Prepared(prepared) if prepared.request_hash == request_hash || any => {
+        Phase::Prepared(prepared) if prepared.request_hash == request_hash || ignores_hash => {
             let effects = smallvec![BranchEffect::Commit {
                 redo: prepared.redo.clone(),
             }];
             (Phase::Committing(prepared), effects)
         }
         Phase::Committing(prepared) if prepared.request_hash == request_hash => {
-            ignored(Phase::Committing(prepared), IgnoreReason::AlreadyApplying)
+            ignore(Phase::Committing(prepared), IgnoreReason::AlreadyApplying)
         }
-        Phase::Recording { request_hash: ours } if ours == request_hash => ignored(
+        Phase::Recording { request_hash: ours } if ours == request_hash => ignore(
             Phase::Recording { request_hash: ours },
             IgnoreReason::AlreadyApplying,
         ),
@@ -464,7 +470,7 @@ fn abort(transaction: TransactionId, phase: Phase) -> Transition {
         Phase::Joining { done, .. } => join::abort_unfinished(done),
         Phase::Joined { work, .. } => join::abort(transaction, work),
         Phase::Cancelling | Phase::Interrupted { .. } | Phase::Aborting { .. } => {
-            ignored(phase, IgnoreReason::AlreadyApplying)
+            ignore(phase, IgnoreReason::AlreadyApplying)
         }
         Phase::Finished(Finish::Aborted { .. } | Finish::ReadOnly { .. }) => {
             (phase, smallvec![BranchEffect::Acknowledge])
@@ -477,7 +483,7 @@ fn abort(transaction: TransactionId, phase: Phase) -> Transition {
 
 /// The answer to an inquiry counts only while the branch is in doubt. After the branch has acknowledged the decision, the cluster may
 /// forget the transaction and answer a delayed inquiry with Abort, as if the branch had never promised (R7).
-fn answered(
+fn handle_inquiry_answer(
     transaction: TransactionId,
     phase: Phase,
     request_hash: RequestHash,
@@ -491,11 +497,11 @@ fn answered(
                 Decision::Abort(_) => abort(transaction, phase),
             }
         }
-        (phase, Decision::Commit | Decision::Abort(_)) => ignored(phase, IgnoreReason::LateAnswer),
+        (phase, Decision::Commit | Decision::Abort(_)) => ignore(phase, IgnoreReason::LateAnswer),
     }
 }
 
-fn applied(transaction: TransactionId, phase: Phase) -> Transition {
+fn handle_applied(transaction: TransactionId, phase: Phase) -> Transition {
     match phase {
         Phase::Committing(prepared) => {
             let request_hash = prepared.request_hash;
@@ -520,11 +526,11 @@ fn applied(transaction: TransactionId, phase: Phase) -> Transition {
         | Phase::Promising(_)
         | Phase::Prepared(_)
         | Phase::Recording { .. }
-        | Phase::Finished(_)) => ignored(phase, IgnoreReason::LateCompletion),
+        | Phase::Finished(_)) => ignore(phase, IgnoreReason::LateCompletion),
     }
 }
 
-fn timer_fired(transaction: TransactionId, phase: Phase) -> Transition {
+fn handle_timer(transaction: TransactionId, phase: Phase) -> Transition {
     match phase {
         Phase::Prepared(_) if mutants::is_on(Mutant::M18) => abort(transaction, phase),
         // After a Yes a timeout leads to an inquiry, never to an abort (R3, R5).
@@ -539,6 +545,6 @@ fn timer_fired(transaction: TransactionId, phase: Phase) -> Transition {
         | Phase::Committing(_)
         | Phase::Aborting { .. }
         | Phase::Recording { .. }
-        | Phase::Finished(_)) => ignored(phase, IgnoreReason::LateTimer),
+        | Phase::Finished(_)) => ignore(phase, IgnoreReason::LateTimer),
     }
 }

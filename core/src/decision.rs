@@ -84,8 +84,8 @@ impl fmt::Display for AbortReason {
             Self::VotedNo { participant, reason } => write!(f, "{participant} voted No: {reason}"),
             Self::DeadlinePassed { missing } => {
                 f.write_str("deadline passed without a vote of ")?;
-                for (place, participant) in missing.iter().enumerate() {
-                    write!(f, "{}{participant}", if place == 0 { "" } else { ", " })?;
+                for (index, participant) in missing.iter().enumerate() {
+                    write!(f, "{}{participant}", if index == 0 { "" } else { ", " })?;
                 }
                 Ok(())
             }

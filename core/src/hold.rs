@@ -45,7 +45,7 @@ impl Hold {
 }
 
 impl HoldId {
-    /// The vote on a transaction that takes over this hold. `found` is the hold's state, read under a lock; none if there is no such hold.
+    /// The vote on a transaction that takes over this hold. `found` is the hold's state, read under a lock, or `None` if it is missing.
     pub fn vote(&self, found: Option<Hold>, transaction: TransactionId) -> Vote {
         match found {
             Some(hold) if hold.may_be_promised_by(transaction) => Vote::Yes,
@@ -54,8 +54,8 @@ impl HoldId {
         }
     }
 
-    /// A stand-in transaction id for calls that make or release the hold outside a transaction. No real transaction has it.
-    pub fn stand_in(&self) -> TransactionId {
+    /// A placeholder transaction id for calls that create or release the hold outside a transaction. No real transaction has it.
+    pub fn placeholder_transaction(&self) -> TransactionId {
         let hash = Sha256::digest(self.as_str());
         let bits = hash
             .iter()

@@ -129,7 +129,7 @@ fn decide<V: View>(view: &V, proposal: &Proposal) -> Result<(Vec<Change>, Comman
         return Ok((Vec::new(), CommandResult::Expired { watermark }));
     }
     let participants = if proposal.decision.is_commit() && !mutants::is_on(Mutant::M16) {
-        superseded(view, &proposal.witnesses)?
+        superseded_participants(view, &proposal.witnesses)?
     } else {
         Members::new()
     };
@@ -176,7 +176,10 @@ fn raise_witness<V: View>(
 
 /// The participants that have registered a later generation than that of their witness. A superseded witness stays superseded, because
 /// generations only rise. So the table does not depend on how often a replica replays the log.
-fn superseded<V: View>(view: &V, witnesses: &BTreeMap<ParticipantId, Witness>) -> Result<Members, V::Error> {
+fn superseded_participants<V: View>(
+    view: &V,
+    witnesses: &BTreeMap<ParticipantId, Witness>,
+) -> Result<Members, V::Error> {
     let mut participants = Members::new();
     for (participant, witness) in witnesses {
         let known = view.witness(participant)?;
@@ -196,7 +199,7 @@ fn acknowledge<V: View>(
     let mut changes = Vec::new();
     // A participant that has restarted since it acknowledged may run on a copy of its data that lacks the decision. Its acknowledgement is
     // ignored, so it gets the decision again.
-    let superseded = superseded(view, witnesses)?;
+    let superseded = superseded_participants(view, witnesses)?;
     let current: Members = if superseded.is_empty() {
         participants.clone()
     } else {
@@ -220,13 +223,15 @@ fn acknowledge<V: View>(
             }
         }
         if record.unacknowledged.len() < before {
-            let early = mutants::is_on(Mutant::M13);
-            changes.push(if early || may_be_forgotten(view, transaction, &record)? {
-                // The record was kept only for these acknowledgements.
-                Change::Forgotten(transaction)
-            } else {
-                Change::Record(transaction, record)
-            });
+            let forgets_early = mutants::is_on(Mutant::M13);
+            changes.push(
+                if forgets_early || may_be_forgotten(view, transaction, &record)? {
+                    // The record was kept only for these acknowledgements.
+                    Change::Forgotten(transaction)
+                } else {
+                    Change::Record(transaction, record)
+                },
+            );
         }
     }
     // The cluster cannot redeliver a decision that it has forgotten, so it must refuse the registration of an older copy of the

@@ -291,18 +291,20 @@ impl Transaction {
                 vote,
                 witness,
                 promise,
-            } => self.voted(participant, vote, witness, promise, now),
-            TransactionInput::TimerFired => self.timer_fired(now),
-            TransactionInput::AbortRequested => self.abort_requested(now),
-            TransactionInput::DecisionRecorded(record) => self.decision_recorded(record),
-            TransactionInput::PromisesSuperseded { participants } => self.promises_superseded(&participants),
+            } => self.handle_vote(participant, vote, witness, promise, now),
+            TransactionInput::TimerFired => self.handle_timer(now),
+            TransactionInput::AbortRequested => self.handle_abort_request(now),
+            TransactionInput::DecisionRecorded(record) => self.handle_record(record),
+            TransactionInput::PromisesSuperseded { participants } => {
+                self.handle_superseded_promises(&participants)
+            }
             TransactionInput::Acknowledged { participant, witness } => {
-                self.acknowledged(participant, witness)
+                self.handle_acknowledgement(participant, witness)
             }
         }
     }
 
-    fn voted(
+    fn handle_vote(
         &mut self,
         participant: ParticipantId,
         vote: Vote,
@@ -311,10 +313,10 @@ impl Transaction {
         now: Timestamp,
     ) -> Vec<TransactionEffect> {
         let TransactionPhase::Preparing { tally, .. } = &mut self.phase else {
-            return self.ignored(&participant, IgnoreReason::LateVote);
+            return self.ignore(&participant, IgnoreReason::LateVote);
         };
         if !tally.count(&participant, vote) {
-            return self.ignored(&participant, IgnoreReason::RepeatedVote);
+            return self.ignore(&participant, IgnoreReason::RepeatedVote);
         }
         if let Some(reports) = &mut self.reports {
             reports.add(participant.clone(), promise);
@@ -337,7 +339,7 @@ impl Transaction {
         }
     }
 
-    fn timer_fired(&mut self, now: Timestamp) -> Vec<TransactionEffect> {
+    fn handle_timer(&mut self, now: Timestamp) -> Vec<TransactionEffect> {
         match &self.phase {
             TransactionPhase::Preparing { .. } if self.is_committed_by_a_member() => {
                 self.decide(Decision::Commit, now)
@@ -361,7 +363,7 @@ impl Transaction {
         }
     }
 
-    fn abort_requested(&mut self, now: Timestamp) -> Vec<TransactionEffect> {
+    fn handle_abort_request(&mut self, now: Timestamp) -> Vec<TransactionEffect> {
         match &self.phase {
             TransactionPhase::Preparing { .. } => self.decide(Decision::Abort(AbortReason::Requested), now),
             TransactionPhase::Deciding { .. } => {
@@ -406,7 +408,7 @@ impl Transaction {
         vec![TransactionEffect::Decide(proposal)]
     }
 
-    fn decision_recorded(&mut self, record: DecisionRecord) -> Vec<TransactionEffect> {
+    fn handle_record(&mut self, record: DecisionRecord) -> Vec<TransactionEffect> {
         match &self.phase {
             // The table may have a decision while members still vote: another leader decided, or the initiator requested an abort
             // through another node. The recorded one is final.
@@ -429,7 +431,7 @@ impl Transaction {
     }
 
     /// Requests the votes of these members again, without operations: a member that has lost its promise must vote No.
-    fn promises_superseded(&mut self, participants: &Members) -> Vec<TransactionEffect> {
+    fn handle_superseded_promises(&mut self, participants: &Members) -> Vec<TransactionEffect> {
         let TransactionPhase::Deciding {
             proposed: Decision::Commit,
             tally,
@@ -500,7 +502,7 @@ impl Transaction {
         effects
     }
 
-    fn acknowledged(
+    fn handle_acknowledgement(
         &mut self,
         participant: ParticipantId,
         witness: Option<Witness>,
@@ -510,16 +512,16 @@ impl Transaction {
             unacknowledged,
         } = &mut self.phase
         else {
-            return self.ignored(&participant, IgnoreReason::RepeatedAcknowledgement);
+            return self.ignore(&participant, IgnoreReason::RepeatedAcknowledgement);
         };
         if !unacknowledged.remove(&participant) {
-            return self.ignored(&participant, IgnoreReason::RepeatedAcknowledgement);
+            return self.ignore(&participant, IgnoreReason::RepeatedAcknowledgement);
         }
         if let Some(witness) = witness {
             self.acknowledged_at.insert(participant, witness);
         }
-        let enough = mutants::is_on(Mutant::M13) && unacknowledged.len() * 2 < self.members.len();
-        if !unacknowledged.is_empty() && !enough {
+        let majority_suffices = mutants::is_on(Mutant::M13) && unacknowledged.len() * 2 < self.members.len();
+        if !unacknowledged.is_empty() && !majority_suffices {
             return Vec::new();
         }
         // One command records the acknowledgements of all members. If the leader crashes before that, the next one redelivers the decision,
@@ -533,7 +535,7 @@ impl Transaction {
     }
 
     /// Ignores an input. The reason is `why`, or `NotAMember` if the sender is not a member.
-    fn ignored(&self, participant: &ParticipantId, why: IgnoreReason) -> Vec<TransactionEffect> {
+    fn ignore(&self, participant: &ParticipantId, why: IgnoreReason) -> Vec<TransactionEffect> {
         let is_member = self.members.contains(participant);
         vec![TransactionEffect::Ignored(if is_member {
             why

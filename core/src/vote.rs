@@ -151,14 +151,14 @@ impl Tally {
     /// The members that must get the decision, because they may have promised: all except those that voted No or ReadOnly. A member
     /// without a vote may have promised, too.
     pub fn decision_recipients(&self) -> Members {
-        let bound = |vote: &Option<Vote>| matches!(vote, None | Some(Vote::Yes));
-        if self.votes.values().all(bound) {
+        let may_have_promised = |vote: &Option<Vote>| matches!(vote, None | Some(Vote::Yes));
+        if self.votes.values().all(may_have_promised) {
             // Returns the shared list, which has a fast path for comparisons by pointer.
             return self.members.clone();
         }
         self.votes
             .iter()
-            .filter(|(_, vote)| bound(vote))
+            .filter(|(_, vote)| may_have_promised(vote))
             .map(|(member, _)| member.clone())
             .collect()
     }

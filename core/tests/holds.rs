@@ -69,8 +69,8 @@ fn only_an_operation_with_the_prefix_names_holds() {
 
 #[test]
 fn each_hold_has_a_stable_placeholder_transaction_id() {
-    let [first, second] = ["a", "b"].map(|name| HoldId::new(name).unwrap().stand_in());
-    assert_eq!(HoldId::new("a").unwrap().stand_in(), first);
+    let [first, second] = ["a", "b"].map(|name| HoldId::new(name).unwrap().placeholder_transaction());
+    assert_eq!(HoldId::new("a").unwrap().placeholder_transaction(), first);
     assert_ne!(first, second);
     assert_eq!(first.timestamp(), Timestamp::default());
 }

@@ -1,12 +1,12 @@
 //! Exhaustive model checking of the protocol for two participants: every order of every step within each scope.
 //!
 //! The model runs the shipped `Branch::step`, `Transaction::step`, `table::apply` and `participant::Recovery` on one or two transactions.
-//! It covers late and duplicate messages, lost records, processes sharing a journal, deposed leaders that keep running, deadlines at any
-//! moment. In every state R1-R7, R9, R11 and atomicity hold, and an idempotency key is bound to one transaction. In every final state no
+//! It covers late and duplicate messages, lost records, processes sharing a journal, deposed leaders that keep running, and deadlines at
+//! any time. In every state R1-R7, R9, R11 and atomicity hold, and an idempotency key is bound to one transaction. In every final state no
 //! branch is in doubt, nothing is held, and every member knows each decision. A scope also fails if it never reaches its expected outcomes.
 //!
 //! The model leaves out interactive transactions, a request that is retried under its key with a new id, Raft, and durations. Cluster time
-//! advances only once, and a branch in doubt may inquire at any moment.
+//! advances only once, and a branch in doubt may inquire at any time.
 //!
 //! Without optimisation the scopes are narrower, so that they take seconds. `cargo test -p unanimo-core --release --test model` explores
 //! the wide ones and prints how many states there are. `UNANIMO_MODEL_THREADS` and `UNANIMO_MODEL` (part of a scope's name) choose threads
@@ -35,8 +35,7 @@ const YES_OR_NO: &[MemberVote] = &[MemberVote::Yes, MemberVote::No];
 /// Whether to explore the wide scopes.
 const WIDE: bool = !cfg!(debug_assertions);
 
-/// Selects the wide or the narrow scope.
-fn either(wide: Scope, narrow: Scope) -> Scope {
+fn wide_or_narrow(wide: Scope, narrow: Scope) -> Scope {
     if WIDE { wide } else { narrow }
 }
 
@@ -52,21 +51,21 @@ fn scopes() -> Vec<Scope> {
     };
     let leader_deposed = Scope {
         leader: LeaderChange::Deposed,
-        prompt: true,
+        instant_sync: true,
         ..named("leader deposed")
     };
     let same_id = Scope {
         requests: &[(0, 0b11), (0, 0b11)],
         leader: LeaderChange::Dies,
         retries: true,
-        prompt: true,
+        instant_sync: true,
         ..named("two requests, one id")
     };
     let two_transactions = Scope {
         requests: &[(0, 0b11), (1, 0b01)],
         begun: 2,
         contended: true,
-        prompt: true,
+        instant_sync: true,
         ..named("two transactions")
     };
     let forgetting = Scope {
@@ -84,16 +83,16 @@ fn scopes() -> Vec<Scope> {
     let shared_journal = Scope {
         lost_processes: 2,
         generations: true,
-        prompt: true,
+        instant_sync: true,
         ..named("processes with a shared journal")
     };
     let abort_requests = Scope {
         abort_requests: true,
-        prompt: true,
+        instant_sync: true,
         ..named("abort requests")
     };
     let mut scopes = vec![
-        either(
+        wide_or_narrow(
             Scope {
                 answers: ANY,
                 late_votes: true,
@@ -103,7 +102,7 @@ fn scopes() -> Vec<Scope> {
             },
             crashes,
         ),
-        either(
+        wide_or_narrow(
             Scope {
                 crashes: 1,
                 ..leader_dies.clone()
@@ -113,48 +112,48 @@ fn scopes() -> Vec<Scope> {
         Scope {
             answers: ANY,
             retries: true,
-            prompt: true,
+            instant_sync: true,
             ..leader_dies.renamed("leader dies, initiators retry")
         },
-        either(
+        wide_or_narrow(
             Scope {
                 retries: true,
-                prompt: false,
+                instant_sync: false,
                 ..leader_deposed.clone()
             },
             leader_deposed.clone(),
         ),
-        either(
+        wide_or_narrow(
             Scope {
                 crashes: 1,
                 ..same_id.clone()
             },
             same_id.clone(),
         ),
-        either(
+        wide_or_narrow(
             Scope {
                 crashes: 1,
-                prompt: false,
+                instant_sync: false,
                 ..two_transactions.clone()
             },
             two_transactions.clone(),
         ),
-        either(
+        wide_or_narrow(
             Scope {
                 crashes: 1,
                 ..forgetting.clone()
             },
             Scope {
-                prompt: true,
+                instant_sync: true,
                 crashes: 1,
                 answers: &[MemberVote::Yes],
                 ..forgetting
             },
         ),
-        either(
+        wide_or_narrow(
             old_copies.clone(),
             Scope {
-                prompt: true,
+                instant_sync: true,
                 ..old_copies
             },
         ),
@@ -164,7 +163,7 @@ fn scopes() -> Vec<Scope> {
             one_key: true,
             ..same_id.renamed("two requests, one key")
         },
-        either(
+        wide_or_narrow(
             Scope {
                 leader: LeaderChange::Dies,
                 ..abort_requests.clone()
@@ -175,7 +174,7 @@ fn scopes() -> Vec<Scope> {
     if WIDE {
         scopes.push(Scope {
             crashes: 2,
-            prompt: true,
+            instant_sync: true,
             ..leader_dies.renamed("leader dies, two crashes")
         });
         scopes.push(Scope {
@@ -185,7 +184,7 @@ fn scopes() -> Vec<Scope> {
         });
         scopes.push(Scope {
             requests: &[(0, 0b11), (1, 0b11)],
-            prompt: false,
+            instant_sync: false,
             ..two_transactions.renamed("two transactions of the same members")
         });
     }
@@ -209,7 +208,7 @@ fn the_rules_hold_in_every_state() {
     selected_mutant::plant();
     let only = std::env::var("UNANIMO_MODEL").unwrap_or_default();
     let mut states = 0;
-    let mut met = [0; StepKind::ALL.len()];
+    let mut step_counts = [0; StepKind::ALL.len()];
     for scope in scopes().into_iter().filter(|scope| scope.name.contains(&only)) {
         let (name, began) = (scope.name, Instant::now());
         let checker = Protocol::new(scope)
@@ -219,8 +218,8 @@ fn the_rules_hold_in_every_state() {
             .spawn_bfs()
             .join();
         states += checker.unique_state_count();
-        for (place, what) in StepKind::ALL.into_iter().enumerate() {
-            met[place] += checker.model().tally.times(what);
+        for (index, what) in StepKind::ALL.into_iter().enumerate() {
+            step_counts[index] += checker.model().tally.times(what);
         }
         print_uncaptured(&format!(
             "model {name}: {} states, {} steps, depth {}, {:.1} s",
@@ -261,7 +260,7 @@ fn the_rules_hold_in_every_state() {
         let missing: Vec<StepKind> = StepKind::ALL
             .into_iter()
             .enumerate()
-            .filter(|(place, _)| met[*place] == 0)
+            .filter(|(index, _)| step_counts[*index] == 0)
             .map(|(_, what)| what)
             .collect();
         assert!(

@@ -79,8 +79,8 @@ fn every_way_to_enable_planted_bugs_by_default_is_found() {
     for text in leaky {
         assert_eq!(leaks(&text.parse().unwrap()).len(), 1, "{text}");
     }
-    let tight = "[features]\nmutants = ['unanimo-core/mutants']\n[dependencies]\ntokio = { version = '1' }\nbytes = '1'";
-    assert_eq!(leaks(&tight.parse().unwrap()), Vec::<String>::new());
+    let clean = "[features]\nmutants = ['unanimo-core/mutants']\n[dependencies]\ntokio = { version = '1' }\nbytes = '1'";
+    assert_eq!(leaks(&clean.parse().unwrap()), Vec::<String>::new());
 }
 
 #[cfg(not(feature = "mutants"))]

@@ -22,7 +22,7 @@ fn participant(name: &str) -> ParticipantId {
 }
 
 /// Records an abort that has no request hash and names only this member. Returns the record.
-fn aborted(member: &str, table: &mut DecisionTable) -> DecisionRecord {
+fn record_abort(member: &str, table: &mut DecisionTable) -> DecisionRecord {
     let members = Members::from([participant(member)]);
     let applied = table.apply(&Command::Decide(Proposal {
         transaction: transaction(),
@@ -41,7 +41,7 @@ fn aborted(member: &str, table: &mut DecisionTable) -> DecisionRecord {
 
 #[test]
 fn a_record_without_a_request_matches_every_request_only_if_aborted() {
-    let record = aborted("a", &mut DecisionTable::new());
+    let record = record_abort("a", &mut DecisionTable::new());
     for asked in [RequestHash::NONE, RequestHash::from_bytes([9; 32])] {
         assert!(record.is_for(asked));
         assert_eq!(
@@ -74,7 +74,7 @@ fn an_abort_without_a_request_is_delivered_to_the_actual_members() {
         run.step(vote, NOW);
     }
     let mut table = DecisionTable::new();
-    let record = aborted("a", &mut table);
+    let record = record_abort("a", &mut table);
     let effects = run.step(TransactionInput::DecisionRecorded(record), NOW);
     let decision = Decision::Abort(AbortReason::Requested);
     let deliver = |name| TransactionEffect::Deliver {

@@ -50,7 +50,7 @@ fn the_rules_hold_in_random_schedules() {
     };
     match runner(seed).run(&schedules(), carry_out) {
         Ok(()) => {}
-        Err(TestError::Fail(_, smallest)) => panic!("{}", explained(seed, &smallest)),
+        Err(TestError::Fail(_, smallest)) => panic!("{}", failure_report(seed, &smallest)),
         Err(TestError::Abort(why)) => panic!("seed {seed}: {why}"),
     }
     println!("{coverage:#?}");
@@ -62,7 +62,7 @@ fn the_rules_hold_in_random_schedules() {
 }
 
 /// The minimal failing run as a script and as events.
-fn explained(seed: u64, smallest: &Schedule) -> String {
+fn failure_report(seed: u64, smallest: &Schedule) -> String {
     match smallest.carry_out(&mut Coverage::default()) {
         Err(broken) => format!(
             "seed {seed}: {}\n\n{}\n---\n{}",

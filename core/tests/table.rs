@@ -114,7 +114,7 @@ fn slot(key: &str, client: Option<&str>) -> KeySlot {
 }
 
 /// Tries to bind a key, and returns its resulting binding.
-fn bound(table: &mut DecisionTable, asked: &Command) -> Binding {
+fn try_bind(table: &mut DecisionTable, asked: &Command) -> Binding {
     let applied = table.apply(asked);
     let CommandResult::Bound(binding) = applied else {
         panic!("{applied:?}")
@@ -453,21 +453,21 @@ fn a_key_stays_bound_until_its_first_transaction_is_forgotten() {
 #[test]
 fn keys_are_scoped_per_client() {
     let mut table = applied(&DecisionTable::new(), &[at_level(Level::OWNERSHIP)]);
-    let mut is = |asked: Command, known: Binding| assert_eq!(bound(&mut table, &asked), known);
-    is(bind_as("a", "k", 1, 0), owned("a", 1, 0));
-    is(bind_as("b", "k", 2, 0), owned("b", 2, 0));
-    is(bind_as("a", "k", 3, 0), owned("a", 1, 0));
-    is(bind_as("b", "k", 3, 1), owned("b", 2, 0));
-    is(bind("l", 3, 0), binding(3, 0));
+    let mut assert_binds = |asked: Command, known: Binding| assert_eq!(try_bind(&mut table, &asked), known);
+    assert_binds(bind_as("a", "k", 1, 0), owned("a", 1, 0));
+    assert_binds(bind_as("b", "k", 2, 0), owned("b", 2, 0));
+    assert_binds(bind_as("a", "k", 3, 0), owned("a", 1, 0));
+    assert_binds(bind_as("b", "k", 3, 1), owned("b", 2, 0));
+    assert_binds(bind("l", 3, 0), binding(3, 0));
     for client in ["a", "b"] {
-        is(bind_as(client, "l", 4, 0), binding(3, 0));
+        assert_binds(bind_as(client, "l", 4, 0), binding(3, 0));
     }
     // Once the transaction of `a` is closed, another client takes the shared slot, and `b` keeps its transaction.
     table.apply(&Command::Advance(closing_below(2)));
-    let mut is = |asked: Command, known: Binding| assert_eq!(bound(&mut table, &asked), known);
-    is(bind_as("c", "k", 4, 0), owned("c", 4, 0));
-    is(bind_as("b", "k", 5, 0), owned("b", 2, 0));
-    is(bind_as("a", "k", 5, 0), owned("a", 5, 0));
+    let mut assert_binds = |asked: Command, known: Binding| assert_eq!(try_bind(&mut table, &asked), known);
+    assert_binds(bind_as("c", "k", 4, 0), owned("c", 4, 0));
+    assert_binds(bind_as("b", "k", 5, 0), owned("b", 2, 0));
+    assert_binds(bind_as("a", "k", 5, 0), owned("a", 5, 0));
     table.apply(&Command::Advance(closing_below(6)));
     let bound = table.bindings().iter();
     let keys = bound.map(|(slot, binding)| (slot.clone(), binding.transaction));
@@ -480,33 +480,33 @@ fn keys_are_scoped_per_client() {
 #[test]
 fn a_plaintext_caller_finds_its_binding_among_those_of_all_clients() {
     let mut table = applied(&DecisionTable::new(), &[at_level(Level::OWNERSHIP)]);
-    let mut is = |asked: Command, known: Binding| assert_eq!(bound(&mut table, &asked), known);
-    is(bind_as("a", "k", 1, 0), owned("a", 1, 0));
-    is(bind_as("b", "k", 2, 1), owned("b", 2, 1));
-    is(bind_as("c", "k", 3, 2), owned("c", 3, 2));
+    let mut assert_binds = |asked: Command, known: Binding| assert_eq!(try_bind(&mut table, &asked), known);
+    assert_binds(bind_as("a", "k", 1, 0), owned("a", 1, 0));
+    assert_binds(bind_as("b", "k", 2, 1), owned("b", 2, 1));
+    assert_binds(bind_as("c", "k", 3, 2), owned("c", 3, 2));
     for (request, client) in [(0, "a"), (1, "b"), (2, "c")] {
-        is(bind("k", 4, request), owned(client, request + 1, request));
+        assert_binds(bind("k", 4, request), owned(client, request + 1, request));
     }
-    is(bind("k", 4, 7), owned("a", 1, 0));
+    assert_binds(bind("k", 4, 7), owned("a", 1, 0));
     // The first transaction is closed, and then its key is released.
     table.apply(&Command::Advance(closing_below(2)));
     for _ in 0..2 {
         for (request, client) in [(1, "b"), (2, "c")] {
             assert_eq!(
-                bound(&mut table, &bind("k", 4, request)),
+                try_bind(&mut table, &bind("k", 4, request)),
                 owned(client, request + 1, request)
             );
         }
         let keys = vec![(slot("k", None), transaction(1))];
         table.apply(&Command::Release { keys });
     }
-    let mut is = |asked: Command, known: Binding| assert_eq!(bound(&mut table, &asked), known);
-    is(bind_as("b", "k", 4, 1), owned("b", 2, 1));
+    let mut assert_binds = |asked: Command, known: Binding| assert_eq!(try_bind(&mut table, &asked), known);
+    assert_binds(bind_as("b", "k", 4, 1), owned("b", 2, 1));
     // If two clients have sent the same request, only the transaction id tells them apart.
-    is(bind_as("d", "k", 4, 1), owned("d", 4, 1));
-    is(bind("k", 4, 1), owned("d", 4, 1));
+    assert_binds(bind_as("d", "k", 4, 1), owned("d", 4, 1));
+    assert_binds(bind("k", 4, 1), owned("d", 4, 1));
     assert_eq!(
-        bound(&mut table, &bind("k", 5, 1)).request_hash,
+        try_bind(&mut table, &bind("k", 5, 1)).request_hash,
         RequestHash::NONE
     );
 }
@@ -877,8 +877,8 @@ fn logs() -> impl Strategy<Value = Vec<Command>> {
                 }
                 Command::Release { keys } => !keys.iter().all(|(slot, transaction)| {
                     let Ok(binding) = table.binding(slot);
-                    let stands_for = |binding: Binding| binding.transaction == *transaction;
-                    binding.is_some_and(stands_for) && !is_bound(&table, slot)
+                    let is_of_transaction = |binding: Binding| binding.transaction == *transaction;
+                    binding.is_some_and(is_of_transaction) && !is_bound(&table, slot)
                 }),
                 Command::Decide(_)
                 | Command::Register { .. }

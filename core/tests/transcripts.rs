@@ -38,12 +38,12 @@ fn check(name: &str) {
         std::fs::write(&path, format!("{}\n---\n{found}", script.trim_end())).unwrap();
         return;
     }
-    for (place, (found, expected)) in found.lines().zip(expected.lines()).enumerate() {
+    for (index, (found, expected)) in found.lines().zip(expected.lines()).enumerate() {
         assert_eq!(
             found,
             expected,
             "{name}: event {} differs (left: actual)",
-            place + 1
+            index + 1
         );
     }
     assert_eq!(found, expected, "{name}: the transcripts differ in length");

@@ -118,7 +118,7 @@ impl Call {
         if self.access(role.kind()) == Access::Always {
             return Ok(());
         }
-        let foreign = participants.into_iter().find(|name| !concerns(role, name));
+        let foreign = participants.into_iter().find(|name| !may_name(role, name));
         foreign.map_or(Ok(()), |participant| {
             Err(match role {
                 Role::Client { name, .. } => self.forbidden(
@@ -160,7 +160,7 @@ impl Call {
 }
 
 /// Whether a role with [`Access::Own`] may name this participant.
-fn concerns(role: &Role, participant: &ParticipantId) -> bool {
+fn may_name(role: &Role, participant: &ParticipantId) -> bool {
     match role {
         Role::Participant(own) => own == participant,
         Role::Client { may_use, .. } => match may_use {

@@ -8,7 +8,7 @@ use smallvec::smallvec;
 use super::{
     BranchEffect, BranchEffects, JoinAnswer, JoinRequest, Phase, PrepareRequest, Resolution, Transition, Work,
 };
-use super::{finish_aborted, ignored, no, release_holds};
+use super::{finish_aborted, ignore, no, release_holds};
 use crate::values::refusal::{ABORTED, EXPIRED, TOO_LATE};
 use crate::{IgnoreReason, RequestHash, Timestamp, TransactionId, Vote};
 
@@ -97,7 +97,7 @@ pub(super) fn join(
 }
 
 /// The resource manager has finished a joining operation.
-pub(super) fn resolved(
+pub(super) fn handle_resolution(
     transaction: TransactionId,
     request: JoinRequest,
     done: Option<Work>,
@@ -137,7 +137,7 @@ pub(super) fn resolved(
 }
 
 /// The resource manager has finished an abandoned operation.
-pub(super) fn resolved_interrupted(
+pub(super) fn handle_interrupted_resolution(
     transaction: TransactionId,
     done: Option<Work>,
     reason: &str,
@@ -210,7 +210,7 @@ pub(super) fn abort(transaction: TransactionId, work: Work) -> Transition {
 }
 
 /// The deadline has passed. Work that is not promised is released without an inquiry.
-pub(super) fn deadline_passed(transaction: TransactionId, phase: Phase) -> Transition {
+pub(super) fn handle_deadline(transaction: TransactionId, phase: Phase) -> Transition {
     match phase {
         Phase::Joining { done, .. } => interrupt(done, EXPIRED, BranchEffects::new()),
         Phase::Joined { work, .. } => release(transaction, work, EXPIRED, BranchEffects::new()),
@@ -223,7 +223,7 @@ pub(super) fn deadline_passed(transaction: TransactionId, phase: Phase) -> Trans
         | Phase::Committing(_)
         | Phase::Aborting { .. }
         | Phase::Recording { .. }
-        | Phase::Finished(_)) => ignored(phase, IgnoreReason::LateTimer),
+        | Phase::Finished(_)) => ignore(phase, IgnoreReason::LateTimer),
     }
 }
 

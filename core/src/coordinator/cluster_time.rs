@@ -40,7 +40,7 @@ impl WallClocks {
 #[derive(Clone, Debug, Default)]
 pub struct ClusterClock {
     term: u64,
-    /// The moment up to which elapsed time is already added to the cluster time.
+    /// The monotonic time up to which elapsed time is already included in cluster time.
     counted_until: Duration,
     /// The first time proposed in this term, if the cluster had none yet, and when it was proposed.
     first: Option<(Timestamp, Duration)>,
@@ -78,7 +78,7 @@ impl ClusterClock {
         let Some(settings) = settings else {
             return self.advance(clocks, known, window, now);
         };
-        let next = self.advance(clocks, settings.counted_from(known), window, now)?;
+        let next = self.advance(clocks, settings.starting_horizon(known), window, now)?;
         Some(settings.limit(next, known))
     }
 

@@ -102,7 +102,7 @@ pub fn commit<N: Node>(
     let (transaction, asked) = (request.transaction, request.request_hash);
     // Read the horizon before the record. In this order, a closed transaction without a record is certain never to get one.
     let horizon = node.table().horizon()?;
-    if let Some(record) = decided(node.table(), transaction)? {
+    if let Some(record) = decision_record(node.table(), transaction)? {
         return Ok(CommitStep::Answer(recorded_answer(transaction, record, asked)?));
     }
     if !node.is_active(transaction) {
@@ -158,7 +158,7 @@ pub fn abort<N: Node>(
 ) -> Result<AbortStep, N::Error> {
     // Read the horizon before the record, as in `commit`.
     let horizon = node.table().horizon()?;
-    if let Some(record) = decided(node.table(), transaction)? {
+    if let Some(record) = decision_record(node.table(), transaction)? {
         return Ok(AbortStep::Answer(record.decision));
     }
     if node.is_active(transaction) {
@@ -266,7 +266,10 @@ pub fn abort_voting<N: Node>(
 }
 
 /// The record of the transaction, if it is decided.
-fn decided<V: View>(table: &V, transaction: TransactionId) -> Result<Option<DecisionRecord>, V::Error> {
+fn decision_record<V: View>(
+    table: &V,
+    transaction: TransactionId,
+) -> Result<Option<DecisionRecord>, V::Error> {
     if mutants::is_on(Mutant::M6) {
         return Ok(None);
     }

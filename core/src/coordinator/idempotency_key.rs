@@ -85,7 +85,7 @@ pub fn resolve_key<N: Node>(
         }
         .into());
     }
-    // The caller's transaction may have taken effect under this key: the cluster may then have forgotten it and released the key, before
+    // The key may have been reused: the caller's transaction took effect, the cluster forgot it and released the key, and
     // another request bound the key.
     let record = record.filter(|record| record.is_for(asked));
     let expired = || Refusal::Expired {

@@ -42,7 +42,7 @@ pub fn check_decision<N: Node>(
     inquired: impl FnOnce() -> Members,
 ) -> Result<(), N::Error> {
     let transaction = proposal.transaction;
-    let is_refused = match &proposal.decision {
+    let is_voted_no = match &proposal.decision {
         Decision::Commit => return Ok(()),
         Decision::Abort(reason) => matches!(reason, AbortReason::VotedNo { .. }),
     };
@@ -50,7 +50,7 @@ pub fn check_decision<N: Node>(
         return Ok(());
     }
     // `unacknowledged` contains every member that may have promised.
-    if is_refused && reports.exclude_commit(&proposal.unacknowledged, &inquired()) {
+    if is_voted_no && reports.exclude_commit(&proposal.unacknowledged, &inquired()) {
         return Ok(());
     }
     // If a decision is already recorded, the proposal is harmless: the table keeps the recorded decision.
@@ -131,8 +131,8 @@ pub fn resolve<N: Node>(
         // refuses the Commit with an alarm, because neither side can distinguish a forgotten ReadOnly vote from a lost promise (R9).
         Decision::Commit => {
             let without_promise = all(|request| &request.without_promise);
-            let silent = members.iter().filter(|member| !without_promise.contains(*member));
-            silent
+            let may_have_promised = members.iter().filter(|member| !without_promise.contains(*member));
+            may_have_promised
                 .chain(all(|request| &request.in_doubt).iter())
                 .cloned()
                 .collect()

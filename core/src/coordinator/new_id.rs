@@ -1,7 +1,7 @@
 //! Timestamps of the transaction ids that a node issues. They follow cluster time (R7, R8).
 //!
-//! A lagging node may still issue closed ids if its wall clock is slow, its host was suspended, or its leader's commit index is stale. Their
-//! transactions are refused with `EXPIRED`.
+//! A lagging node may still issue closed ids if its wall clock is slow, its host was suspended, or its leader's commit index is stale.
+//! Transactions with such ids are refused with `EXPIRED`.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::table::{Horizon, Settings};
 /// Measures how far a node's table is behind the leader's, by the node's monotonic clock. `now` is the time since a fixed start.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReplicationLag {
-    /// The node has applied the commit index that it learned at this moment.
+    /// The latest time at which the node was up to date: it has applied the commit index that it learned at that time.
     current_at: Option<Duration>,
     /// A commit index of the leader that the node has yet to apply, and when it arrived.
     target: Option<(u64, Duration)>,
@@ -22,7 +22,7 @@ impl ReplicationLag {
     /// reaches the latest one.
     pub fn receive(&mut self, leader_commit: u64, applied: u64, now: Duration) {
         self.apply(applied);
-        // A leader without a quorum repeats its last index. One with a quorum commits each step of cluster time.
+        // A leader without a quorum repeats its last index. A leader with a quorum commits each step of cluster time.
         if leader_commit > applied {
             self.target.get_or_insert((leader_commit, now));
         }
@@ -46,7 +46,7 @@ impl ReplicationLag {
     }
 }
 
-/// A node's clocks and applied state at one moment, from which the timestamp of a new id follows.
+/// A snapshot of a node's clocks and applied state, which determines the timestamp of a new id.
 #[derive(Clone, Copy, Debug)]
 pub struct IdClocks {
     /// The node's wall clock.
@@ -64,8 +64,8 @@ pub struct IdClocks {
 impl IdClocks {
     /// The timestamp of a new id: the wall clock, clamped to the range from cluster time to half the tolerance after it.
     ///
-    /// Downtime leaves cluster time behind the wall clocks, from which [`Settings::accepted`] comes. So the range extends beyond that cutoff,
-    /// or a new id would count as one that the lost cluster may have decided.
+    /// [`Settings::accepted`] comes from the wall clocks, and after downtime cluster time lags behind them. So the range also extends
+    /// beyond that cutoff. Otherwise a new id would count as one that the lost cluster may have decided.
     pub fn timestamp(&self) -> Timestamp {
         let time = self.horizon.time;
         if time == Timestamp::default() {

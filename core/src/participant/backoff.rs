@@ -38,11 +38,11 @@ impl Backoff {
     /// Resets the backoff if the caller was idle for longer than the maximum delay. A retry would have been due by then, so the failed work
     /// must have completed in another way. Returns whether the backoff was reset.
     pub fn reset_if_idle(&mut self, idle: Duration) -> bool {
-        let is_over = idle > self.longest;
-        if is_over {
+        let was_idle = idle > self.longest;
+        if was_idle {
             self.reset();
         }
-        is_over
+        was_idle
     }
 
     /// Resets the backoff to its initial delay, after a success.

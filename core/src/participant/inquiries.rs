@@ -17,7 +17,7 @@ const MIN_REFUSAL_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The branches in doubt, and when each is due for an inquiry.
 ///
-/// Times are durations since a fixed moment, by a monotonic clock.
+/// Times are durations since a fixed start, by a monotonic clock.
 #[derive(Clone, Debug, Default)]
 pub struct InquirySchedule {
     /// Time in doubt before the first inquiry.

@@ -35,8 +35,8 @@ impl ReadOnlyBranches {
         deadline: Timestamp,
         now: Timestamp,
     ) -> Vec<TransactionId> {
-        let place = self.branches.partition_point(|(other, _)| *other <= deadline);
-        self.branches.insert(place, (deadline, transaction));
+        let index = self.branches.partition_point(|(other, _)| *other <= deadline);
+        self.branches.insert(index, (deadline, transaction));
         let expired = self
             .branches
             .partition_point(|(deadline, _)| deadline.after(MARGIN) < now);

@@ -81,7 +81,7 @@ mod tests {
         }
     }
 
-    fn decided() -> DecisionTable {
+    fn table_with_decisions() -> DecisionTable {
         let mut table = DecisionTable::new();
         for participant in members(&["a", "b"]) {
             table.apply(&Command::Register {
@@ -111,15 +111,15 @@ mod tests {
         for generation in [1, 2] {
             let first = acknowledge(1, [witness(generation, 9), witness(2, 5)]);
             let second = acknowledge(3, [witness(generation, 7), witness(2, 6)]);
-            let mut one_by_one = decided();
+            let mut one_by_one = table_with_decisions();
             one_by_one.apply(&first);
             one_by_one.apply(&second);
             let mut merged = first;
             assert!(merged.absorb(&second));
-            let mut batched = decided();
+            let mut batched = table_with_decisions();
             batched.apply(&merged);
             assert_eq!(batched, one_by_one);
-            assert_ne!(batched, decided(), "the command has an effect");
+            assert_ne!(batched, table_with_decisions(), "the command has an effect");
         }
     }
 

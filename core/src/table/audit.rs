@@ -49,9 +49,9 @@ impl AuditEntry {
     #[must_use]
     pub fn bounded(self) -> Self {
         Self {
-            caller: bounded(&self.caller, CALLER_BYTES),
-            command: bounded(&self.command, COMMAND_BYTES),
-            failure: self.failure.map(|failure| bounded(&failure, FAILURE_BYTES)),
+            caller: sanitize(&self.caller, CALLER_BYTES),
+            command: sanitize(&self.command, COMMAND_BYTES),
+            failure: self.failure.map(|failure| sanitize(&failure, FAILURE_BYTES)),
             ..self
         }
     }
@@ -75,7 +75,7 @@ impl AuditEntry {
 }
 
 /// Prevents log injection: arguments come from callers, who must not be able to forge lines in a log or on a terminal.
-fn bounded(text: &str, limit: usize) -> String {
+fn sanitize(text: &str, limit: usize) -> String {
     const CUT: char = '…';
     let mut kept = String::new();
     for character in text.chars() {
@@ -102,7 +102,7 @@ mod tests {
             ("ääää", 7, "ää…"),
             ("a\n\u{1b}[31mb", 64, "a  [31mb"),
         ] {
-            assert_eq!(bounded(text, limit), kept, "{text:?}");
+            assert_eq!(sanitize(text, limit), kept, "{text:?}");
         }
         let long = "x".repeat(5000);
         let bounded = AuditEntry {

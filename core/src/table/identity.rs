@@ -46,8 +46,8 @@ impl FromStr for ClusterIdentity {
     }
 }
 
-/// A malformed identity. The message points to the participants' errors, because the only identity that operators enter is that of a lost
-/// cluster, and `unanimo status` does not show it.
+/// A malformed identity. The message points to the participants' errors, because operators enter only the identity of a lost cluster,
+/// which `unanimo status` does not show.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
     "{text:?} is not a cluster identity: use the 32 hexadecimal digits from the errors of its participants"
@@ -80,11 +80,11 @@ impl Predecessors {
 
 impl FromIterator<ClusterIdentity> for Predecessors {
     fn from_iter<I: IntoIterator<Item = ClusterIdentity>>(identities: I) -> Self {
-        let mut places = [None; 4];
-        for (place, identity) in places.iter_mut().zip(identities) {
-            *place = Some(identity);
+        let mut slots = [None; 4];
+        for (slot, identity) in slots.iter_mut().zip(identities) {
+            *slot = Some(identity);
         }
-        Self(places)
+        Self(slots)
     }
 }
 

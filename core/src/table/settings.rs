@@ -14,7 +14,7 @@ use crate::{Timestamp, TransactionId};
 /// To catch up, cluster time may run faster than clocks by 1/`CATCH_UP` of the elapsed time.
 pub const CATCH_UP: u32 = 64;
 
-/// Version of the replicated protocol. Each includes the lower ones.
+/// Version of the replicated protocol. Each level includes the lower ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Level(pub u32);
 
@@ -90,7 +90,7 @@ impl Settings {
 
     /// The horizon from which the leader advances. Like a new cluster, a restored cluster takes its time from the wall clocks, because the
     /// lost cluster may have run long after the backup, and even after the restore.
-    pub(crate) fn counted_from(&self, known: Horizon) -> Horizon {
+    pub(crate) fn starting_horizon(&self, known: Horizon) -> Horizon {
         match self.has_time() {
             true => known,
             false => Horizon {

@@ -96,31 +96,31 @@ mod tests {
     /// Requests that differ from this request by a single edit, for each part and each byte position.
     fn neighbours(branches: &Branches) -> impl Iterator<Item = Branches> {
         let mut neighbours = Vec::new();
-        let mut changed = |change: &dyn Fn(&mut Branches)| {
+        let mut add_neighbour = |change: &dyn Fn(&mut Branches)| {
             let mut neighbour = branches.clone();
             change(&mut neighbour);
             neighbours.push(neighbour);
         };
         for (name, operation) in branches {
             let renamed = format!("{name}z");
-            changed(&|all| _ = all.remove(name));
-            changed(&|all| _ = all.insert(renamed.clone(), Vec::new()));
-            changed(&|all| {
+            add_neighbour(&|all| _ = all.remove(name));
+            add_neighbour(&|all| _ = all.insert(renamed.clone(), Vec::new()));
+            add_neighbour(&|all| {
                 let operation = all.remove(name).unwrap();
                 all.insert(renamed.clone(), operation);
             });
-            changed(&|all| all.get_mut(name).unwrap().push(0));
+            add_neighbour(&|all| all.get_mut(name).unwrap().push(0));
             for at in 0..operation.len() {
-                changed(&|all| all.get_mut(name).unwrap()[at] ^= 1);
-                changed(&|all| _ = all.get_mut(name).unwrap().remove(at));
+                add_neighbour(&|all| all.get_mut(name).unwrap()[at] ^= 1);
+                add_neighbour(&|all| _ = all.get_mut(name).unwrap().remove(at));
             }
             for other in branches.keys() {
                 // Swaps two operations, or moves the last byte of one to the start of the other.
-                changed(&|all| {
+                add_neighbour(&|all| {
                     let theirs = all.insert(other.clone(), operation.clone()).unwrap();
                     all.insert(name.clone(), theirs);
                 });
-                changed(&|all| {
+                add_neighbour(&|all| {
                     let moved = all.get_mut(name).unwrap().pop();
                     all.get_mut(other).unwrap().splice(..0, moved);
                 });

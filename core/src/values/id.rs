@@ -249,7 +249,7 @@ impl Generation {
 
     /// The generation of the next start.
     pub fn next(self, random: u32) -> Self {
-        // Enough for a start per second over a century.
+        // The 32-bit counter lasts for over a century at one start per second.
         Self::of_start(self.starts().saturating_add(1), random)
     }
 }
@@ -338,14 +338,14 @@ mod tests {
         assert_eq!(id.as_u128(), 0x0123_4567_89ab_7def_8123_4567_89ab_cdef);
         assert_eq!(id.to_string(), text);
         assert_eq!(text.to_uppercase().parse(), Ok(id));
-        for place in 0..text.len() {
+        for index in 0..text.len() {
             for wrong in ["g", "-", "0", "\u{7f}"] {
-                let changed = [&text[..place], wrong, &text[place + 1..]].concat();
-                let is_one = changed == text || (wrong == "0" && text.as_bytes()[place] != b'-');
+                let changed = [&text[..index], wrong, &text[index + 1..]].concat();
+                let is_uuid = changed == text || (wrong == "0" && text.as_bytes()[index] != b'-');
                 let parsed = changed.parse::<TransactionId>();
                 assert_ne!(
                     matches!(parsed, Err(IdError::NotAUuid { .. })),
-                    is_one,
+                    is_uuid,
                     "{changed}"
                 );
                 assert_eq!(parsed == Ok(id), changed == text, "{changed}");

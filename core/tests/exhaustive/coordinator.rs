@@ -146,10 +146,10 @@ impl State {
     /// Answers the initiator of a request.
     fn answer(&mut self, model: &Protocol, transaction: u8, request: u8, answer: Result<Decision, Refusal>) {
         match answer {
-            Ok(decision) => self.note_outcome_sent(model, transaction, request, decision.is_commit()),
+            Ok(decision) => self.check_outcome_sent(model, transaction, request, decision.is_commit()),
             Err(Refusal::Mismatch { .. }) => {
                 model.tally.increment(StepKind::Mismatch);
-                self.note_outcome_sent(model, transaction, request, false);
+                self.check_outcome_sent(model, transaction, request, false);
             }
             Err(Refusal::Expired { .. }) => model.tally.increment(StepKind::ExpiredToInitiator),
             Err(refusal) => unreachable!("{refusal:?}"),
@@ -157,7 +157,7 @@ impl State {
     }
 
     /// Checks that the table has the outcome that is sent (R2).
-    fn note_outcome_sent(&mut self, model: &Protocol, transaction: u8, request: u8, commit: bool) {
+    fn check_outcome_sent(&mut self, model: &Protocol, transaction: u8, request: u8, commit: bool) {
         match self.commits(model, transaction, request) {
             Some(decided) if decided == commit => {}
             Some(_) => self.record_violation(
@@ -229,7 +229,7 @@ impl State {
             Message::Acknowledged { witness } => TransactionInput::Acknowledged { participant, witness },
             Message::Expired => return,
             Message::Inquire { request, members } => {
-                return self.inquired(model, (node, member, transaction), request, members);
+                return self.handle_inquiry(model, (node, member, transaction), request, members);
             }
             Message::Prepare { .. }
             | Message::Commit { .. }
@@ -244,7 +244,7 @@ impl State {
     }
 
     /// A member in doubt inquires (R5, R6).
-    fn inquired(
+    fn handle_inquiry(
         &mut self,
         model: &Protocol,
         (node, member, transaction): (u8, u8, u8),
@@ -276,7 +276,7 @@ impl State {
         // The answer is checked only if the member is still in doubt. Otherwise the inquiry is late, and the member ignores the answer
         // (R7).
         if self.member(member).in_doubt(transaction) {
-            self.note_outcome_sent(model, transaction, request, commit);
+            self.check_outcome_sent(model, transaction, request, commit);
         } else {
             model.tally.increment(StepKind::LateInquiry);
         }
@@ -294,8 +294,8 @@ impl State {
     }
 
     /// A proposal is committed and applied, and its proposer gets the result.
-    pub(crate) fn apply(&mut self, model: &Protocol, place: usize) {
-        let proposed = self.raft_mut().pending.remove(place);
+    pub(crate) fn apply(&mut self, model: &Protocol, index: usize) {
+        let proposed = self.raft_mut().pending.remove(index);
         let before = self.raft.table.records().len();
         let applied = self.raft_mut().table.apply(&proposed.command);
         if self.raft.table.records().len() < before {
@@ -309,8 +309,8 @@ impl State {
                 let Some(transaction) = model.names.transaction(proposal.transaction) else {
                     return;
                 };
-                self.decided(model, transaction, &proposal, &record);
-                self.found_in_table(model, proposed.by, transaction, record);
+                self.record_decision(model, transaction, &proposal, &record);
+                self.handle_decision_record(model, proposed.by, transaction, record);
             }
             (Command::Decide(proposal), CommandResult::Superseded { participants }) => {
                 model.tally.increment(StepKind::Superseded);
@@ -338,7 +338,7 @@ impl State {
             ) => {
                 let member = model.names.number_of(&participant);
                 let confirmed = applied == CommandResult::Registered;
-                self.registered(model, member, &registration, confirmed);
+                self.handle_registration_reply(model, member, &registration, confirmed);
             }
             (Command::Bind { binding, .. }, CommandResult::Bound(bound)) if self.node(proposed.by).leads => {
                 let request = model.names.number_of_request(binding.request_hash);
@@ -350,12 +350,18 @@ impl State {
     }
 
     /// Handles the recorded decision: the proposed one, or an earlier decision of the transaction.
-    fn decided(&mut self, model: &Protocol, transaction: u8, proposal: &Proposal, record: &DecisionRecord) {
+    fn record_decision(
+        &mut self,
+        model: &Protocol,
+        transaction: u8,
+        proposal: &Proposal,
+        record: &DecisionRecord,
+    ) {
         let request = model.names.number_of_request(record.request_hash);
         let outcome = Outcome {
             commit: record.decision.is_commit(),
             request,
-            bound: model.names.bits(&record.unacknowledged),
+            recipients: model.names.bits(&record.unacknowledged),
         };
         if let Some(first) = self.facts.decided.get(&transaction) {
             if (first.commit, first.request) != (outcome.commit, outcome.request) {
@@ -396,7 +402,13 @@ impl State {
         }
     }
 
-    fn found_in_table(&mut self, model: &Protocol, node: u8, transaction: u8, record: DecisionRecord) {
+    fn handle_decision_record(
+        &mut self,
+        model: &Protocol,
+        node: u8,
+        transaction: u8,
+        record: DecisionRecord,
+    ) {
         if !self.node(node).leads {
             return;
         }
@@ -448,11 +460,11 @@ impl State {
         number: u8,
         input: TransactionInput,
     ) {
-        let late = matches!(input, TransactionInput::Acknowledged { .. });
+        let is_acknowledgement = matches!(input, TransactionInput::Acknowledged { .. });
         let running = self.node_mut(node).running.get_mut(&number);
         let running = running.expect("the transaction is running");
         let effects = running.transaction.step(input, NOW);
-        if late
+        if is_acknowledgement
             && effects
                 .iter()
                 .any(|effect| matches!(effect, TransactionEffect::Ignored(_)))
@@ -502,11 +514,11 @@ impl State {
                 TransactionEffect::Answer(decision) => {
                     // An abort without a request is the outcome of every request.
                     let answered = request.unwrap_or(u8::MAX);
-                    self.note_outcome_sent(model, number, answered, decision.is_commit());
+                    self.check_outcome_sent(model, number, answered, decision.is_commit());
                 }
                 TransactionEffect::AnswerMismatch { .. } => {
                     model.tally.increment(StepKind::Mismatch);
-                    self.note_outcome_sent(model, number, asked(), false);
+                    self.check_outcome_sent(model, number, asked(), false);
                 }
                 TransactionEffect::Deliver {
                     participant,
@@ -514,7 +526,7 @@ impl State {
                 } => {
                     let member = model.names.number_of(&participant);
                     let commit = decision.is_commit();
-                    self.note_outcome_sent(model, number, request.unwrap_or(u8::MAX), commit);
+                    self.check_outcome_sent(model, number, request.unwrap_or(u8::MAX), commit);
                     let message = match commit {
                         true => Message::Commit { request: asked() },
                         false => Message::Abort { request },

@@ -166,8 +166,7 @@ impl Protocol {
         state
     }
 
-    /// Steps of initiators and timers.
-    fn initiators_and_timers(&self, state: &State, actions: &mut Vec<Action>) {
+    fn add_initiator_and_timer_steps(&self, state: &State, actions: &mut Vec<Action>) {
         for node in (0..2).filter(|node| state.node(*node).leads) {
             if self.scope.retries {
                 actions.extend(
@@ -190,8 +189,8 @@ impl Protocol {
         }
     }
 
-    /// The faults that the scope still allows.
-    fn faults(&self, state: &State, actions: &mut Vec<Action>) {
+    /// Adds the faults that the scope still allows.
+    fn add_faults(&self, state: &State, actions: &mut Vec<Action>) {
         if state.faults.leader_changes > 0 {
             let keeps_proposals = [false, true].into_iter();
             let keeps_proposals =
@@ -225,11 +224,11 @@ impl Protocol {
         }
     }
 
-    /// Steps that happen eventually without faults. [`properties`] checks whether any is left.
-    fn progress(&self, state: &State, actions: &mut Vec<Action>) {
+    /// Adds the steps that happen eventually without faults. [`properties`] checks whether any is left.
+    fn add_progress_steps(&self, state: &State, actions: &mut Vec<Action>) {
         actions.extend((0..state.raft.pending.len()).map(Action::Apply));
         for member in (0..MEMBERS as u8).filter(|member| !state.member(*member).refused) {
-            self.progress_of(state, member, actions);
+            self.add_member_steps(state, member, actions);
         }
         let leader = (0..2).rfind(|node| state.node(*node).leads);
         if let Some(node) = leader.filter(|_| state.raft.pending.is_empty()) {
@@ -254,7 +253,7 @@ impl Protocol {
         actions.extend(state.network.iter().filter(alive).copied().map(Action::Deliver));
     }
 
-    fn progress_of(&self, state: &State, member: u8, actions: &mut Vec<Action>) {
+    fn add_member_steps(&self, state: &State, member: u8, actions: &mut Vec<Action>) {
         let at = state.member(member);
         if !at.tail.is_empty() {
             actions.push(Action::Sync { member });
@@ -282,7 +281,7 @@ impl Protocol {
                             .map(|vote| finish(WorkResult::Answered(*vote))),
                     );
                     if self.scope.late_votes {
-                        actions.push(finish(WorkResult::Tardy));
+                        actions.push(finish(WorkResult::LateYes));
                     }
                 }
             }
@@ -315,7 +314,7 @@ impl Protocol {
         }
     }
 
-    /// In a `prompt` scope, makes the participants sync their records and apply their decisions immediately.
+    /// In an `instant_sync` scope, makes the participants sync their records and apply their decisions immediately.
     fn settle(&self, state: &mut State) {
         for member in 0..MEMBERS as u8 {
             while !state.member(member).is_quiet() {
@@ -332,7 +331,7 @@ impl Protocol {
         }
     }
 
-    fn leader_dies(&self, state: &mut State, keeps_proposals: bool) {
+    fn crash_leader(&self, state: &mut State, keeps_proposals: bool) {
         state.faults.leader_changes -= 1;
         if keeps_proposals {
             // The next leader applies the entries of its log first.
@@ -347,7 +346,7 @@ impl Protocol {
         state.take_over(self, 1);
     }
 
-    fn leader_deposed(&self, state: &mut State, keeps_proposals: bool) {
+    fn depose_leader(&self, state: &mut State, keeps_proposals: bool) {
         state.faults.leader_changes -= 1;
         if !keeps_proposals && !state.raft.pending.is_empty() {
             state.raft_mut().pending.clear();
@@ -365,9 +364,9 @@ impl Model for Protocol {
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        self.progress(state, actions);
-        self.initiators_and_timers(state, actions);
-        self.faults(state, actions);
+        self.add_progress_steps(state, actions);
+        self.add_initiator_and_timer_steps(state, actions);
+        self.add_faults(state, actions);
     }
 
     /// None if the state is unchanged.
@@ -381,7 +380,7 @@ impl Model for Protocol {
             }
             Action::Deliver(envelope) if envelope.goes_to_node() => state.deliver_to_node(self, envelope),
             Action::Deliver(envelope) => state.deliver_to_member(self, envelope),
-            Action::Apply(place) => state.apply(self, place),
+            Action::Apply(index) => state.apply(self, index),
             Action::Sync { member } => state.sync(self, member),
             Action::Finish {
                 member,
@@ -408,15 +407,15 @@ impl Model for Protocol {
                 state.restore_old_copy(self, member, records);
             }
             Action::Register { member, node } => state.register(self, member, node),
-            Action::LeaderDies { keeps_proposals } => self.leader_dies(&mut state, keeps_proposals),
-            Action::LeaderDeposed { keeps_proposals } => self.leader_deposed(&mut state, keeps_proposals),
+            Action::LeaderDies { keeps_proposals } => self.crash_leader(&mut state, keeps_proposals),
+            Action::LeaderDeposed { keeps_proposals } => self.depose_leader(&mut state, keeps_proposals),
             Action::Sweep { node } => state.take_over(self, node),
             Action::CloseAll { node } => state.close_all(node),
             Action::ForgetAll { node } => state.forget_all(node),
             Action::LearnWatermark { member } => state.learn_watermark(self, member),
             Action::Forget { member } => state.forget(self, member),
         }
-        if self.scope.prompt {
+        if self.scope.instant_sync {
             self.settle(&mut state);
         }
         (state != *before).then_some(state)

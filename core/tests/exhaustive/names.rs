@@ -27,11 +27,11 @@ pub(crate) struct Names {
     cluster: ClusterId,
     participants: Vec<ParticipantId>,
     transactions: Vec<TransactionId>,
-    requests: Vec<RequestKey>,
+    requests: Vec<ScopeRequest>,
 }
 
 #[derive(Debug)]
-struct RequestKey {
+struct ScopeRequest {
     transaction: u8,
     request: Request,
 }
@@ -43,12 +43,12 @@ impl Names {
             .map(|number| ParticipantId::new(&format!("p{number}")).unwrap())
             .collect();
         let transactions = 1 + asked.iter().map(|(transaction, _)| *transaction).max().unwrap();
-        let request = |(place, (transaction, members)): (usize, &(u8, u8))| {
-            let operation = Operation::new(vec![place as u8]);
+        let request = |(index, (transaction, members)): (usize, &(u8, u8))| {
+            let operation = Operation::new(vec![index as u8]);
             let branches = participants.iter().enumerate();
             let branches = branches.filter(|(number, _)| members & (1 << number) != 0);
             let branches = branches.map(|(_, participant)| (participant.clone(), operation.clone()));
-            RequestKey {
+            ScopeRequest {
                 transaction: *transaction,
                 request: Request::new(branches, Limits::default()).unwrap(),
             }
@@ -72,8 +72,8 @@ impl Names {
     }
 
     pub(crate) fn number_of(&self, participant: &ParticipantId) -> u8 {
-        let place = self.participants.iter().position(|known| known == participant);
-        place.expect("all participants are known") as u8
+        let index = self.participants.iter().position(|known| known == participant);
+        index.expect("all participants are known") as u8
     }
 
     pub(crate) fn transactions(&self) -> impl Iterator<Item = u8> + use<> {
@@ -86,8 +86,8 @@ impl Names {
 
     /// None for an unknown transaction.
     pub(crate) fn transaction(&self, id: TransactionId) -> Option<u8> {
-        let place = self.transactions.iter().position(|known| *known == id);
-        place.map(|place| place as u8)
+        let index = self.transactions.iter().position(|known| *known == id);
+        index.map(|index| index as u8)
     }
 
     pub(crate) fn requests(&self) -> impl Iterator<Item = u8> + use<> {
@@ -104,11 +104,11 @@ impl Names {
 
     /// None for an abort without a known request.
     pub(crate) fn number_of_request(&self, hash: RequestHash) -> Option<u8> {
-        let place = self
+        let index = self
             .requests
             .iter()
             .position(|asked| asked.request.hash() == hash);
-        place.map(|place| place as u8)
+        index.map(|index| index as u8)
     }
 
     pub(crate) fn hash(&self, request: Option<u8>) -> RequestHash {

@@ -32,7 +32,7 @@ pub(crate) enum WorkResult {
     /// The answer to the operation.
     Answered(MemberVote),
     /// The resource manager votes Yes, but only after the deadline.
-    Tardy,
+    LateYes,
     /// The decision is applied.
     Applied,
 }
@@ -65,7 +65,7 @@ pub(crate) struct Member {
     pub(crate) tail: Vec<Record>,
     deferred: Vec<DeferredEffects>,
     pub(crate) branches: BTreeMap<u8, Branch>,
-    /// Pending Prepares, with their requests.
+    /// Pending Prepares of each transaction, as node and request.
     callers: BTreeMap<u8, BTreeSet<(u8, u8)>>,
     /// Pending deliveries of decisions.
     pending_deliveries: BTreeMap<u8, BTreeSet<u8>>,
@@ -214,7 +214,7 @@ impl State {
                 unreachable!("message for a coordinator delivered to a participant")
             }
         };
-        if self.is_rejected(model, (node, member, transaction), &input) {
+        if self.reject_if_closed(model, (node, member, transaction), &input) {
             return;
         }
         let aborts = |input: &BranchInput| match input {
@@ -250,8 +250,8 @@ impl State {
         }
     }
 
-    /// Refuses to start work for a closed id: a missing branch may have been forgotten (R7).
-    fn is_rejected(
+    /// Refuses to start work for a closed id: a missing branch may have been forgotten (R7). Returns true if it answered the message.
+    fn reject_if_closed(
         &mut self,
         model: &Protocol,
         (node, member, transaction): (u8, u8, u8),
@@ -305,7 +305,7 @@ impl State {
         let changed = self.member_mut(member);
         changed.work.remove(&(transaction, work));
         let input = match (work, end) {
-            (Work::Prepare(request), WorkResult::Answered(MemberVote::Yes) | WorkResult::Tardy) => {
+            (Work::Prepare(request), WorkResult::Answered(MemberVote::Yes) | WorkResult::LateYes) => {
                 changed.holds.insert(transaction);
                 let redo = Bytes::from(vec![request]);
                 BranchInput::Resolved(Resolution::Yes { redo })
@@ -330,7 +330,7 @@ impl State {
                 unreachable!("{work:?} does not end with {end:?}")
             }
         };
-        let now = if end == WorkResult::Tardy { DEADLINE } else { NOW };
+        let now = if end == WorkResult::LateYes { DEADLINE } else { NOW };
         self.step_branch_at(model, member, transaction, input, None, now);
     }
 
@@ -493,7 +493,7 @@ impl State {
     }
 
     /// Handles the reply to a registration, and ignores it if it is for an earlier generation.
-    pub(crate) fn registered(
+    pub(crate) fn handle_registration_reply(
         &mut self,
         model: &Protocol,
         member: u8,
@@ -847,8 +847,8 @@ impl Member {
     /// The position of the promise.
     fn promised_at(&self, id: TransactionId) -> Option<Position> {
         let promise = |record: &Record| matches!(record, Record::Prepared(of, _) if *of == id);
-        let place = self.disk.iter().position(promise);
-        place.map(|place| Position(place as u64 + 1))
+        let index = self.disk.iter().position(promise);
+        index.map(|index| Position(index as u64 + 1))
     }
 
     /// Begins the next generation, and makes it durable before any message is sent.

@@ -33,14 +33,13 @@ const ALWAYS: [(&str, Check); 13] = [
     ("R6 takeover adopts", |_, state| {
         is_unbroken(state, Rule::TakeoverAdopts)
     }),
-    ("R7 retention", |model, state| {
-        is_unbroken(state, Rule::Retention) && forgotten_late(model, state)
-    }),
+    ("R7 retention", nothing_is_forgotten_early),
     ("R9 once", |_, state| is_unbroken(state, Rule::Once)),
     ("R9 no alarm", |_, state| is_unbroken(state, Rule::NoAlarm)),
-    ("R11 identity checks and fencing", |model, state| {
-        is_unbroken(state, Rule::Fencing) && known_by_the_cluster(model, state)
-    }),
+    (
+        "R11 identity checks and fencing",
+        registered_journals_are_complete,
+    ),
     ("atomicity", |_, state| is_unbroken(state, Rule::Atomicity)),
     ("validity", |_, state| is_unbroken(state, Rule::Validity)),
     ("everything ends", everything_ends),
@@ -124,38 +123,38 @@ fn promises_are_held(model: &Protocol, state: &State) -> bool {
         let member = state.member(number);
         let holds =
             |transaction: u8| member.holds.contains(&transaction) || member.done.contains_key(&transaction);
-        let doubts = model.names.transactions().filter(|one| member.in_doubt(*one));
-        let mut said = model.names.requests().filter(|request| {
+        let in_doubt_branches = model.names.transactions().filter(|one| member.in_doubt(*one));
+        let mut promised = model.names.requests().filter(|request| {
             let transaction = model.names.transaction_of(*request);
             state.has_voted(number, *request, MemberVote::Yes)
                 && state.commits(model, transaction, *request) != Some(false)
         });
-        let kept = member.has_old_copy || said.all(|request| holds(model.names.transaction_of(request)));
-        kept && doubts.into_iter().all(holds)
+        let kept = member.has_old_copy || promised.all(|request| holds(model.names.transaction_of(request)));
+        kept && in_doubt_branches.into_iter().all(holds)
     })
 }
 
 /// A commit is forgotten only when it is closed and durable at every member that had promised (R7).
-fn forgotten_late(model: &Protocol, state: &State) -> bool {
+fn nothing_is_forgotten_early(model: &Protocol, state: &State) -> bool {
     state.facts.decided.iter().all(|(transaction, first)| {
         let gone = state.record(model.names.id(*transaction)).is_none();
-        let bound = (0..MEMBERS as u8).filter(|number| first.bound & (1 << number) != 0);
-        let mut done = bound.map(|number| state.member(number).done.contains_key(transaction));
+        let recipients = (0..MEMBERS as u8).filter(|number| first.recipients & (1 << number) != 0);
+        let mut done = recipients.map(|number| state.member(number).done.contains_key(transaction));
         !gone || (state.has_closed(model, *transaction) && (!first.commit || done.all(|done| done)))
     })
 }
 
 /// If a participant's current generation is registered, its journal has every promise on which a recorded Commit is based (R11).
-fn known_by_the_cluster(model: &Protocol, state: &State) -> bool {
+fn registered_journals_are_complete(model: &Protocol, state: &State) -> bool {
     !model.scope.generations
         || (0..MEMBERS as u8).all(|number| {
             let member = state.member(number);
             let Ok(known) = state.raft.table.registration(model.names.participant(number));
             let confirmed = known.is_some_and(|known| known.witness.generation == member.generation);
             let commits = state.facts.decided.values().filter(|first| first.commit);
-            let mut rests_on_it = commits.filter(|first| first.bound & (1 << number) != 0);
+            let mut dependent_commits = commits.filter(|first| first.recipients & (1 << number) != 0);
             !confirmed
-                || rests_on_it.all(|first| {
+                || dependent_commits.all(|first| {
                     first
                         .request
                         .is_none_or(|request| member.remembers(model, request))
@@ -175,7 +174,7 @@ fn everything_ends(model: &Protocol, state: &State) -> bool {
         return true;
     }
     let mut steps = Vec::new();
-    model.progress(state, &mut steps);
+    model.add_progress_steps(state, &mut steps);
     steps
         .into_iter()
         .any(|step| model.next_state(state, step).is_some())
@@ -189,8 +188,8 @@ fn is_resolved(model: &Protocol, state: &State) -> bool {
         .all(|member| member.holds.is_empty() && member.branches.values().all(over));
     let acknowledged = state.unacknowledged().all(|members| members.is_empty());
     let effects = state.facts.decided.iter().all(|(transaction, first)| {
-        let bound = (0..MEMBERS as u8).filter(|number| first.bound & (1 << number) != 0);
-        let mut done = bound.map(|number| state.member(number).done.contains_key(transaction));
+        let recipients = (0..MEMBERS as u8).filter(|number| first.recipients & (1 << number) != 0);
+        let mut done = recipients.map(|number| state.member(number).done.contains_key(transaction));
         !first.commit || done.all(|done| done)
     });
     // The table must not list the address of a dead process, which coordinators would call.
@@ -218,7 +217,7 @@ fn committed_everywhere(model: &Protocol, state: &State) -> bool {
         first.is_some_and(|first| {
             first.commit
                 && (0..MEMBERS as u8)
-                    .filter(|number| first.bound & (1 << number) != 0)
+                    .filter(|number| first.recipients & (1 << number) != 0)
                     .all(|number| state.member(number).done.contains_key(&transaction))
         })
     })

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The rules of `docs/protocol.md`.
+/// The rules of `docs/protocol.md` that are checked at each step. R7 and R11 are checked on states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Rule {
     OneDecision,
@@ -12,9 +12,7 @@ pub(crate) enum Rule {
     NoIsRemembered,
     PresumedAbort,
     TakeoverAdopts,
-    Retention,
     Once,
-    Fencing,
     Atomicity,
     Validity,
     NoAlarm,
@@ -35,8 +33,8 @@ pub(crate) struct Outcome {
     pub(crate) commit: bool,
     /// None for an abort without a request.
     pub(crate) request: Option<u8>,
-    /// The members that must acknowledge it.
-    pub(crate) bound: u8,
+    /// The members (as bits) that must acknowledge it.
+    pub(crate) recipients: u8,
 }
 
 impl Outcome {

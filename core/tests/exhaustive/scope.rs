@@ -28,7 +28,7 @@ pub(crate) struct Scope {
     /// Whether all transactions need the same resource, so that its holder blocks the others.
     pub(crate) contended: bool,
     /// Whether participants sync records and apply decisions within the step that causes them, so that a crash loses no records.
-    pub(crate) prompt: bool,
+    pub(crate) instant_sync: bool,
     /// The number of participant crashes. Each may lose any suffix of the records that are not synced.
     pub(crate) crashes: u8,
     /// The number of processes that crash. Another process with the same durable state takes over.
@@ -60,7 +60,7 @@ impl Scope {
             answers: &[MemberVote::Yes],
             late_votes: false,
             contended: false,
-            prompt: false,
+            instant_sync: false,
             crashes: 0,
             lost_processes: 0,
             leader: LeaderChange::Never,

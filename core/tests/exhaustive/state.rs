@@ -109,9 +109,9 @@ impl State {
     /// Whether `member` has ever sent the vote `wanted` for `request`.
     pub(crate) fn has_voted(&self, member: u8, request: u8, wanted: MemberVote) -> bool {
         self.network.iter().any(|envelope| {
-            let said = matches!(envelope.message, Message::Voted { request: asked, vote, .. }
+            let is_wanted_vote = matches!(envelope.message, Message::Voted { request: asked, vote, .. }
                 if asked == request && vote == wanted);
-            said && envelope.member == member
+            is_wanted_vote && envelope.member == member
         })
     }
 }

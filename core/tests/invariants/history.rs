@@ -33,8 +33,8 @@ impl History {
                     .entry(proposal.transaction)
                     .or_insert_with(|| record.clone());
             }
-            Event::Synced { at, records } => self.keep(at, records),
-            Event::ParticipantCrashed { at, kept, .. } => self.keep(at, kept),
+            Event::Synced { at, records } => self.add_durable(at, records),
+            Event::ParticipantCrashed { at, kept, .. } => self.add_durable(at, kept),
             Event::Sent(envelope) => {
                 if let (
                     Address::Participant(participant),
@@ -53,7 +53,7 @@ impl History {
         }
     }
 
-    fn keep(&mut self, at: &ParticipantId, records: &[Record]) {
+    fn add_durable(&mut self, at: &ParticipantId, records: &[Record]) {
         self.durable
             .entry(at.clone())
             .or_default()

@@ -66,14 +66,14 @@ impl Checker {
                     event.line(world.names())
                 ))
             });
-            all_of(found.collect())?;
+            fail_if_any(found.collect())?;
         }
         self.seen = world.events().len();
         let found = self.invariants.iter_mut().filter_map(|invariant| {
             let what = invariant.inspect(&self.history, world).err()?;
             Some(format!("{} is broken: {what}", invariant.name()))
         });
-        all_of(found.collect())
+        fail_if_any(found.collect())
     }
 
     pub(crate) fn history(&self) -> &History {
@@ -81,7 +81,7 @@ impl Checker {
     }
 }
 
-fn all_of(broken: Vec<String>) -> Result<(), String> {
+fn fail_if_any(broken: Vec<String>) -> Result<(), String> {
     if broken.is_empty() {
         Ok(())
     } else {

@@ -58,10 +58,10 @@ impl Invariant for Idempotence {
                     },
                 ) => {
                     let asked = (at.clone(), envelope.transaction, *request_hash);
-                    self.voted(history, asked, vote)
+                    self.check_vote(history, asked, vote)
                 }
                 (Address::Participant(at), Message::Acknowledged { .. }) => {
-                    acknowledged(history, at, envelope)
+                    check_acknowledgement(history, at, envelope)
                 }
                 _ => Ok(()),
             },
@@ -71,7 +71,7 @@ impl Invariant for Idempotence {
 }
 
 impl Idempotence {
-    fn voted(&mut self, history: &History, asked: RequestBranch, vote: &Vote) -> Result<(), String> {
+    fn check_vote(&mut self, history: &History, asked: RequestBranch, vote: &Vote) -> Result<(), String> {
         let aborted = history.commits(asked.1, asked.2) == Some(false);
         let promised = history.voted_yes.contains(&asked);
         if promised && !matches!(vote, Vote::Yes) && !aborted {
@@ -97,7 +97,7 @@ impl Idempotence {
 }
 
 /// Checks that a member acknowledges a Commit only once its Committed record is durable. Read-only branches write no record and are exempt.
-fn acknowledged(history: &History, at: &ParticipantId, envelope: &Envelope) -> Result<(), String> {
+fn check_acknowledgement(history: &History, at: &ParticipantId, envelope: &Envelope) -> Result<(), String> {
     let id = envelope.transaction;
     let Some(record) = history.decided.get(&id) else {
         return Err("acknowledgement without a decision".to_owned());

@@ -223,22 +223,22 @@ fn cycles_in(graph: &Graph) -> Vec<String> {
 
 /// The shortest path from a part back to itself.
 fn shortest(graph: &Graph, start: &str) -> Option<Vec<String>> {
-    let mut ways = vec![vec![start.to_owned()]];
+    let mut paths = vec![vec![start.to_owned()]];
     let mut seen = BTreeSet::new();
-    while !ways.is_empty() {
+    while !paths.is_empty() {
         let mut longer = Vec::new();
-        for way in &ways {
-            for next in way.last().and_then(|last| graph.get(last)).into_iter().flatten() {
-                let way = [way.as_slice(), std::slice::from_ref(next)].concat();
+        for path in &paths {
+            for next in path.last().and_then(|last| graph.get(last)).into_iter().flatten() {
+                let path = [path.as_slice(), std::slice::from_ref(next)].concat();
                 if next == start {
-                    return Some(way);
+                    return Some(path);
                 }
                 if seen.insert(next) {
-                    longer.push(way);
+                    longer.push(path);
                 }
             }
         }
-        ways = longer;
+        paths = longer;
     }
     None
 }
@@ -293,7 +293,7 @@ mod tests {
 
     #[test]
     fn mutual_imports_of_a_subfolder_and_its_parent_are_a_cycle() {
-        let lends = ("log/mod.rs", "mod a; pub use a::A; pub const LIMIT: u8 = 1;");
+        let re_exports = ("log/mod.rs", "mod a; pub use a::A; pub const LIMIT: u8 = 1;");
         let uses = (
             "log/mod.rs",
             "mod a; pub use a::A; pub const LIMIT: u8 = 1; fn f(a: A) {}",
@@ -301,7 +301,7 @@ mod tests {
         let file = ("log/a.rs", "use super::LIMIT; pub struct A;");
         assert_eq!(found(&[uses, file]), Vec::<String>::new());
         let inner = ("log/a/inner.rs", "use crate::log::LIMIT;");
-        assert_eq!(found(&[lends, file, inner]), Vec::<String>::new());
+        assert_eq!(found(&[re_exports, file, inner]), Vec::<String>::new());
         assert_eq!(found(&[uses, file, inner]), ["log: a -> mod -> a"]);
         let visible = ("log/a.rs", "pub(in crate::log) struct A;");
         let inner = ("log/a/inner.rs", "");

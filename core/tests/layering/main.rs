@@ -205,7 +205,7 @@ fn violations(crates: &[Crate]) -> Vec<String> {
         found.extend(wrong_name(one));
         found.extend(wrong_edges(one, crates));
         if one.name == "unanimo-core" {
-            found.extend(impure(one));
+            found.extend(purity_violations(one));
         }
         found.extend(raft_outside(one));
         found.extend(tests_that_never_run(one));
@@ -216,8 +216,8 @@ fn violations(crates: &[Crate]) -> Vec<String> {
 fn wrong_name(one: &Crate) -> Option<String> {
     let last = one.name.rsplit('-').next().unwrap_or(&one.name);
     let folder = one.folder.rsplit('/').next().unwrap_or(&one.folder);
-    let empty = VAGUE_NAMES.contains(&last) || VAGUE_NAMES.contains(&folder);
-    empty.then(|| format!("{}: name the crate after its purpose", one.name))
+    let is_vague = VAGUE_NAMES.contains(&last) || VAGUE_NAMES.contains(&folder);
+    is_vague.then(|| format!("{}: name the crate after its purpose", one.name))
 }
 
 fn wrong_edges(one: &Crate, crates: &[Crate]) -> Vec<String> {
@@ -236,12 +236,12 @@ fn wrong_edges(one: &Crate, crates: &[Crate]) -> Vec<String> {
         .collect()
 }
 
-fn impure(core: &Crate) -> Vec<String> {
-    let strange = core
+fn purity_violations(core: &Crate) -> Vec<String> {
+    let forbidden = core
         .dependencies
         .iter()
         .filter(|name| !CORE_DEPENDENCIES.contains(&name.as_str()));
-    let mut found: Vec<String> = strange
+    let mut found: Vec<String> = forbidden
         .map(|name| format!("unanimo-core must not depend on {name}"))
         .collect();
     for (path, text) in core
@@ -298,8 +298,8 @@ fn contains_word(text: &str, word: &str) -> bool {
     if !text.contains(word) {
         return false;
     }
-    let without_texts = |line: &str| line.split('"').step_by(2).collect::<Vec<_>>().join(" ");
-    let code = text.lines().map(without_texts);
+    let without_strings = |line: &str| line.split('"').step_by(2).collect::<Vec<_>>().join(" ");
+    let code = text.lines().map(without_strings);
     let code: Vec<String> = code
         .map(|line| line.split("//").next().unwrap_or_default().to_owned())
         .collect();

@@ -79,7 +79,7 @@ impl Coverage {
         let mut recovering = None;
         for event in events {
             match event {
-                Event::Applied { command, applied, .. } => self.applied(command, applied),
+                Event::Applied { command, applied, .. } => self.count_decision(command, applied),
                 Event::Adopted { .. } => self.increment("adopted"),
                 Event::TransactionMoved {
                     at,
@@ -117,11 +117,11 @@ impl Coverage {
                     from,
                     to,
                 } => {
-                    self.moved(from, to);
+                    self.count_branch_move(from, to);
                     branches.insert((at.clone(), *transaction), to.clone());
                 }
                 Event::ParticipantCrashed { at, kept, lost } => {
-                    self.crashed(kept, lost);
+                    self.count_crash(kept, lost);
                     if recovering == Some(at) {
                         self.increment("crash of a participant that recovers");
                     }
@@ -145,7 +145,7 @@ impl Coverage {
                         self.increment("join: refused by a tombstone");
                     }
                 }
-                Event::Sent(envelope) => self.sent(&envelope.message),
+                Event::Sent(envelope) => self.count_message(&envelope.message),
                 Event::Delivered(envelope) => {
                     if let Message::Prepare { .. } = envelope.message
                         && let crate::world::Address::Participant(at) = &envelope.to
@@ -162,7 +162,7 @@ impl Coverage {
                 other => self.count_other(other),
             }
         }
-        self.adopted(events, history);
+        self.count_adoptions(events, history);
     }
 
     fn count_other(&mut self, event: &Event) {
@@ -198,7 +198,7 @@ impl Coverage {
         }
     }
 
-    fn applied(&mut self, command: &Command, applied: &CommandResult) {
+    fn count_decision(&mut self, command: &Command, applied: &CommandResult) {
         let (Command::Decide(proposal), CommandResult::Decided(record)) = (command, applied) else {
             return;
         };
@@ -214,7 +214,7 @@ impl Coverage {
         }
     }
 
-    fn moved(&mut self, from: &BranchPhase, to: &BranchPhase) {
+    fn count_branch_move(&mut self, from: &BranchPhase, to: &BranchPhase) {
         match (from, to) {
             (BranchPhase::Promising(_), BranchPhase::Aborting { .. }) => {
                 self.increment("abort of a branch that was promising");
@@ -235,7 +235,7 @@ impl Coverage {
         }
     }
 
-    fn crashed(&mut self, kept: &[Record], lost: &[Record]) {
+    fn count_crash(&mut self, kept: &[Record], lost: &[Record]) {
         if lost.iter().any(|record| matches!(record, Record::Prepared(..))) {
             self.increment("crash lost a Prepared record that was not synced");
         }
@@ -244,7 +244,7 @@ impl Coverage {
         }
     }
 
-    fn sent(&mut self, message: &Message) {
+    fn count_message(&mut self, message: &Message) {
         use crate::world::InquiryAnswer;
         match message {
             Message::Voted {
@@ -262,7 +262,7 @@ impl Coverage {
         }
     }
 
-    fn adopted(&mut self, events: &[Event], history: &History) {
+    fn count_adoptions(&mut self, events: &[Event], history: &History) {
         for event in events {
             if let Event::Adopted {
                 transaction,

@@ -113,17 +113,17 @@ impl Run<'_> {
 
     /// Every initiator retries, after which its transaction must be decided. The invariants check the answers.
     fn answer_all(&mut self) -> Result<(), String> {
-        for (place, requests) in self.schedule.transactions.iter().enumerate() {
+        for (index, requests) in self.schedule.transactions.iter().enumerate() {
             for branches in requests {
                 self.perform(&Action::Submit {
                     node: 1,
-                    transaction: place as u64 + 1,
+                    transaction: index as u64 + 1,
                     branches: branches.clone(),
                     blind: false,
                 })?;
                 self.perform(&Action::Run)?;
             }
-            let id = crate::world::transaction(place as u64 + 1);
+            let id = crate::world::transaction(index as u64 + 1);
             if !self.world.raft().table().records().contains_key(&id) {
                 return Err(format!(
                     "{} is undecided after a submit without faults",

@@ -131,7 +131,7 @@ impl Schedule {
             checker: Checker::new(),
             script: Vec::new(),
         };
-        let found = run.all();
+        let found = run.run_and_heal();
         coverage.count(run.world.events(), run.checker.history());
         found.map_err(|what| FailedRun {
             what,
@@ -155,7 +155,7 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    fn all(&mut self) -> Result<(), String> {
+    fn run_and_heal(&mut self) -> Result<(), String> {
         for choice in &self.schedule.choices {
             if let Some(action) = self.resolve(*choice) {
                 self.perform(&action)?;
@@ -203,10 +203,10 @@ impl Run<'_> {
             }
             Choice::Join { which, operation } => {
                 let (transaction, members) = self.interactive(which);
-                let place = usize::from(operation) % members.len();
+                let index = usize::from(operation) % members.len();
                 let operations = ["yes", "yes", "yes", "read", "no|yes", "unfit", "idle"];
                 Action::Join {
-                    participant: members[place],
+                    participant: members[index],
                     transaction,
                     operation: operations[usize::from(operation / 8) % operations.len()].to_owned(),
                 }

@@ -122,16 +122,16 @@ impl Action {
         let (verb, rest) = line.split_once(' ').unwrap_or((line, ""));
         let words: Vec<&str> = rest.split_whitespace().collect();
         let malformed = || format!("cannot parse the command {line:?}");
-        let number = |place: usize, prefix: char| -> Result<usize, String> {
-            let word = words.get(place).and_then(|word| word.strip_prefix(prefix));
+        let number = |index: usize, prefix: char| -> Result<usize, String> {
+            let word = words.get(index).and_then(|word| word.strip_prefix(prefix));
             word.and_then(|digits| digits.parse().ok()).ok_or_else(malformed)
         };
-        let node = |place| number(place, 'c');
-        let participant = |place| number(place, 'p');
-        let transaction = |place| number(place, 't').map(|number| number as u64);
-        let plain = |place: usize| -> Result<u64, String> {
+        let node = |index| number(index, 'c');
+        let participant = |index| number(index, 'p');
+        let transaction = |index| number(index, 't').map(|number| number as u64);
+        let plain = |index: usize| -> Result<u64, String> {
             words
-                .get(place)
+                .get(index)
                 .and_then(|word| word.parse().ok())
                 .ok_or_else(malformed)
         };

@@ -220,7 +220,7 @@ impl World {
     }
 
     /// The voting deadline passes by this leader's clock.
-    pub(crate) fn deadline(&mut self, node: usize, id: TransactionId) {
+    pub(crate) fn fire_deadline(&mut self, node: usize, id: TransactionId) {
         let at = self.coordinator(node).node_run;
         self.record_event(Event::DeadlineFired { at, transaction: id });
         self.step_transaction(node, id, TransactionInput::TimerFired);
@@ -229,7 +229,7 @@ impl World {
     /// A leader reads the record of a transaction that it runs.
     pub(crate) fn read(&mut self, node: usize, id: TransactionId) {
         match self.raft.table().records().get(&id).cloned() {
-            Some(record) => self.found_in_table(node, id, record),
+            Some(record) => self.handle_decision_record(node, id, record),
             None => self.remark(format!("table holds nothing of {}", transaction_name(id))),
         }
     }
@@ -278,7 +278,7 @@ impl World {
     }
 
     /// A participant in doubt inquires (R5, R6).
-    fn inquired(
+    fn handle_inquiry(
         &mut self,
         node: usize,
         inquirer: Address,
@@ -352,7 +352,7 @@ impl World {
                 members,
                 request_hash,
             } => {
-                self.inquired(node, envelope.from, id, request_hash, members);
+                self.handle_inquiry(node, envelope.from, id, request_hash, members);
             }
             Message::Prepare { .. }
             | Message::Commit { .. }
@@ -379,7 +379,7 @@ impl World {
                 self.resume(by.node, id, record);
             }
             (Command::Decide(proposal), CommandResult::Decided(record)) => {
-                self.found_in_table(by.node, proposal.transaction, record);
+                self.handle_decision_record(by.node, proposal.transaction, record);
             }
             (Command::Decide(proposal), CommandResult::Superseded { participants }) => {
                 if let Some(running) = self
@@ -401,15 +401,15 @@ impl World {
                     registration,
                 },
                 CommandResult::Registered,
-            ) => self.registration_confirmed(participant, registration.witness.generation),
+            ) => self.confirm_registration(participant, registration.witness.generation),
             (Command::Bind { binding, .. }, CommandResult::Bound(bound)) => {
-                self.key_bound(by.node, binding.transaction, &bound);
+                self.handle_binding(by.node, binding.transaction, &bound);
             }
             _ => {}
         }
     }
 
-    fn found_in_table(&mut self, node: usize, id: TransactionId, record: DecisionRecord) {
+    fn handle_decision_record(&mut self, node: usize, id: TransactionId, record: DecisionRecord) {
         self.step_transaction(node, id, TransactionInput::DecisionRecorded(record.clone()));
         let at = self.coordinator(node).node_run;
         let running = self.coordinator_mut(node).running.get_mut(&id);

@@ -41,10 +41,10 @@ impl World {
     }
 
     /// The table has applied the binding that this node proposed for a transaction, or has kept an earlier one.
-    pub(crate) fn key_bound(&mut self, node: usize, proposed_for: TransactionId, binding: &Binding) {
+    pub(crate) fn handle_binding(&mut self, node: usize, proposed_for: TransactionId, binding: &Binding) {
         let waiting = &mut self.coordinator_mut(node).awaiting_binding;
-        let place = waiting.iter().position(|asked| asked.transaction == proposed_for);
-        let asked = waiting.remove(place.expect("a request waits for each proposed binding"));
+        let index = waiting.iter().position(|asked| asked.transaction == proposed_for);
+        let asked = waiting.remove(index.expect("a request waits for each proposed binding"));
         self.submit_bound(node, &asked, binding);
     }
 

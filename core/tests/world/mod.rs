@@ -143,7 +143,7 @@ impl World {
             Action::Deadline {
                 node,
                 transaction: id,
-            } => self.deadline(*node, transaction(*id)),
+            } => self.fire_deadline(*node, transaction(*id)),
             Action::Resend {
                 node,
                 transaction: id,

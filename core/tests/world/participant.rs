@@ -156,7 +156,7 @@ impl World {
                 unreachable!("message for a coordinator delivered to a participant")
             }
         };
-        if self.admits(&at, &envelope.from, envelope.transaction, &input) {
+        if self.admit(&at, &envelope.from, envelope.transaction, &input) {
             self.step_branch(&at, envelope.transaction, input, caller, None);
         }
     }
@@ -299,7 +299,7 @@ impl World {
     }
 
     /// The cluster has confirmed a registration, perhaps of an earlier generation.
-    pub(crate) fn registration_confirmed(&mut self, at: &ParticipantId, generation: Generation) {
+    pub(crate) fn confirm_registration(&mut self, at: &ParticipantId, generation: Generation) {
         let participant = self.participant(at);
         if participant.presence == ParticipantState::Serving && participant.start.generation == generation {
             self.write(

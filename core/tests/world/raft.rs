@@ -40,7 +40,6 @@ impl Raft {
         (proposal, applied)
     }
 
-    /// Loses one proposal.
     pub(crate) fn lose(&mut self, index: usize) -> Proposal {
         self.pending.remove(index)
     }

@@ -61,9 +61,9 @@ impl World {
         self.remark(format!("{at} receives the watermark: {raise:?}"));
     }
 
-    /// Whether a coordinator's message reaches its branch. In scripts, participants never forget a branch, so they have no durable
-    /// watermark.
-    pub(super) fn admits(
+    /// Applies the watermark to a coordinator's message. Returns whether the message reaches its branch. In scripts, participants never
+    /// forget a branch, so they have no durable watermark.
+    pub(super) fn admit(
         &mut self,
         at: &ParticipantId,
         from: &Address,

@@ -98,8 +98,8 @@ impl Names {
 
     /// Prefix of the names of liveness locks. The session id is appended to it.
     pub(crate) fn processes(&self) -> String {
-        let fits = NAME_BYTES - "unanimo//00000000/00000000".len();
-        format!("unanimo/{}/", self.shortened(fits))
+        let max_bytes = NAME_BYTES - "unanimo//00000000/00000000".len();
+        format!("unanimo/{}/", self.shortened(max_bytes))
     }
 
     /// The name of a branch's lock, held by the process that works on it.
@@ -131,15 +131,15 @@ impl Names {
         Some((transaction.parse().ok()?, Incarnation(incarnation)))
     }
 
-    /// The participant's name with its database, in at most `fits` bytes. Characters such as quotes are removed, because statements embed
-    /// the name unescaped. A name that is changed or truncated ends with a hash, so that names stay distinct.
-    fn shortened(&self, fits: usize) -> String {
+    /// The participant's name with its database, in at most `max_bytes` bytes. Characters such as quotes are removed, because statements
+    /// embed the name unescaped. A name that is changed or truncated ends with a hash, so that names stay distinct.
+    fn shortened(&self, max_bytes: usize) -> String {
         let name = format!("{}/{}", self.owner(), self.database);
         let is_plain = |c: &char| c.is_ascii_alphanumeric() || "-_./".contains(*c);
-        if name.len() <= fits && name.chars().all(|c| is_plain(&c)) {
+        if name.len() <= max_bytes && name.chars().all(|c| is_plain(&c)) {
             return name;
         }
-        let beginning: String = name.chars().filter(is_plain).take(fits - 17).collect();
+        let beginning: String = name.chars().filter(is_plain).take(max_bytes - 17).collect();
         format!("{beginning}~{:016x}", fnv1a(&name))
     }
 }

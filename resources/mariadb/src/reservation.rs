@@ -19,7 +19,7 @@ use unanimo_participant::{
 
 use crate::branch::branches::Branch;
 use crate::branch::database::Database;
-use crate::connections::deadline::{answer, with_timeout};
+use crate::connections::deadline::{try_with_timeout, with_timeout};
 use crate::connections::failure::{BoxError, Failure};
 use crate::connections::session::{RELEASE_GUARD, ROLLBACK, Session, Start};
 use crate::connections::sql::Sql;
@@ -252,8 +252,8 @@ impl<R: Reservation> Reservations<R> {
         }
         let key = table::key(self.database.names(), transaction);
         match found {
-            Some(_) => answer(session.commit(self.end_statement(end), key)).await?,
-            None => answer(session.run("commit")).await?,
+            Some(_) => try_with_timeout(session.commit(self.end_statement(end), key)).await?,
+            None => try_with_timeout(session.run("commit")).await?,
         }
         session.end();
         Ok(found.is_some())
@@ -284,7 +284,7 @@ impl<R: Reservation> Reservations<R> {
     /// Whether the stored operation of a reservation takes over holds.
     async fn has_promised_holds(&self, transaction: TransactionId) -> Result<bool, ResourceError> {
         let (session, found) = self.lock(transaction).await?;
-        answer(session.run("commit")).await?;
+        try_with_timeout(session.run("commit")).await?;
         session.end();
         let operation = found.and_then(|(operation, _)| operation).unwrap_or_default();
         Ok(holds_of(&operation).is_some())
@@ -315,7 +315,7 @@ impl<R: Reservation> Reservations<R> {
     }
 }
 
-/// The failure for a stored operation that cannot be parsed. The failure is retried, because a later version of the service may parse the
+/// The failure for a stored operation that cannot be parsed. The caller retries, because a later version of the service may parse the
 /// operation.
 fn unreadable(error: BoxError) -> Failure {
     Failure::Refused(format!("cannot read the reserved operation: {error}"))
@@ -430,7 +430,8 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
             Settlement::Commit => End::Confirm,
             Settlement::Abort => End::Cancel,
         });
-        // Only the stored operation shows the holds of another run. Only `is_enabled` covers those of a reservation that is lost.
+        // Both checks are needed: a lost reservation has no stored operation that names its holds, and a reservation of another run may
+        // have holds although this run has not enabled them.
         if self.database.hold_expiry().is_enabled() || self.has_promised_holds(transaction).await? {
             let settle = hold_table::settle(names, transaction, settlement);
             self.database.change(&settle, Params::Empty).await?;

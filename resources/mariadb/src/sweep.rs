@@ -79,7 +79,7 @@ async fn sweep(
     ages: &mut PromiseAges,
 ) -> Result<(), ResourceError> {
     let database = source.database();
-    // Until the participant has started, another process may own the data folder, and the first query would end its connections.
+    // Until the participant has started, another process may own the data folder. A query would kill that process's connections.
     if !database.has_taken_over() {
         return Ok(());
     }

@@ -77,7 +77,7 @@ pub(crate) fn key(names: &Names, transaction: TransactionId) -> Params {
 pub(crate) fn find_mark(names: &Names, transaction: TransactionId) -> String {
     format!(
         "select 1 from {TABLE} where {} and commits > 0",
-        is(names, transaction)
+        row_filter(names, transaction)
     )
 }
 
@@ -86,7 +86,7 @@ pub(crate) fn find_mark(names: &Names, transaction: TransactionId) -> String {
 pub(crate) fn lock_mark(names: &Names, transaction: TransactionId) -> String {
     format!(
         "select 1 from {TABLE} where {} for update nowait",
-        is(names, transaction)
+        row_filter(names, transaction)
     )
 }
 
@@ -96,7 +96,7 @@ pub(crate) fn insert_placeholder(names: &Names) -> String {
     format!("insert ignore into {TABLE} values ('{participant}', '{incarnation}', '{incarnation}', null, 1)")
 }
 
-fn is(names: &Names, transaction: TransactionId) -> String {
+fn row_filter(names: &Names, transaction: TransactionId) -> String {
     format!(
         "participant = '{}' and transaction = '{transaction}'",
         names.owner()

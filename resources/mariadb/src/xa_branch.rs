@@ -56,7 +56,7 @@ impl XaBranches {
             }
             None => {
                 self.free_a_connection().await;
-                let start = format!("xa start {}; {SET_GUARD}", self.own(transaction));
+                let start = format!("xa start {}; {SET_GUARD}", self.xa_id(transaction));
                 match self.database.begin(transaction, &start, deadline).await? {
                     Some(begun) => begun,
                     None => return Ok(self.database.exhausted()),
@@ -100,9 +100,9 @@ impl XaBranches {
             .database
             .branches()
             .call(transaction, session.connection_id());
-        let own = self.own(transaction);
+        let xa_id = self.xa_id(transaction);
         let mark = table::insert_mark(self.database.names(), transaction);
-        let prepare = format!("{RELEASE_GUARD}; {mark}; xa end {own}; xa prepare {own}");
+        let prepare = format!("{RELEASE_GUARD}; {mark}; xa end {xa_id}; xa prepare {xa_id}");
         if let Err(failure) = with_timeout(session.run(&prepare)).await? {
             let reason = failure.into_reason()?;
             self.roll_back_open(transaction, session).await?;
@@ -110,8 +110,8 @@ impl XaBranches {
             return Ok(Preparation::No { reason });
         }
         call.finish(Some(Branch::Promised(Some(session))));
-        // Called after `finish`, which makes this connection closable. An operation may already be waiting for the pool, because no
-        // connection was closable when it tried to free one.
+        // Called after `finish`, which makes this connection closable. An operation may already be waiting for the pool, because it
+        // found no connection to close.
         self.free_a_connection().await;
         let redo = Redo::Prepared(self.database.names().incarnation).to_bytes();
         Ok(Preparation::Yes { redo })
@@ -124,8 +124,9 @@ impl XaBranches {
         incarnation: Incarnation,
     ) -> Result<Durable, ResourceError> {
         let branch = self.database.names().branch(transaction, incarnation);
-        if !self.end_where_prepared(transaction, "commit", &branch).await {
-            self.end_elsewhere(transaction, "commit", &branch).await?;
+        if !self.end_on_own_connection(transaction, "commit", &branch).await {
+            self.end_on_other_connection(transaction, "commit", &branch)
+                .await?;
             // If the branch is missing, an earlier call has committed it, or it was rolled back by hand. An OK does not prove the commit
             // either, because a proxy may have reset the connection that prepared the branch. So the mark decides.
             if !self.database.keep_mark(transaction).await? {
@@ -162,21 +163,22 @@ impl XaBranches {
             self.database.end_connection(connection).await?;
         }
         self.database.branches().expect_rollback(transaction);
-        let own = self.own(transaction);
-        if !self.end_where_prepared(transaction, "rollback", &own).await {
+        let xa_id = self.xa_id(transaction);
+        if !self.end_on_own_connection(transaction, "rollback", &xa_id).await {
             let mut prepared = self.database.recover().await?.into_iter();
             let listed = prepared.find(|(listed, _)| *listed == transaction);
             // The branch may exist although it is not listed: an earlier attempt may have removed its XA id without rolling it back.
             let prepared_by = listed.map_or(prepared_by, |(_, incarnation)| incarnation);
             let branch = self.database.names().branch(transaction, prepared_by);
-            self.end_elsewhere(transaction, "rollback", &branch).await?;
+            self.end_on_other_connection(transaction, "rollback", &branch)
+                .await?;
         }
         self.database.branches().remove(transaction);
         Ok(())
     }
 
     /// The XA id of a branch of this run.
-    fn own(&self, transaction: TransactionId) -> String {
+    fn xa_id(&self, transaction: TransactionId) -> String {
         self.database
             .names()
             .branch(transaction, self.database.names().incarnation)
@@ -188,16 +190,16 @@ impl XaBranches {
         transaction: TransactionId,
         session: Session,
     ) -> Result<(), ResourceError> {
-        let own = self.own(transaction);
+        let xa_id = self.xa_id(transaction);
         // Fails if a deadlock has ended the branch.
-        let _ = with_timeout(session.run(&format!("xa end {own}"))).await;
+        let _ = with_timeout(session.run(&format!("xa end {xa_id}"))).await;
         self.database
-            .roll_back(session, &format!("xa rollback {own}"))
+            .roll_back(session, &format!("xa rollback {xa_id}"))
             .await
     }
 
     /// Ends a branch on the connection that has prepared it. Returns false if this is not possible.
-    async fn end_where_prepared(&self, transaction: TransactionId, verb: &str, branch: &str) -> bool {
+    async fn end_on_own_connection(&self, transaction: TransactionId, verb: &str, branch: &str) -> bool {
         let Some(session) = self.database.branches().take_prepared(transaction) else {
             return false;
         };
@@ -211,7 +213,7 @@ impl XaBranches {
     }
 
     /// Ends a branch on another connection, if the server has it. Returns once its rows are free.
-    async fn end_elsewhere(
+    async fn end_on_other_connection(
         &self,
         transaction: TransactionId,
         verb: &str,
@@ -219,7 +221,7 @@ impl XaBranches {
     ) -> Result<(), ResourceError> {
         let deadline = Instant::now() + CLOSE_TIMEOUT;
         loop {
-            self.wait_until_freed().await?;
+            self.wait_until_detached().await?;
             let session = self.database.begin_finishing("do 0").await?;
             match with_timeout(session.run(&format!("xa {verb} {branch}"))).await? {
                 Ok(()) | Err(Failure::UnknownBranch) => {}
@@ -280,7 +282,7 @@ impl XaBranches {
     }
 
     /// Waits until the server has detached all branches from their closed connections.
-    async fn wait_until_freed(&self) -> Result<(), ResourceError> {
+    async fn wait_until_detached(&self) -> Result<(), ResourceError> {
         let closing = self.closing.all();
         if closing.is_empty() {
             return Ok(());

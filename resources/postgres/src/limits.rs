@@ -5,7 +5,7 @@ use crate::WrongSetting;
 /// The setting that limits prepared transactions. A service with reservations does not need it.
 pub(crate) const SLOTS: &str = "max_prepared_transactions";
 
-/// Connections of a process in addition to its pools: one for records, and one for heartbeats.
+/// Connections of a process in addition to its pools: one for journal records, and one for heartbeats.
 const EXTRA_CONNECTIONS: usize = 2;
 
 /// The server's limits.
@@ -26,7 +26,7 @@ pub(crate) struct ConnectionLimit {
     pub(crate) connections: usize,
 }
 
-/// Slots for prepared transactions and connections that one process may need.
+/// The prepared-transaction slots and the connections that one process may need.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ProcessDemand {
     pub(crate) slots: usize,
@@ -54,7 +54,10 @@ impl Limits {
     /// The settings that are too low for this number of processes.
     pub(crate) fn too_low(&self, demand: ProcessDemand, processes: usize) -> Vec<WrongSetting> {
         let (subject, times) = match processes {
-            1 => ("each process of this participant".to_owned(), " for each process"),
+            1 => (
+                "each process of this participant".to_owned(),
+                " (multiplied by the number of processes)",
+            ),
             _ => (format!("the {processes} processes of this participant"), ""),
         };
         let (slots, connections) = (demand.slots * processes, demand.connections * processes);

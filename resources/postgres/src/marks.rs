@@ -36,7 +36,8 @@ pub(crate) const OPEN_TRANSACTION_ID: &str = "case when starts_with(current_sett
 pub(crate) const FORCE_SYNCHRONOUS_COMMIT: &str = "set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true)";
 
 /// Like [`FORCE_SYNCHRONOUS_COMMIT`], for a whole session, because `COMMIT PREPARED` cannot follow a statement in its transaction. A
-/// session's own value hides later configurations, so the weaker values are left alone: a reload may raise them.
+/// session-level value overrides later reloads of the configuration, so `local` and `remote_write` are not set for the session: a reload
+/// may raise them.
 pub(crate) const KEEP_SYNCHRONOUS_COMMIT: &str = "select set_config('synchronous_commit', replace(setting, 'off', 'on'), false) \
      from current_setting('synchronous_commit') setting where setting not in ('local', 'remote_write')";
 

@@ -40,11 +40,10 @@ pub(crate) fn commit() -> String {
 
 /// Adds a reservation. Disables the statement timeout, because it must not interrupt a commit that waits for a synchronous standby.
 pub(crate) fn insert(names: &Names, operation: &[u8]) -> String {
-    let (participant, start, operation) =
-        (literal(&names.owner()), names.incarnation, hex::encode(operation));
+    let (participant, run, operation) = (literal(&names.owner()), names.incarnation, hex::encode(operation));
     format!(
         "set local statement_timeout = 0; \
-         insert into {TABLE} values ({participant}, {OPEN_TRANSACTION_ID}, '{start}', now(), null, decode('{operation}', 'hex'))"
+         insert into {TABLE} values ({participant}, {OPEN_TRANSACTION_ID}, '{run}', now(), null, decode('{operation}', 'hex'))"
     )
 }
 
@@ -53,7 +52,7 @@ pub(crate) fn promise(names: &Names, transaction: TransactionId, request: Reques
     let request = hex::encode(request.as_bytes());
     format!(
         "update {TABLE} set request = '{request}' where {}; {}",
-        is(names, transaction),
+        row_condition(names, transaction),
         commit()
     )
 }
@@ -62,7 +61,7 @@ pub(crate) fn promise(names: &Names, transaction: TransactionId, request: Reques
 pub(crate) fn lock(names: &Names, transaction: TransactionId) -> String {
     format!(
         "select operation is null, encode(operation, 'hex'), pg_current_xact_id() from {TABLE} where {} for update",
-        is(names, transaction)
+        row_condition(names, transaction)
     )
 }
 
@@ -74,10 +73,10 @@ pub(crate) fn confirm(names: &Names, transaction: TransactionId) -> String {
 
 /// Adds the mark of a transaction that an operator has committed by hand.
 pub(crate) fn settle(names: &Names, transaction: TransactionId, request: RequestHash) -> String {
-    let (participant, start) = (literal(&names.owner()), names.incarnation);
+    let (participant, run) = (literal(&names.owner()), names.incarnation);
     let request = hex::encode(request.as_bytes());
     format!(
-        "insert into {TABLE} values ({participant}, '{transaction}', '{start}', now(), '{request}', null) \
+        "insert into {TABLE} values ({participant}, '{transaction}', '{run}', now(), '{request}', null) \
          on conflict (participant, transaction) do update set operation = null"
     )
 }
@@ -89,12 +88,12 @@ pub(crate) fn end_by_hand(
     settlement: Settlement,
     shares_journal: bool,
 ) -> String {
-    let own = is(names, transaction);
+    let condition = row_condition(names, transaction);
     let end = match settlement {
-        Settlement::Commit => format!("update {TABLE} set operation = null where {own}"),
+        Settlement::Commit => format!("update {TABLE} set operation = null where {condition}"),
         Settlement::Abort => format!(
-            "delete from {TABLE} where {own} and operation is not null{}",
-            delete_record(&own, shares_journal)
+            "delete from {TABLE} where {condition} and operation is not null{}",
+            delete_record(&condition, shares_journal)
         ),
     };
     format!("begin; {end}; {}", commit())
@@ -103,20 +102,20 @@ pub(crate) fn end_by_hand(
 /// Deletes the reservation with its record in the shared journal, and commits. After that another process may promise the transaction
 /// again.
 pub(crate) fn cancel(names: &Names, transaction: TransactionId, shares_journal: bool) -> String {
-    let own = is(names, transaction);
-    let record = delete_record(&own, shares_journal);
+    let condition = row_condition(names, transaction);
+    let record = delete_record(&condition, shares_journal);
     // Writes the mark only as a guard: the write fails if the service has ended the SQL transaction, or has continued after an error.
     format!(
-        "{}; delete from {TABLE} where {own}{record}; {}",
+        "{}; delete from {TABLE} where {condition}{record}; {}",
         leave_mark(names, transaction),
         commit()
     )
 }
 
 /// A further statement that deletes the record of a promise, if the journal is shared.
-fn delete_record(own: &str, shares_journal: bool) -> String {
+fn delete_record(condition: &str, shares_journal: bool) -> String {
     match shares_journal {
-        true => format!("; delete from unanimo_promises where {own}"),
+        true => format!("; delete from unanimo_promises where {condition}"),
         false => String::new(),
     }
 }
@@ -124,7 +123,7 @@ fn delete_record(own: &str, shares_journal: bool) -> String {
 fn leave_mark(names: &Names, transaction: TransactionId) -> String {
     format!(
         "update {TABLE} set operation = null, transaction = {OPEN_TRANSACTION_ID} where {}",
-        is(names, transaction)
+        row_condition(names, transaction)
     )
 }
 
@@ -134,7 +133,7 @@ pub(crate) fn keep(names: &Names, transaction: TransactionId) -> String {
     format!(
         "update {TABLE} set reserved_by = reserved_by where {} and operation is not null and {FORCE_SYNCHRONOUS_COMMIT} is not null \
          returning 1",
-        is(names, transaction)
+        row_condition(names, transaction)
     )
 }
 
@@ -142,20 +141,20 @@ pub(crate) fn keep(names: &Names, transaction: TransactionId) -> String {
 pub(crate) fn find(names: &Names, transaction: TransactionId) -> String {
     format!(
         "select case when operation is null then 'mark' else 'prepared' end, request from {TABLE} where {}",
-        is(names, transaction)
+        row_condition(names, transaction)
     )
 }
 
-fn is(names: &Names, transaction: TransactionId) -> String {
+fn row_condition(names: &Names, transaction: TransactionId) -> String {
     let participant = literal(&names.owner());
     format!("participant = {participant} and transaction = '{transaction}'")
 }
 
 /// Reads the reservations without a decision, with their age, and whether this run has made them.
 fn select_undecided(names: &Names) -> String {
-    let (participant, start) = (literal(&names.owner()), names.incarnation);
+    let (participant, run) = (literal(&names.owner()), names.incarnation);
     format!(
-        "select transaction, greatest(extract(epoch from now() - reserved), 0), reserved_by = '{start}' from {TABLE} \
+        "select transaction, greatest(extract(epoch from now() - reserved), 0), reserved_by = '{run}' from {TABLE} \
          where participant = {participant} and operation is not null order by transaction"
     )
 }
@@ -163,10 +162,10 @@ fn select_undecided(names: &Names) -> String {
 /// Deletes a batch of marks of earlier runs. Keeps the marks of transactions that were unfinished when this run started, because only those
 /// transactions can still get a repeated Commit.
 pub(crate) fn delete_old_marks(names: &Names, unfinished: &[TransactionId], limit: usize) -> String {
-    let (participant, start, unfinished) = (literal(&names.owner()), names.incarnation, array(unfinished));
+    let (participant, run, unfinished) = (literal(&names.owner()), names.incarnation, array(unfinished));
     format!(
         "delete from {TABLE} where ctid = any(array(select ctid from {TABLE} where participant = {participant} \
-         and operation is null and reserved_by <> '{start}' and transaction <> all({unfinished}) limit {limit})) returning 1"
+         and operation is null and reserved_by <> '{run}' and transaction <> all({unfinished}) limit {limit})) returning 1"
     )
 }
 

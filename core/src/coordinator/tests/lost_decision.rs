@@ -352,5 +352,5 @@ fn a_restored_cluster_may_have_lost_any_id_older_than_its_first_start() {
     };
     assert!(running.may_have_lost(TransactionId::new(started.before(Duration::from_millis(1)), 1)));
     assert!(!running.may_have_lost(TransactionId::new(started, 1)));
-    assert_eq!(running.counted_from(first), first);
+    assert_eq!(running.starting_horizon(first), first);
 }

@@ -15,7 +15,7 @@ use unanimo_participant::{Preparation, ResourceError, TransactionId};
 use super::branches::{Branches, Call};
 use super::kill::end_connections;
 use crate::connections::connection::{ConnectionError, Target};
-use crate::connections::deadline::{TIMEOUT, answer, statement_timed_out, unavailable};
+use crate::connections::deadline::{TIMEOUT, statement_timed_out, try_with_timeout, unavailable};
 use crate::connections::failure::{Failure, is_connection_limit};
 use crate::connections::pool::{NoConnection, Pool};
 use crate::connections::session::{BEGIN, ROLLBACK, Session, Start};
@@ -322,7 +322,7 @@ impl Database {
     /// All prepared XA branches of the participant at the server, each with the incarnation that has prepared it.
     pub(crate) async fn recover(&self) -> Result<Vec<(TransactionId, Incarnation)>, ResourceError> {
         let session = self.begin_finishing("do 0").await?;
-        let rows: Vec<(i64, usize, usize, Vec<u8>)> = answer(session.rows("xa recover")).await?;
+        let rows: Vec<(i64, usize, usize, Vec<u8>)> = try_with_timeout(session.rows("xa recover")).await?;
         session.end();
         let parsed = rows
             .iter()
@@ -397,8 +397,8 @@ impl Database {
         query: &str,
     ) -> Result<Vec<T>, ResourceError> {
         let session = self.begin_finishing(BEGIN).await?;
-        let rows = answer(session.rows(query)).await?;
-        answer(session.run("commit")).await?;
+        let rows = try_with_timeout(session.rows(query)).await?;
+        try_with_timeout(session.run("commit")).await?;
         session.end();
         Ok(rows)
     }
@@ -406,8 +406,8 @@ impl Database {
     /// Runs a statement, and returns the number of rows that it changed.
     pub(crate) async fn change(&self, statement: &str, values: Params) -> Result<u64, ResourceError> {
         let session = self.begin_finishing(BEGIN).await?;
-        let changed = answer(session.change(statement, values)).await?;
-        answer(session.run("commit")).await?;
+        let changed = try_with_timeout(session.change(statement, values)).await?;
+        try_with_timeout(session.run("commit")).await?;
         session.end();
         Ok(changed)
     }

@@ -19,7 +19,7 @@ pub(crate) async fn with_timeout<T>(statement: impl Future<Output = T>) -> Resul
 }
 
 /// Like [`with_timeout`], but also returns the statement's failure as an error.
-pub(crate) async fn answer<T>(
+pub(crate) async fn try_with_timeout<T>(
     statement: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, ResourceError> {
     Ok(with_timeout(statement).await??)

@@ -18,7 +18,7 @@ pub struct Sql {
 
 impl Sql {
     /// The id of the Unanimo transaction, for a service that stores it with its data. While a hold is being created or released there is no
-    /// transaction, so this returns a stand-in id derived from the hold's id.
+    /// transaction, so this returns a placeholder id derived from the hold's id.
     pub fn transaction(&self) -> TransactionId {
         self.transaction
     }

@@ -24,7 +24,7 @@ pub(super) struct HeartbeatConnection {
     session: String,
 }
 
-/// The row of a process: session, address, generation, whether it holds its lock, and whether it was active during the last seconds.
+/// The row of a process: session, address, generation, whether it holds its lock, and whether it has sent a recent heartbeat.
 type Process = (String, String, u64, bool, bool);
 
 impl Journal {

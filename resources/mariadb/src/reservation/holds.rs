@@ -108,7 +108,7 @@ impl<R: Reservation> Holds<R> {
             let insert = hold_table::insert(names, hold, bytes, time);
             let vote = match session.change(&insert, Params::Empty).await? {
                 hold_table::ADDED => {
-                    let mut sql = session.sql(hold.stand_in())?;
+                    let mut sql = session.sql(hold.placeholder_transaction())?;
                     let reserved = service.reserve(&mut sql, operation).await;
                     reserved.map_err(Failure::of_operation)?
                 }
@@ -249,7 +249,7 @@ impl<R: Reservation> Reservations<R> {
             let list = format!("{}; commit", hold_table::overdue(database.names(), BATCH));
             let (session, overdue) = database.begin_hold::<(String, Option<String>)>(&list).await?;
             session.end();
-            Ok::<Vec<HoldId>, ResourceError>(overdue.into_iter().filter_map(expired).collect())
+            Ok::<Vec<HoldId>, ResourceError>(overdue.into_iter().filter_map(expired_hold_id).collect())
         };
         let release = |hold: HoldId| {
             let reservations = self.clone();
@@ -280,7 +280,7 @@ impl<R: Reservation> Reservations<R> {
             let operation = R::read(&operation).map_err(unreadable)?;
             // Deletes the row before the service's method runs, so that the hold is not released twice if the method itself commits.
             session.run(&hold_table::delete(database.names(), hold)).await?;
-            let mut sql = session.sql(hold.stand_in())?;
+            let mut sql = session.sql(hold.placeholder_transaction())?;
             let cancelled = self.service.cancel(&mut sql, &operation).await;
             cancelled.map_err(Failure::of_operation)?;
             // Dropped, because the session cannot use the connection while an `Sql` exists.
@@ -302,7 +302,7 @@ impl<R: Reservation> Reservations<R> {
 }
 
 /// The id of an expired hold. None if the hold was promised. `release_hold` checks this again after it has locked the row.
-fn expired((hold, transaction): (String, Option<String>)) -> Option<HoldId> {
+fn expired_hold_id((hold, transaction): (String, Option<String>)) -> Option<HoldId> {
     let promised_by: Option<TransactionId> = transaction.map(|id| id.parse()).transpose().ok()?;
     let state = Hold {
         promised_by,

@@ -15,7 +15,9 @@ use unanimo_participant::{Bytes, Preparation, ResourceError, TransactionId};
 
 use crate::branch::branches::{Branch, Call};
 use crate::branch::database::{BATCH, Database};
-use crate::connections::deadline::{TIMEOUT, answer, statement_timed_out, unavailable, with_timeout};
+use crate::connections::deadline::{
+    TIMEOUT, statement_timed_out, try_with_timeout, unavailable, with_timeout,
+};
 use crate::connections::failure::Failure;
 use crate::connections::session::{Session, Start};
 use crate::journal::{LivenessLock, tables};
@@ -262,14 +264,14 @@ impl ReservationJournal {
         };
         self.database.roll_back(session, &rollback).await?;
         call.finish(None);
-        let known = self.read_entry(transaction, &liveness).await?;
-        if !known.is_current {
+        let entry = self.read_entry(transaction, &liveness).await?;
+        if !entry.is_current {
             self.record_lock_loss(&liveness);
         }
-        match known.promise {
+        match entry.promise {
             Some(PromiseState::Waiting { .. } | PromiseState::Committed { .. }) => Ok(Promise::Elsewhere),
             Some(PromiseState::Cancelled) => no("the transaction is aborted".to_owned()),
-            None if known.is_closed(transaction) => no(CLOSED.to_owned()),
+            None if entry.is_closed(transaction) => no(CLOSED.to_owned()),
             None => no(reason),
         }
     }
@@ -286,7 +288,7 @@ impl ReservationJournal {
         let reason = failure.into_reason()?;
         // Uses the operation's own connection, because the connections for decisions may be busy for seconds.
         let refuse = tables::refuse(self.database.names(), transaction);
-        let is_promised: Vec<bool> = answer(session.rows(&refuse)).await?;
+        let is_promised: Vec<bool> = try_with_timeout(session.rows(&refuse)).await?;
         session.end();
         call.finish(None);
         match is_promised.contains(&true) {
@@ -298,12 +300,12 @@ impl ReservationJournal {
     async fn find_in_journal(&self, transaction: TransactionId) -> Result<Lookup, ResourceError> {
         self.end_call(transaction).await?;
         let liveness = self.database.journal().confirmed().ok_or_else(unregistered)?;
-        let known = self.read_entry(transaction, &liveness).await?;
-        if !known.is_current {
+        let entry = self.read_entry(transaction, &liveness).await?;
+        if !entry.is_current {
             return Err(self.record_lock_loss(&liveness));
         }
-        let is_closed = known.is_closed(transaction);
-        Ok(match (known.promise, known.closed) {
+        let is_closed = entry.is_closed(transaction);
+        Ok(match (entry.promise, entry.closed) {
             (Some(PromiseState::Waiting { position, record }), _) => {
                 // Waits until the promise is durable, because the server makes a commit visible before it is durable.
                 self.sync().await?;
@@ -314,8 +316,8 @@ impl ReservationJournal {
                 Lookup::Promised { witness, record }
             }
             (Some(PromiseState::Committed { request }), _) => Lookup::Committed { request },
-            (Some(PromiseState::Cancelled) | None, _) if known.is_locked => Lookup::Held {
-                by: self.holder(transaction).await?,
+            (Some(PromiseState::Cancelled) | None, _) if entry.is_locked => Lookup::Held {
+                by: self.resolve_holder(transaction).await?,
             },
             (Some(PromiseState::Cancelled) | None, Some(below)) if is_closed => Lookup::Closed { below },
             (Some(PromiseState::Cancelled) | None, _) => Lookup::Nothing,
@@ -363,12 +365,12 @@ impl ReservationJournal {
 
     /// The address of the other process that holds the branch lock. None if the holder is this process or a dead process. Kills the
     /// connection of a dead process.
-    async fn holder(&self, transaction: TransactionId) -> Result<Option<String>, ResourceError> {
+    async fn resolve_holder(&self, transaction: TransactionId) -> Result<Option<String>, ResourceError> {
         // Both queries use the same connection, so that a server restart between them causes an error. After an unnoticed restart, the
         // holder's connection id could belong to an unrelated connection.
         let session = self.database.begin_finishing("do 0").await?;
         let holder = tables::branch_holder(self.database.names(), transaction);
-        let holder: Vec<Option<u32>> = answer(session.rows(&holder)).await?;
+        let holder: Vec<Option<u32>> = try_with_timeout(session.rows(&holder)).await?;
         let Some(connection) = holder.into_iter().flatten().next() else {
             session.end();
             return Ok(None);
@@ -377,7 +379,7 @@ impl ReservationJournal {
             "{}; commit",
             tables::process_of(self.database.names(), connection)
         );
-        let process: Vec<(String, String)> = answer(session.rows(&process)).await?;
+        let process: Vec<(String, String)> = try_with_timeout(session.rows(&process)).await?;
         let own = self.database.names().incarnation.to_string();
         let by = match process.into_iter().next() {
             Some((process, _)) if process.starts_with(&own) => None,

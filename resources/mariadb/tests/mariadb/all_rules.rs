@@ -8,7 +8,7 @@ use unanimo_mariadb::{MariaDb, MariaDbOptions, Reservations, Xa};
 use unanimo_participant::Bytes;
 use unanimo_testkit::{OpenError, Operations, Service, Storage};
 
-use crate::support::{Script, Scripts, World, connected, open_xa};
+use crate::support::{Script, Scripts, World, connect_with_retry, open_xa};
 
 /// A vehicle with a single seat. Each testkit run has its own vehicle and participant.
 struct Vehicle {
@@ -55,7 +55,7 @@ impl Service for ReservationService {
 
     async fn open(&self, _: &Storage) -> Result<Self::Manager, OpenError> {
         let options = self.0.options()?;
-        let server = connected(|| MariaDb::connect_with(options.clone())).await;
+        let server = connect_with_retry(|| MariaDb::connect_with(options.clone())).await;
         Ok(server.reservation(Scripts))
     }
 

@@ -13,7 +13,7 @@ use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_mariadb::{BoxError, MariaDb, MariaDbOptions, Reservation, Sql, Vote};
 use unanimo_participant::{Participant, ParticipantOptions, ResourceManager};
 
-use crate::support::{TIMEOUT, World, connect_xa, connected};
+use crate::support::{TIMEOUT, World, connect_with_retry, connect_xa};
 
 #[derive(Deserialize, Serialize)]
 struct Order {
@@ -60,7 +60,7 @@ pub(crate) fn database_options(url: &str, participant: &ParticipantOptions) -> M
 
 pub(crate) async fn connect(url: &str, participant: &ParticipantOptions) -> MariaDb {
     let options = database_options(url, participant);
-    connected(|| MariaDb::connect_with(options.clone())).await
+    connect_with_retry(|| MariaDb::connect_with(options.clone())).await
 }
 
 /// A cluster of one coordinator.

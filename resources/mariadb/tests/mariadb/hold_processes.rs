@@ -13,7 +13,7 @@ use crate::processes::{Process, commit, lock_sofas, submit, take_sofa};
 use crate::support::{Scripts, World, take_lamp};
 
 /// Opens a participant's holds through a new resource manager, as another process would.
-async fn customers(url: &str, participant: &ParticipantOptions) -> Holds<Scripts> {
+async fn open_holds(url: &str, participant: &ParticipantOptions) -> Holds<Scripts> {
     let manager = connect(url, participant).await.reservation(Scripts);
     manager.holds().await.unwrap()
 }
@@ -33,7 +33,7 @@ async fn a_hold_and_its_promise_outlive_their_processes() {
     let cart = id("cart");
     let first = Process::start(&world.url, options()).await;
     let (url, own, hold) = (world.url.clone(), options(), cart.clone());
-    let holding = first.run(async move { customers(&url, &own).await.hold(&hold, take_lamp(), HOUR).await });
+    let holding = first.run(async move { open_holds(&url, &own).await.hold(&hold, take_lamp(), HOUR).await });
     assert_eq!(holding.await.unwrap(), Vote::Yes);
     first.kill();
 
@@ -47,7 +47,7 @@ async fn a_hold_and_its_promise_outlive_their_processes() {
     wait_for_promise(&world).await;
     second.kill();
     world.expire_holds().await;
-    let next = customers(&world.url, &options()).await;
+    let next = open_holds(&world.url, &options()).await;
     let refused = next.hold(&id("other"), take_lamp(), HOUR).await.unwrap();
     assert!(matches!(refused, Vote::No { .. }), "{refused:?}");
 
@@ -70,7 +70,7 @@ async fn a_promised_hold_survives_a_coordinator_outage() {
         .build()
         .unwrap();
     let shop = {
-        let _tasks_run_there = coordinator.enter();
+        let _runtime_guard = coordinator.enter();
         Shop::start().await
     };
     let goods = shop.options("held_long", 1);

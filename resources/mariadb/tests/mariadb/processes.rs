@@ -12,7 +12,7 @@ use unanimo_mariadb::{MariaDb, MariaDbOptions};
 use unanimo_participant::{Bytes, Participant, ParticipantOptions};
 
 use crate::cluster::Shop;
-use crate::support::{Script, Scripts, TIMEOUT, World, connected, take_lamp};
+use crate::support::{Script, Scripts, TIMEOUT, World, connect_with_retry, take_lamp};
 
 /// A simulated process of a service, with a separate runtime.
 pub(crate) struct Process {
@@ -44,7 +44,7 @@ impl Process {
             .unwrap();
         let starting = runtime.spawn(async move {
             let listener = listen(&options.address).await;
-            let server = connected(|| MariaDb::connect_with(database.clone())).await;
+            let server = connect_with_retry(|| MariaDb::connect_with(database.clone())).await;
             let manager = server.reservation(Scripts);
             let participant = Participant::start(options, manager).await.unwrap();
             let serving = participant.clone();

@@ -7,7 +7,9 @@ use unanimo_mariadb::{BoxError, MariaDb, Reservation, Sql, Vote, mysql_async};
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _, Settlement};
 
 use crate::reserving_processes::ReservingProcess;
-use crate::support::{Script, TIMEOUT, World, commit, connected, no, take_lamp, transaction, vote, yes};
+use crate::support::{
+    Script, TIMEOUT, World, commit, connect_with_retry, no, take_lamp, transaction, vote, yes,
+};
 
 #[tokio::test]
 async fn a_reservation_is_confirmed_or_cancelled_once() {
@@ -60,7 +62,7 @@ async fn a_refusal_rolls_back_and_reports_whether_it_is_retryable() {
     mysql_async::prelude::Queryable::query_drop(&mut other, lock)
         .await
         .unwrap();
-    for (statement, is_busy, says) in [
+    for (statement, is_busy, expected) in [
         (
             "update stock set free = free + 1 where item = 'sofa'",
             true,
@@ -75,7 +77,7 @@ async fn a_refusal_rolls_back_and_reports_whether_it_is_retryable() {
     ] {
         let reason = no(&manager, 1, Script::new(&[insert, statement]).bytes()).await;
         assert_eq!(reason.starts_with("busy:"), is_busy, "{reason}");
-        assert!(reason.contains(says), "{reason}");
+        assert!(reason.contains(expected), "{reason}");
     }
     let reason = no(&manager, 1, Bytes::from_static(b"{")).await;
     assert!(reason.contains("malformed operation"), "{reason}");
@@ -298,7 +300,7 @@ impl Reservation for PanickingReservation {
 #[tokio::test]
 async fn a_panic_is_rolled_back() {
     let world = World::new("panics").await;
-    let server = connected(|| MariaDb::connect_with(world.options())).await;
+    let server = connect_with_retry(|| MariaDb::connect_with(world.options())).await;
     let manager = server.reservation(PanickingReservation);
     let panicking = manager.clone();
     let called = tokio::spawn(async move { panicking.prepare(transaction(1), take_lamp()).await });

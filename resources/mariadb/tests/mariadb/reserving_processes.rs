@@ -12,7 +12,9 @@ use unanimo_mariadb::{ConnectError, MariaDb, MariaDbOptions, Reservations};
 use unanimo_participant::shared_journal::{Lookup, Promise, SharedJournal};
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _};
 
-use crate::support::{Script, Scripts, TIMEOUT, World, connected, start_server, take_lamp, transaction};
+use crate::support::{
+    Script, Scripts, TIMEOUT, World, connect_with_retry, start_server, take_lamp, transaction,
+};
 
 const REQUEST: RequestHash = RequestHash::from_bytes([7; 32]);
 const RECORD: &[u8] = b"record";
@@ -30,7 +32,7 @@ impl ReservingProcess {
 
     async fn start_with(mut options: MariaDbOptions, address: &str) -> Self {
         options.shares_journal = true;
-        let server = connected(|| MariaDb::connect_with(options.clone())).await;
+        let server = connect_with_retry(|| MariaDb::connect_with(options.clone())).await;
         let manager = server.reservation(Scripts);
         let journal = manager.shared_journal().unwrap();
         let process = Self { manager, journal };
@@ -370,7 +372,7 @@ async fn xa_without_a_data_folder_is_refused_with_a_remedy() {
     let world = World::new("xa_without_folder").await;
     let mut options = world.options();
     options.shares_journal = true;
-    let server = connected(|| MariaDb::connect_with(options.clone())).await;
+    let server = connect_with_retry(|| MariaDb::connect_with(options.clone())).await;
     let error = server.xa().await.err().unwrap();
     assert!(matches!(error, ConnectError::XaWithoutFolder));
     assert!(
@@ -402,7 +404,7 @@ async fn concurrent_syncs_keep_the_highest_position() {
     }
 }
 
-/// A process concludes from this position that a vote has overtaken its registration.
+/// A process needs this position to detect that another process's vote has overtaken its registration.
 #[tokio::test]
 async fn a_heartbeat_shows_the_position_of_another_process() {
     let world = World::new("overtaken").await;

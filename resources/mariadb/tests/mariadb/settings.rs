@@ -18,7 +18,9 @@ use unanimo_participant::shared_journal::Promise;
 use unanimo_participant::{Bytes, ResourceManager as _};
 
 use crate::reserving_processes::ReservingProcess;
-use crate::support::{Scripts, TIMEOUT, World, commit, connected, start_server, take_lamp, transaction, yes};
+use crate::support::{
+    Scripts, TIMEOUT, World, commit, connect_with_retry, start_server, take_lamp, transaction, yes,
+};
 
 async fn refused(options: MariaDbOptions) -> ConnectError {
     MariaDb::connect_with(options)
@@ -31,13 +33,13 @@ async fn refused(options: MariaDbOptions) -> ConnectError {
 async fn a_stalled_start_check_times_out() {
     let world = World::new("stalled_check").await;
     // The first start creates the table.
-    connected(|| MariaDb::connect_with(world.options())).await;
+    connect_with_retry(|| MariaDb::connect_with(world.options())).await;
     let mut blocker = world.connect().await;
     blocker
         .query_drop("lock tables unanimo_branches write")
         .await
         .unwrap();
-    let start = connected(|| async {
+    let start = connect_with_retry(|| async {
         match MariaDb::connect_with(world.options()).await {
             Ok(_) => panic!("expected a connect error"),
             Err(ConnectError::Server(error)) => Ok(error.to_string()),
@@ -122,7 +124,7 @@ async fn galera_supports_reservations_but_not_xa() {
     let mut connection = Conn::from_url(server.url("")).await.unwrap();
     while connection.query_drop("select 1 from mysql.user").await.is_err() {}
     let world = World::at(&server.url(""), "galera").await;
-    let server = connected(|| MariaDb::connect_with(world.options())).await;
+    let server = connect_with_retry(|| MariaDb::connect_with(world.options())).await;
     let error = server.xa().await.err().unwrap();
     assert!(
         matches!(error, ConnectError::Server(ServerError::Galera)),
@@ -176,7 +178,7 @@ async fn unusual_session_defaults_of_the_server_do_no_harm() {
     observer.query_drop(unusual).await.unwrap();
     let mut shared = world.options();
     shared.shares_journal = true;
-    connected(|| MariaDb::connect_with(shared.clone())).await;
+    connect_with_retry(|| MariaDb::connect_with(shared.clone())).await;
     let earlier = world.reserving().await;
     let promises = [
         yes(&earlier, 1, take_lamp()).await,
@@ -225,7 +227,7 @@ async fn a_changed_password_needs_no_restart() {
         // Fails if the connection has just ended.
         let _ = killing.query_drop(format!("kill {id}")).await;
     }
-    // The first attempt may fail because its connection is closed.
+    // Only the second attempt's error is checked, because the first may come from a closed connection.
     manager.prepare(transaction(2), take_lamp()).await.unwrap_err();
     let error = manager.prepare(transaction(2), take_lamp()).await.unwrap_err();
     assert!(error.to_string().contains("Access denied"), "{error}");
@@ -265,7 +267,7 @@ async fn an_unanswered_search_for_earlier_connections_times_out() {
     let (search, withheld) = ("select distinct is_used_lock", Arc::new(Notify::new()));
     tokio::spawn(withhold(listener, (host, port), search, Arc::clone(&withheld)));
     let options = MariaDbOptions::new(&url, &world.participant());
-    let server = connected(|| MariaDb::connect_with(options.clone())).await;
+    let server = connect_with_retry(|| MariaDb::connect_with(options.clone())).await;
     let manager = server.reservation(Scripts);
     let mut recovery = Box::pin(manager.prepared());
     tokio::select! {
@@ -306,7 +308,7 @@ impl Subscriber for Warnings {
 /// Connects, and returns the warnings of the start check.
 async fn start_warnings(options: MariaDbOptions) -> String {
     let warnings = Warnings::default();
-    let connecting = connected(|| MariaDb::connect_with(options.clone()));
+    let connecting = connect_with_retry(|| MariaDb::connect_with(options.clone()));
     connecting.with_subscriber(warnings.clone()).await;
     warnings.0.lock().unwrap().clone()
 }
@@ -381,7 +383,7 @@ async fn the_url_may_have_an_ipv6_address() {
         Arc::default(),
     ));
     let options = MariaDbOptions::new(&url, &world.participant());
-    connected(|| MariaDb::connect_with(options.clone())).await;
+    connect_with_retry(|| MariaDb::connect_with(options.clone())).await;
 }
 
 /// Greets a client, and asks it to switch to `ed25519`, as a server does for such an account.
@@ -410,7 +412,7 @@ async fn a_missing_authentication_plugin_is_reported_with_the_remedy() {
             tokio::spawn(ask_for_ed25519(client));
         }
     });
-    let error = connected(|| async {
+    let error = connect_with_retry(|| async {
         match refused(world.options()).await {
             error @ ConnectError::Connection(ConnectionError::TimedOut) => Err(error),
             error => Ok(error.to_string()),

@@ -178,7 +178,7 @@ impl World {
     }
 
     pub(crate) async fn reserving_with(&self, options: MariaDbOptions) -> Reservations<Scripts> {
-        let server = connected(|| MariaDb::connect_with(options.clone())).await;
+        let server = connect_with_retry(|| MariaDb::connect_with(options.clone())).await;
         let manager = server.reservation(Scripts);
         manager.prepared().await.unwrap();
         manager
@@ -206,7 +206,7 @@ impl World {
 }
 
 /// Connects. Retries if the server has not replied within five seconds, for example during a stall of the machine.
-pub(crate) async fn connected<T, F>(connect: impl Fn() -> F) -> T
+pub(crate) async fn connect_with_retry<T, F>(connect: impl Fn() -> F) -> T
 where
     F: Future<Output = Result<T, ConnectError>>,
 {
@@ -222,7 +222,7 @@ where
 
 /// A resource manager for XA transactions that has no operation yet.
 pub(crate) async fn connect_xa(options: MariaDbOptions) -> Xa {
-    connected(|| async { MariaDb::connect_with(options.clone()).await?.xa().await }).await
+    connect_with_retry(|| async { MariaDb::connect_with(options.clone()).await?.xa().await }).await
 }
 
 pub(crate) async fn open_xa(options: MariaDbOptions) -> Xa {

@@ -3,7 +3,7 @@
 use local_processes::make_certificates;
 use unanimo_mariadb::{Connector, MariaDb};
 
-use crate::support::{World, connected, start_server};
+use crate::support::{World, connect_with_retry, start_server};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_server_certificate_is_verified() {
@@ -31,7 +31,7 @@ async fn the_server_certificate_is_verified() {
         ("localhost", checked, "bom.crt"),
         ("127.0.0.1", "?require_ssl=true&verify_ca=false", "strange/ca.crt"),
     ] {
-        connected(|| MariaDb::connect_with(options(host, settings, issuers))).await;
+        connect_with_retry(|| MariaDb::connect_with(options(host, settings, issuers))).await;
     }
     for (host, settings, issuers, expected) in [
         ("127.0.0.1", checked, "root.crt", "not valid for name"),
@@ -60,5 +60,5 @@ async fn the_server_certificate_is_verified() {
     let error = unanimo_core::error_chain(&error);
     assert!(error.contains("invalid peer certificate"), "{error}");
     replace("root.crt");
-    connected(|| async { Ok(connector.connect().await?) }).await;
+    connect_with_retry(|| async { Ok(connector.connect().await?) }).await;
 }

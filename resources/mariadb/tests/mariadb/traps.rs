@@ -10,7 +10,7 @@ use unanimo_mariadb::{BoxError, MariaDb, Sql, Vote};
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager};
 
 use crate::support::{
-    Script, TIMEOUT, World, abort, commit, connect_xa, connected, take_lamp, transaction, vote, yes,
+    Script, TIMEOUT, World, abort, commit, connect_with_retry, connect_xa, take_lamp, transaction, vote, yes,
 };
 
 const TAKE: &str = "update stock set free = free - 1 where item = 'lamp'";
@@ -180,7 +180,7 @@ impl unanimo_mariadb::Reservation for DeadlockingReservation {
 async fn a_deadlock_victim_votes_no_even_if_it_ignores_the_error() {
     for ignores_errors in [false, true] {
         let world = World::new(&format!("deadlock_{ignores_errors}")).await;
-        let server = connected(|| MariaDb::connect_with(world.options())).await;
+        let server = connect_with_retry(|| MariaDb::connect_with(world.options())).await;
         let reserving = server.reservation(DeadlockingReservation(Barrier::new(2)));
         let reserved = deadlock(&reserving, ignores_errors).await;
         check(&reserved, ignores_errors);
@@ -203,13 +203,13 @@ async fn a_deadlock_victim_votes_no_even_if_it_ignores_the_error() {
 }
 
 fn check(votes: &[Preparation; 2], ignores_errors: bool) {
-    let says = match ignores_errors {
+    let expected = match ignores_errors {
         false => "busy: Deadlock found",
         true => "continued after a deadlock",
     };
     let refused = votes
         .iter()
-        .filter(|vote| matches!(vote, Preparation::No { reason } if reason.contains(says)));
+        .filter(|vote| matches!(vote, Preparation::No { reason } if reason.contains(expected)));
     let promised = votes
         .iter()
         .filter(|vote| matches!(vote, Preparation::Yes { .. }));
@@ -242,9 +242,9 @@ async fn a_snapshot_isolation_conflict_is_a_retryable_no() {
     let world = World::new("xa_changed").await;
     let prepared = change_after_another(&world, &world.xa().await).await;
     for vote in [reserved, prepared] {
-        let says_so = |reason: &str| reason.starts_with("busy:") && reason.contains("1020");
+        let is_retryable_conflict = |reason: &str| reason.starts_with("busy:") && reason.contains("1020");
         assert!(
-            matches!(&vote, Preparation::No { reason } if says_so(reason)),
+            matches!(&vote, Preparation::No { reason } if is_retryable_conflict(reason)),
             "{vote:?}"
         );
     }

@@ -9,8 +9,8 @@ use unanimo_mariadb::{MariaDb, Sql, Vote};
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _};
 
 use crate::support::{
-    Script, TIMEOUT, World, abort, commit, connect_xa, connected, no, open_xa, take_lamp, transaction, vote,
-    yes,
+    Script, TIMEOUT, World, abort, commit, connect_with_retry, connect_xa, no, open_xa, take_lamp,
+    transaction, vote, yes,
 };
 
 const SELL: &str = "insert into sold values ('lamp')";
@@ -212,7 +212,7 @@ async fn xa_and_reservations_refuse_to_start_with_promises_of_the_other_kind() {
     assert!(error.to_string().contains("MariaDb::reservation"), "{error}");
     commit(&world.reserving().await, 1, redo).await;
     yes(&world.xa().await, 2, take_lamp()).await;
-    let server = connected(|| MariaDb::connect_with(world.options())).await;
+    let server = connect_with_retry(|| MariaDb::connect_with(world.options())).await;
     let error = server
         .reservation(crate::support::Scripts)
         .prepared()

@@ -96,8 +96,8 @@ mod tests {
             ("psql", "", " (psql)"),
             ("", "", ""),
         ] {
-            let said = describe_session("7", name, state);
-            assert_eq!(said, format!("process 7 of the database server{details}"));
+            let description = describe_session("7", name, state);
+            assert_eq!(description, format!("process 7 of the database server{details}"));
         }
     }
 }

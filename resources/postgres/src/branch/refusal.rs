@@ -51,7 +51,7 @@ pub(crate) async fn refuse_unrecorded<D: Driver>(
     Ok(Promise::No { reason })
 }
 
-/// Calls [`Session::end_reading`], and returns an error after [`TIMEOUT`].
+/// Rolls back a read-only operation. The outer error is a timeout; the inner one is from [`Session::end_reading`].
 pub(crate) async fn end_reading<D: Driver>(
     session: &mut Session<D>,
 ) -> Result<Result<(), Failure>, ResourceError> {

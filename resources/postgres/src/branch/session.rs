@@ -96,7 +96,7 @@ impl<D: Driver> Session<D> {
             lease.application = Some(application.clone());
         }
         let own = transaction.to_string();
-        let note = match lock {
+        let record_id = match lock {
             Some(key) => {
                 let key = key.cast_signed().to_string();
                 let lock = tables::LOCK.with::<D>(&mut lease, &[&key, &own]).await;
@@ -106,7 +106,7 @@ impl<D: Driver> Session<D> {
             // level.
             None => format!("set local {SETTING} = '{own}'"),
         };
-        let answer = D::send(&mut lease.connection, &format!("{begin}; {note}")).await;
+        let answer = D::send(&mut lease.connection, &format!("{begin}; {record_id}")).await;
         D::begun(&mut lease.connection, transaction);
         let session = Self {
             lease,
@@ -215,8 +215,8 @@ impl<D: Driver> Session<D> {
         if !self.lease.is_pooled && !self.lease.statements.contains(&marks::INSERT.name) {
             // Resets before the mark's insert is prepared in this session, because preparing it looks up the table, which the operation's
             // role or `search_path` may hide.
-            let taken = D::run(&mut self.lease.connection, &reset).await;
-            taken.map_err(explain_error::<D>)?;
+            let result = D::run(&mut self.lease.connection, &reset).await;
+            result.map_err(explain_error::<D>)?;
         }
         let mark = marks::INSERT.with::<D>(&mut self.lease, &parameters).await;
         let mark = mark.map_err(explain_error::<D>)?;
@@ -258,7 +258,7 @@ impl<D: Driver> Session<D> {
     pub(crate) async fn rollback(mut self) -> Result<(), ResourceError> {
         self.run_rollback().await?;
         if !self.is_stale {
-            // The settings will be set again, because the operation may have changed them.
+            // Makes the next lease apply the settings again, because the operation may have changed them.
             self.lease.application = None;
             self.lease.give_back();
         }

@@ -149,11 +149,11 @@ pub(crate) async fn check_pooler(connection: &Connection, role: Option<&str>) ->
         let value = value.to_owned();
         wrong.push(WrongSetting { name, value, remedy });
     };
-    let elsewhere = "or bypass the pooler in the connection string";
+    let or_bypass = "or bypass the pooler in the connection string";
     match connection.rows("begin").await {
         Ok(_) => {}
         Err(error) if has_code(&error, &SqlState::PROTOCOL_VIOLATION) => {
-            let remedy = format!("it allows no transactions. Set it to transaction or session, {elsewhere}");
+            let remedy = format!("it allows no transactions. Set it to transaction or session, {or_bypass}");
             add("pool_mode", "statement", remedy);
             return Err(ServerError::Settings(wrong));
         }
@@ -166,7 +166,7 @@ pub(crate) async fn check_pooler(connection: &Connection, role: Option<&str>) ->
     if let Some(role) = role {
         let remedy = format!(
             "the role would leak to other clients. Unset PostgresOptions::role, and run `alter role {user} set role = {}`, \
-             {elsewhere}",
+             {or_bypass}",
             identifier(role)
         );
         add("role", role, remedy);
@@ -174,7 +174,7 @@ pub(crate) async fn check_pooler(connection: &Connection, role: Option<&str>) ->
     if timeout != "0" {
         let remedy = format!(
             "it may interrupt a commit that waits for a synchronous standby. Run `alter role {user} set statement_timeout = 0` \
-             and make the pooler reconnect, {elsewhere}"
+             and make the pooler reconnect, {or_bypass}"
         );
         add("statement_timeout", timeout, remedy);
     }

@@ -111,7 +111,7 @@ impl<D: Driver> FailoverCheck<D> {
         let (timeline, copy) = (timeline.clone(), copy.clone());
         let source = Source { timeline, copy };
         let mut compared = self.source.lock().await;
-        // Without an earlier source, the server may have changed since the commits of restored promises.
+        // The first connection is checked too, because the server may have changed since this run committed its restored promises.
         if compared.as_ref() != Some(&source) {
             // Counts lost promises only after a promotion. Otherwise a missing promise may have been rolled back by hand, which the sweep
             // reports without stopping the process.

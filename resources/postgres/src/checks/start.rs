@@ -44,7 +44,7 @@ pub(crate) struct StartCheck {
     /// The size of the pool for holds. Zero until holds are enabled.
     hold_connections: AtomicUsize,
     /// The highest number of concurrent processes so far.
-    most_processes: AtomicUsize,
+    max_processes: AtomicUsize,
     promises: OnceCell<Promises>,
 }
 
@@ -61,7 +61,7 @@ impl StartCheck {
             demand,
             decision_connections,
             hold_connections: AtomicUsize::new(0),
-            most_processes: AtomicUsize::new(0),
+            max_processes: AtomicUsize::new(0),
             promises: OnceCell::new(),
         }
     }
@@ -122,7 +122,7 @@ impl StartCheck {
 
     /// Warns if the server's limits are too low for this number of processes, once for each new maximum.
     pub(crate) fn check_limits(&self, processes: usize) {
-        if self.most_processes.fetch_max(processes, Ordering::Relaxed) >= processes {
+        if self.max_processes.fetch_max(processes, Ordering::Relaxed) >= processes {
             return;
         }
         let mut demand = match self.reserves() {

@@ -43,8 +43,8 @@ impl<D: Driver> PromiseSweep<D> {
         let (before, known) = (self.branches.promised(), self.branches.known());
         let prepared = self.server.prepared().await?;
         // Reappeared transactions are only reported, not rolled back, because this run may have committed them.
-        let start = self.server.names.incarnation;
-        let own = prepared.iter().filter(|one| one.incarnation == start);
+        let incarnation = self.server.names.incarnation;
+        let own = prepared.iter().filter(|one| one.incarnation == incarnation);
         let mut reappeared = own.filter(|one| self.has_ended(one.transaction, &known)).count();
         if self.shares_journal {
             reappeared += self.count_unrecorded().await?;

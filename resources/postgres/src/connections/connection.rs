@@ -81,7 +81,7 @@ impl Connection {
 
     /// Prepares a statement once for each connection. Through a pooler it is prepared for each use, and closed in the same session when
     /// it is dropped.
-    pub(crate) async fn prepared(&self, sql: &str) -> Result<Statement, tokio_postgres::Error> {
+    pub(crate) async fn prepare_cached(&self, sql: &str) -> Result<Statement, tokio_postgres::Error> {
         let known = self.statements().get(sql).cloned();
         if let Some(statement) = known {
             return Ok(statement);

@@ -45,7 +45,7 @@ impl Pipelines {
             unanswered: AtomicUsize::new(0),
         });
         if is_shared {
-            self.accepting().push(OpenPipeline {
+            self.lock_and_purge().push(OpenPipeline {
                 pipeline: Arc::downgrade(&pipeline),
                 since: Instant::now(),
                 depth: 1,
@@ -56,13 +56,13 @@ impl Pipelines {
 
     /// The shortest pipeline that accepts another statement.
     pub(crate) fn join(&self) -> Option<Arc<Pipeline>> {
-        let mut accepting = self.accepting();
+        let mut accepting = self.lock_and_purge();
         let shortest = accepting.iter_mut().min_by_key(|open| open.depth)?;
         shortest.depth += 1;
         shortest.pipeline.upgrade()
     }
 
-    fn accepting(&self) -> MutexGuard<'_, Vec<OpenPipeline>> {
+    fn lock_and_purge(&self) -> MutexGuard<'_, Vec<OpenPipeline>> {
         let now = Instant::now();
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|open| {

@@ -139,7 +139,7 @@ impl<D: Driver> Pool<D> {
         let Ok(Ok(permit)) = acquired else {
             return Err(NoConnection::Busy);
         };
-        let idle = self.idle_connection();
+        let idle = self.take_idle();
         let was_idle = idle.is_some();
         let IdleConnection {
             connection,
@@ -190,7 +190,7 @@ impl<D: Driver> Pool<D> {
     }
 
     /// Last in, first out, so that the same few connections are reused, and the others stay idle.
-    fn idle_connection(&self) -> Option<IdleConnection<D::Connection>> {
+    fn take_idle(&self) -> Option<IdleConnection<D::Connection>> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         std::iter::from_fn(|| idle.pop()).find(|idle| !D::is_closed(&idle.connection))
     }

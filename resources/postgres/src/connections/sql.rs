@@ -42,8 +42,8 @@ impl Sql {
     ///
     /// As [`Client::execute`].
     pub async fn execute(&self, sql: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<u64, Error> {
-        let statement = self.prepared(sql).await?;
-        let done = self.checked(sql, self.connection.client.execute(&statement, parameters).await);
+        let statement = self.prepare(sql).await?;
+        let done = self.record_result(sql, self.connection.client.execute(&statement, parameters).await);
         // The count of a `select` is the number of rows that it has read.
         if matches!(done, Ok(1..)) && is_write(sql) {
             self.has_written.store(true, Ordering::Relaxed);
@@ -57,8 +57,8 @@ impl Sql {
     ///
     /// As [`Client::query`].
     pub async fn query(&self, sql: &str, parameters: &[&(dyn ToSql + Sync)]) -> Rows {
-        let statement = self.prepared(sql).await?;
-        self.checked(sql, self.connection.client.query(&statement, parameters).await)
+        let statement = self.prepare(sql).await?;
+        self.record_result(sql, self.connection.client.query(&statement, parameters).await)
     }
 
     /// Runs a query that has exactly one row.
@@ -67,8 +67,8 @@ impl Sql {
     ///
     /// As [`Client::query_one`].
     pub async fn query_one(&self, sql: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<Row, Error> {
-        let statement = self.prepared(sql).await?;
-        self.checked(
+        let statement = self.prepare(sql).await?;
+        self.record_result(
             sql,
             self.connection.client.query_one(&statement, parameters).await,
         )
@@ -84,8 +84,8 @@ impl Sql {
         sql: &str,
         parameters: &[&(dyn ToSql + Sync)],
     ) -> Result<Option<Row>, Error> {
-        let statement = self.prepared(sql).await?;
-        self.checked(
+        let statement = self.prepare(sql).await?;
+        self.record_result(
             sql,
             self.connection.client.query_opt(&statement, parameters).await,
         )
@@ -98,14 +98,14 @@ impl Sql {
         &self.connection.client
     }
 
-    /// Prepares a statement, which counts as unconfirmed until [`checked`](Self::checked) gets its result. If the operation drops the
-    /// future before that, the server may still execute the statement.
-    async fn prepared(&self, sql: &str) -> Result<Statement, Error> {
+    /// Prepares a statement, which counts as unconfirmed until [`record_result`](Self::record_result) is called. If the operation drops
+    /// the future before that, the server may still execute the statement.
+    async fn prepare(&self, sql: &str) -> Result<Statement, Error> {
         self.unconfirmed.fetch_add(1, Ordering::Relaxed);
-        self.connection.prepared(sql).await
+        self.connection.prepare_cached(sql).await
     }
 
-    fn checked<T>(&self, sql: &str, done: Result<T, Error>) -> Result<T, Error> {
+    fn record_result<T>(&self, sql: &str, done: Result<T, Error>) -> Result<T, Error> {
         match &done {
             Ok(_) => _ = self.unconfirmed.fetch_sub(1, Ordering::Relaxed),
             Err(_) => self.connection.forget(sql),
@@ -199,7 +199,7 @@ impl Driver for TokioPostgres {
     }
 }
 
-/// Whether the first word shows that the statement changes rows. About other statements the server is asked before the vote.
+/// Whether the first word shows that the statement changes rows. For other statements the library asks the server before the vote.
 fn is_write(sql: &str) -> bool {
     let verb = sql.split_whitespace().next().unwrap_or_default();
     ["insert", "update", "delete", "merge"]

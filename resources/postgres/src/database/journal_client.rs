@@ -244,7 +244,7 @@ impl<D: Driver> JournalClient<D> {
             });
         }
         if let Some(held) = row("held") {
-            let by = self.holder(column(Some(held), 2)).await?;
+            let by = self.resolve_holder(column(Some(held), 2)).await?;
             return Ok(Lookup::Held { by });
         }
         if let Some((witness, record)) = promise {
@@ -259,7 +259,7 @@ impl<D: Driver> JournalClient<D> {
 
     /// The address of the process with this connection. None if it is this process, is dead, or was replaced by a
     /// later one at its address. Kills the connection of a dead process.
-    async fn holder(&self, application: &str) -> Result<Option<String>, ResourceError> {
+    async fn resolve_holder(&self, application: &str) -> Result<Option<String>, ResourceError> {
         let names = &self.server.names;
         let Some(process) = names
             .process_of(application)

@@ -111,7 +111,7 @@ impl<D: Driver> Sessions<D> {
                 answer: None,
             }));
         }
-        let Some(lease) = self.connection().await? else {
+        let Some(lease) = self.take_connection().await? else {
             return Ok(None);
         };
         let application = self.application_of(&lease);
@@ -128,7 +128,7 @@ impl<D: Driver> Sessions<D> {
     }
 
     /// Takes a connection for an operation. None if the pool is exhausted.
-    async fn connection(&self) -> Result<Option<Lease<D::Connection>>, ResourceError> {
+    async fn take_connection(&self) -> Result<Option<Lease<D::Connection>>, ResourceError> {
         match self.operations.take(self.operation_timeout).await {
             Ok(lease) => Ok(Some(lease)),
             Err(NoConnection::Busy) => Ok(None),
@@ -143,7 +143,7 @@ impl<D: Driver> Sessions<D> {
         deadline: Instant,
     ) -> Result<Option<(Session<D>, Call<'_, D>)>, ResourceError> {
         loop {
-            let Some(mut lease) = self.connection().await? else {
+            let Some(mut lease) = self.take_connection().await? else {
                 return Ok(None);
             };
             let was_idle = lease.was_idle;
@@ -185,8 +185,8 @@ impl<D: Driver> Sessions<D> {
     }
 
     /// Begins the SQL transaction that makes or releases a hold.
-    pub(crate) async fn begin_hold(&self, stand_in: TransactionId) -> Result<Session<D>, ResourceError> {
-        self.begin_on(&self.holds, stand_in, self.failover.as_deref())
+    pub(crate) async fn begin_hold(&self, placeholder: TransactionId) -> Result<Session<D>, ResourceError> {
+        self.begin_on(&self.holds, placeholder, self.failover.as_deref())
             .await
     }
 

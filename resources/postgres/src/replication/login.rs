@@ -108,7 +108,7 @@ impl Replication {
     }
 
     async fn authenticate(&mut self, user: &str, config: &Config) -> Result<(), BoxError> {
-        let (request, data) = self.authentication().await?;
+        let (request, data) = self.receive_auth_request().await?;
         if request == OK {
             return Ok(());
         }
@@ -129,7 +129,7 @@ impl Replication {
             SASL => self.prove_password(password, &data).await?,
             _ => return Err("the server requests an unknown authentication method".into()),
         }
-        match self.authentication().await? {
+        match self.receive_auth_request().await? {
             (OK, _) => Ok(()),
             _ => Err(malformed()),
         }
@@ -144,20 +144,20 @@ impl Replication {
         let mut scram = sasl::ScramSha256::new(password, sasl::ChannelBinding::unsupported());
         self.send(|message| frontend::sasl_initial_response(sasl::SCRAM_SHA_256, scram.message(), message))
             .await?;
-        let (SASL_CONTINUE, data) = self.authentication().await? else {
+        let (SASL_CONTINUE, data) = self.receive_auth_request().await? else {
             return Err(malformed());
         };
         scram.update(&data)?;
         self.send(|message| frontend::sasl_response(scram.message(), message))
             .await?;
-        let (SASL_FINAL, data) = self.authentication().await? else {
+        let (SASL_FINAL, data) = self.receive_auth_request().await? else {
             return Err(malformed());
         };
         Ok(scram.finish(&data)?)
     }
 
-    /// The next step of the authentication, and its data.
-    async fn authentication(&mut self) -> Result<(u32, Bytes), BoxError> {
+    /// Receives the server's next authentication request: its code and its data.
+    async fn receive_auth_request(&mut self) -> Result<(u32, Bytes), BoxError> {
         match self.receive().await? {
             (b'R', mut content) if content.len() >= 4 => Ok((content.get_u32(), content)),
             (b'E', content) => Err(refusal(&content)),

@@ -26,7 +26,11 @@ create index if not exists unanimo_holds_expires on unanimo_holds (participant, 
 
 /// Adds a hold, unless it exists. Returns whether it is new.
 pub(super) fn insert(names: &Names, hold: &HoldId, operation: &[u8], time: Duration) -> String {
-    let (participant, operation, expires) = (literal(&names.owner()), hex::encode(operation), after(time));
+    let (participant, operation, expires) = (
+        literal(&names.owner()),
+        hex::encode(operation),
+        expiry_after(time),
+    );
     format!(
         "with added as (insert into {TABLE} values ({participant}, '{hold}', decode('{operation}', 'hex'), {expires}) \
          on conflict do nothing returning 1) select exists (select from added)"
@@ -35,14 +39,14 @@ pub(super) fn insert(names: &Names, hold: &HoldId, operation: &[u8], time: Durat
 
 /// Extends a hold. Returns whether its stored operation equals `operation`, or no row if the hold does not exist.
 pub(super) fn renew(names: &Names, hold: &HoldId, operation: &[u8], time: Duration) -> String {
-    let (operation, expires) = (hex::encode(operation), after(time));
+    let (operation, expires) = (hex::encode(operation), expiry_after(time));
     format!(
         "update {TABLE} set expires = greatest(expires, {expires}) where {} returning operation = decode('{operation}', 'hex')",
-        is(names, hold)
+        row_condition(names, hold)
     )
 }
 
-fn after(time: Duration) -> String {
+fn expiry_after(time: Duration) -> String {
     let microseconds = time.min(Hold::MAX_TIME).as_micros();
     format!("clock_timestamp() + {microseconds} * interval '1 microsecond'")
 }
@@ -57,14 +61,14 @@ pub(super) fn finish() -> String {
 }
 
 pub(super) fn delete(names: &Names, hold: &HoldId) -> String {
-    format!("delete from {TABLE} where {}", is(names, hold))
+    format!("delete from {TABLE} where {}", row_condition(names, hold))
 }
 
 /// Locks the hold's row. Reads its operation, the transaction that has promised it, and whether the hold has expired.
 pub(super) fn lock(names: &Names, hold: &HoldId) -> String {
     format!(
         "select encode(operation, 'hex'), transaction, expires <= clock_timestamp() from {TABLE} where {} for update",
-        is(names, hold)
+        row_condition(names, hold)
     )
 }
 
@@ -72,7 +76,7 @@ pub(super) fn lock(names: &Names, hold: &HoldId) -> String {
 pub(super) fn promise(names: &Names, hold: &HoldId, transaction: TransactionId) -> String {
     format!(
         "update {TABLE} set transaction = '{transaction}' where {}",
-        is(names, hold)
+        row_condition(names, hold)
     )
 }
 
@@ -89,13 +93,13 @@ pub(super) fn clear_promise(names: &Names, holds: &BTreeSet<HoldId>, transaction
 
 /// Ends the promise of all holds of a transaction that an operator has settled: deletes them, or returns them to their customer.
 pub(super) fn settle(names: &Names, transaction: TransactionId, settlement: Settlement) -> String {
-    let own = format!(
+    let condition = format!(
         "participant = {} and transaction = '{transaction}'",
         literal(&names.owner())
     );
     match settlement {
-        Settlement::Commit => format!("delete from {TABLE} where {own}"),
-        Settlement::Abort => format!("update {TABLE} set transaction = null where {own}"),
+        Settlement::Commit => format!("delete from {TABLE} where {condition}"),
+        Settlement::Abort => format!("update {TABLE} set transaction = null where {condition}"),
     }
 }
 
@@ -107,6 +111,6 @@ pub(super) fn overdue(names: &Names, limit: usize) -> String {
     )
 }
 
-fn is(names: &Names, hold: &HoldId) -> String {
+fn row_condition(names: &Names, hold: &HoldId) -> String {
     format!("participant = {} and hold = '{hold}'", literal(&names.owner()))
 }

@@ -90,7 +90,10 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
     ) -> Result<Vote, ResourceError> {
         let Reservations { database, service } = &self.reservations;
         let names = &database.server().names;
-        let mut session = database.sessions().begin_hold(hold.stand_in()).await?;
+        let mut session = database
+            .sessions()
+            .begin_hold(hold.placeholder_transaction())
+            .await?;
         let voted = with_timeout(async {
             // Locks the hold's row before the service's rows, in the same order as `release_hold`, so that the two cannot deadlock.
             let added = run(&mut session, &hold_table::insert(names, hold, bytes, time)).await?;
@@ -225,7 +228,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         let server = self.database.server();
         let find = async {
             let overdue = server.rows(&hold_table::overdue(&server.names, BATCH)).await?;
-            Ok::<Vec<HoldId>, ResourceError>(overdue.iter().filter_map(expired).collect())
+            Ok::<Vec<HoldId>, ResourceError>(overdue.iter().filter_map(expired_hold_id).collect())
         };
         let release = |hold: HoldId| {
             let reservations = self.clone();
@@ -241,7 +244,10 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         may_end: fn(Hold) -> bool,
     ) -> Result<Result<bool, Failure>, ResourceError> {
         let (database, names) = (&self.database, &self.database.server().names);
-        let mut session = database.sessions().begin_hold(hold.stand_in()).await?;
+        let mut session = database
+            .sessions()
+            .begin_hold(hold.placeholder_transaction())
+            .await?;
         let ended = with_timeout(async {
             let found = run(&mut session, &hold_table::lock(names, hold)).await?;
             let Some((operation, state)) = read(&found).map_err(Failure::of::<D>)? else {
@@ -275,7 +281,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
 }
 
 /// The id of an expired hold. None if the hold was promised. `release_hold` checks this again after it has locked the row.
-fn expired(row: &SimpleQueryRow) -> Option<HoldId> {
+fn expired_hold_id(row: &SimpleQueryRow) -> Option<HoldId> {
     let state = Hold {
         promised_by: read_transaction(column(Some(row), 1)).ok()?,
         is_overdue: true,

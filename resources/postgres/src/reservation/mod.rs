@@ -357,7 +357,8 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
             settlement,
             self.database.shares_journal(),
         );
-        // Only the stored operation shows the holds of another run. Only `is_enabled` covers those of a reservation that is lost.
+        // Both checks are needed: this run may not have enabled the holds that another run has promised, and a lost reservation has no
+        // stored operation that names its holds.
         if self.database.hold_expiry().is_enabled() || self.has_promised_holds(transaction).await? {
             server
                 .rows(&hold_table::settle(&server.names, transaction, settlement))

@@ -27,14 +27,14 @@ struct Order {
     item: String,
 }
 
-async fn program(place: Environment) -> Result<(), Box<dyn std::error::Error>> {
-    let coordinators = place.coordinators;
-    let address = place.address.clone();
+async fn program(environment: Environment) -> Result<(), Box<dyn std::error::Error>> {
+    let coordinators = environment.coordinators;
+    let address = environment.address.clone();
     let mut options =
         ParticipantOptions::without_folder("shop".parse()?, "orders".parse()?, address, coordinators);
     options.in_flight = 200;
 
-    let url = place.url;
+    let url = environment.url;
     let orders = Postgres::connect(url, &options)
         .await?
         .operation(async |sql: &mut Sql, order: Order| {
@@ -44,7 +44,7 @@ async fn program(place: Environment) -> Result<(), Box<dyn std::error::Error>> {
         });
 
     let participant = Participant::start(options, orders).await?;
-    let listener = tokio::net::TcpListener::bind(place.address).await?;
+    let listener = tokio::net::TcpListener::bind(environment.address).await?;
     Ok(participant.serve(listener, std::future::pending::<()>()).await?)
 }
 
@@ -54,18 +54,18 @@ fn the_documented_program_is_the_tested_one() {
     let mut program = program.split("```").next().unwrap().to_owned();
     for (there, here) in [
         ("#[tokio::main]", ""),
-        ("main()", "program(place: Environment)"),
+        ("main()", "program(environment: Environment)"),
         (
             r#"["10.0.0.1:7101", "10.0.0.2:7101", "10.0.0.3:7101"]"#,
-            "place.coordinators",
+            "environment.coordinators",
         ),
         (
             r#"format!("{}:7200", std::env::var("POD_IP")?)"#,
-            "place.address.clone()",
+            "environment.address.clone()",
         ),
         (r#""demo""#, r#""shop""#),
-        (r#""postgres://orders:secret@db.example/shop""#, "place.url"),
-        (r#""0.0.0.0:7200""#, "place.address"),
+        (r#""postgres://orders:secret@db.example/shop""#, "environment.url"),
+        (r#""0.0.0.0:7200""#, "environment.address"),
     ] {
         assert!(program.contains(there), "{there}");
         program = program.replace(there, here);
@@ -88,7 +88,7 @@ async fn the_documented_service_takes_an_order() {
     let orders = "create table orders (id bigint primary key, item text)";
     world.client.batch_execute(orders).await.unwrap();
     let options = shop.options("orders", 1);
-    let place = Environment {
+    let environment = Environment {
         coordinators: options.coordinators,
         address: options.address,
         url: world.url.clone(),
@@ -107,6 +107,6 @@ async fn the_documented_service_takes_an_order() {
     };
     tokio::select! {
         () = ordering => {}
-        ended = program(place) => panic!("the service has ended: {ended:?}"),
+        ended = program(environment) => panic!("the service has ended: {ended:?}"),
     }
 }

@@ -10,7 +10,8 @@ pub(crate) const ACCEPTS_OTHER_NAMES: bool = true;
 
 /// Runs a statement without parameters.
 pub(crate) async fn execute(sql: &mut Sql, statement: &str) -> Result<(), BoxError> {
-    // Uses `execute` for inserts and notifications: after changes the library skips a check.
+    // Uses `execute` for inserts and notifications, to test its tracking of writes: after a known write the library does not ask the server
+    // whether the transaction has changes.
     match statement.starts_with("insert") || statement.starts_with("select pg_notify") {
         true => sql.execute(statement, &[]).await.map(drop)?,
         false => sql.client().batch_execute(statement).await?,

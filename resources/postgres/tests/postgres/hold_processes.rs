@@ -19,8 +19,8 @@ async fn connect(url: &str, participant: &ParticipantOptions) -> Postgres {
     Postgres::connect_with(options).await.unwrap()
 }
 
-/// The holds of a participant, accessed by another process.
-async fn customers(url: &str, participant: &ParticipantOptions) -> Holds<Plans> {
+/// Opens a participant's holds, as another process of the service would.
+async fn open_holds(url: &str, participant: &ParticipantOptions) -> Holds<Plans> {
     let manager = connect(url, participant).await.reservation(Plans);
     manager.holds().await.unwrap()
 }
@@ -40,7 +40,7 @@ async fn a_hold_and_its_promise_outlive_their_processes() {
     let cart = id("cart");
     let first = Process::start_reserving(&world.url, options()).await;
     let (url, own, hold) = (world.url.clone(), options(), cart.clone());
-    let holding = first.run(async move { customers(&url, &own).await.hold(&hold, take_lamp(), HOUR).await });
+    let holding = first.run(async move { open_holds(&url, &own).await.hold(&hold, take_lamp(), HOUR).await });
     assert_eq!(holding.await.unwrap(), Vote::Yes);
     first.kill();
 
@@ -53,7 +53,7 @@ async fn a_hold_and_its_promise_outlive_their_processes() {
     wait_for_promise(&world).await;
     second.kill();
     world.expire_holds().await;
-    let next = customers(&world.url, &options()).await;
+    let next = open_holds(&world.url, &options()).await;
     let refused = next.hold(&id("other"), take_lamp(), HOUR).await.unwrap();
     assert!(matches!(refused, Vote::No { .. }), "{refused:?}");
 

@@ -59,8 +59,8 @@ impl World {
     }
 
     pub(crate) async fn expire_holds(&self) {
-        let pass = "update unanimo_holds set expires = now()";
-        self.client.batch_execute(pass).await.unwrap();
+        let expire = "update unanimo_holds set expires = now()";
+        self.client.batch_execute(expire).await.unwrap();
     }
 }
 

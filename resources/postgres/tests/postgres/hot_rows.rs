@@ -15,7 +15,7 @@ const IN_STOCK: usize = 4;
 const ORDERS: usize = 32;
 const CONNECTIONS: usize = 16;
 
-async fn stocked(name: &str) -> World {
+async fn create_stocked_world(name: &str) -> World {
     let world = World::new(name).await;
     let tables = format!(
         "create table orders (id bigint primary key, item text);
@@ -73,7 +73,7 @@ async fn sell_out(
 /// Orders that wait for a row occupy connections. The row is released only by a commit, which also needs a connection.
 #[tokio::test(flavor = "multi_thread")]
 async fn contended_orders_sell_out() {
-    let (world, shop) = (stocked("hot_shop").await, Shop::start().await);
+    let (world, shop) = (create_stocked_world("hot_shop").await, Shop::start().await);
     let participant = shop.options("hot-orders", 1);
     let postgres = connect(&world, &participant).await;
     shop.serve(participant, postgres.operation(take_order)).await;
@@ -91,7 +91,7 @@ async fn contended_orders_sell_out() {
 /// One service has a data folder, and the other one has none.
 #[tokio::test(flavor = "multi_thread")]
 async fn contended_reservations_sell_out() {
-    let (world, shop) = (stocked("hot_reserving").await, Shop::start().await);
+    let (world, shop) = (create_stocked_world("hot_reserving").await, Shop::start().await);
     let with_folder = shop.options("reserving-orders", 1);
     let without_folder = shop.without_folder("reserving-stock", 2);
     for participant in [with_folder, without_folder] {

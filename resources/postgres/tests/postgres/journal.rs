@@ -256,7 +256,7 @@ async fn a_promise_costs_one_forced_write() {
 }
 
 /// Creates a resource manager and its shared journal without starting a participant, and confirms the generation in place of the cluster.
-pub(crate) async fn registered(
+pub(crate) async fn start_registered(
     options: &PostgresOptions,
     address: &str,
 ) -> (Postgres, Arc<dyn SharedJournal>) {
@@ -308,8 +308,8 @@ async fn assert_later_promise_keeps_record(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_promise_leaves_the_record_of_another_process_alone() {
     let world = World::new("two_records").await;
-    let (one, records) = registered(&world.options(), "127.0.0.1:1").await;
-    let other = registered(&world.options(), "127.0.0.1:2").await;
+    let (one, records) = start_registered(&world.options(), "127.0.0.1:1").await;
+    let other = start_registered(&world.options(), "127.0.0.1:2").await;
     delay_deletions(&world, 83).await;
     // The server refuses to prepare a transaction with a temporary table, after the record was written.
     let temporary = Script::new(&["create temporary table seen (seat int)"]);
@@ -329,8 +329,8 @@ async fn a_refused_promise_leaves_the_record_of_another_process_alone() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_statement_leaves_the_promise_of_another_process_alone() {
     let world = World::new("failed_statement").await;
-    let (one, records) = registered(&world.options(), "127.0.0.1:1").await;
-    let (other, other_records) = registered(&world.options(), "127.0.0.1:2").await;
+    let (one, records) = start_registered(&world.options(), "127.0.0.1:1").await;
+    let (other, other_records) = start_registered(&world.options(), "127.0.0.1:2").await;
     let (tx, hash) = (transaction(1), RequestHash::NONE);
     let failing = Script::new(&[
         "insert into seats values (1, 'a')",
@@ -362,8 +362,8 @@ async fn roll_back_by_hand(world: &World) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_manually_rolled_back_promise_stays_lost_after_a_refused_retry() {
     let world = World::new("refused_again").await;
-    let (one, records) = registered(&world.options(), "127.0.0.1:1").await;
-    let (other, other_records) = registered(&world.options(), "127.0.0.1:2").await;
+    let (one, records) = start_registered(&world.options(), "127.0.0.1:1").await;
+    let (other, other_records) = start_registered(&world.options(), "127.0.0.1:2").await;
     let (tx, hash) = (transaction(1), RequestHash::NONE);
     one.prepare(tx, take_seat(1)).await.unwrap();
     let promised = records.promise(tx, hash, "record".into()).await;
@@ -385,8 +385,8 @@ async fn a_manually_rolled_back_promise_stays_lost_after_a_refused_retry() {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_process_sees_a_manual_commit() {
     let world = World::new("by_hand").await;
-    let (one, records) = registered(&world.options(), "127.0.0.1:1").await;
-    let (other, other_records) = registered(&world.options(), "127.0.0.1:2").await;
+    let (one, records) = start_registered(&world.options(), "127.0.0.1:1").await;
+    let (other, other_records) = start_registered(&world.options(), "127.0.0.1:2").await;
     let (tx, request) = (transaction(1), RequestHash::from_bytes([7; 32]));
     one.prepare(tx, take_seat(1)).await.unwrap();
     let promised = records.promise(tx, request, "one".into()).await;
@@ -409,8 +409,8 @@ async fn every_process_sees_a_manual_commit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_abort_leaves_the_record_of_a_later_promise_alone() {
     let world = World::new("late_record").await;
-    let (one, records) = registered(&world.options(), "127.0.0.1:1").await;
-    let other = registered(&world.options(), "127.0.0.1:2").await;
+    let (one, records) = start_registered(&world.options(), "127.0.0.1:1").await;
+    let other = start_registered(&world.options(), "127.0.0.1:2").await;
     one.prepare(transaction(1), take_seat(1)).await.unwrap();
     let promise = records.promise(transaction(1), RequestHash::NONE, "one".into());
     let promised = promise.await;
@@ -426,8 +426,8 @@ async fn another_process_ends_a_promise_that_a_vacuum_waits_for() {
     let world = World::new("vacuumed").await;
     let mut options = world.options();
     options.finishing_connections = 1;
-    let (one, records) = registered(&options, "127.0.0.1:1").await;
-    let (other, journal) = registered(&options, "127.0.0.1:2").await;
+    let (one, records) = start_registered(&options, "127.0.0.1:1").await;
+    let (other, journal) = start_registered(&options, "127.0.0.1:2").await;
     let request = RequestHash::from_bytes([7; 32]);
     for (tx, commits) in [(transaction(2), false), (transaction(3), true)] {
         one.prepare(tx, take_seat(1)).await.unwrap();
@@ -464,10 +464,10 @@ async fn another_process_ends_a_promise_that_a_vacuum_waits_for() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_process_does_not_own_its_predecessors_branch() {
     let world = World::new("same_address").await;
-    let (dead, _) = registered(&world.options(), "127.0.0.1:1").await;
+    let (dead, _) = start_registered(&world.options(), "127.0.0.1:1").await;
     dead.prepare(transaction(1), take_seat(1)).await.unwrap();
-    let (_, restarted) = registered(&world.options(), "127.0.0.1:1").await;
-    let (_, other) = registered(&world.options(), "127.0.0.1:2").await;
+    let (_, restarted) = start_registered(&world.options(), "127.0.0.1:1").await;
+    let (_, other) = start_registered(&world.options(), "127.0.0.1:2").await;
     for journal in [restarted, other] {
         let found = journal.find(transaction(1)).await.unwrap();
         assert!(!matches!(found, Lookup::Held { by: Some(_) }), "{found:?}");
@@ -481,7 +481,7 @@ async fn a_process_sends_heartbeats_while_all_connections_for_commits_wait() {
     let world = World::at(&server.url("postgres"), "stalled").await;
     let mut options = world.options();
     options.finishing_connections = 1;
-    let (_postgres, journal) = registered(&options, "127.0.0.1:1").await;
+    let (_postgres, journal) = start_registered(&options, "127.0.0.1:1").await;
     // Simulates a stalled disk: commits wait for a standby that does not exist.
     for statement in [
         "alter system set synchronous_standby_names = 'nobody'",
@@ -507,7 +507,7 @@ async fn the_journal_emits_no_logical_wal_messages() {
     let world = World::at(&server.url("postgres"), "followed").await;
     let follow = "select pg_create_logical_replication_slot('reader', 'test_decoding')";
     world.client.batch_execute(follow).await.unwrap();
-    let (postgres, journal) = registered(&world.options(), "127.0.0.1:1").await;
+    let (postgres, journal) = start_registered(&world.options(), "127.0.0.1:1").await;
     postgres.prepare(transaction(1), take_seat(1)).await.unwrap();
     let promise = journal.promise(transaction(1), RequestHash::NONE, "record".into());
     assert!(matches!(promise.await, Ok(Promise::Yes(_))));
@@ -624,7 +624,7 @@ async fn settings_of_commits(before: &str, after: &str) -> Vec<String> {
     let server = PostgresServer::start(&fresh_folder(), &[("max_prepared_transactions", "50")]).unwrap();
     let world = World::at(&server.url("postgres"), "reconfigured").await;
     reload_synchronous_commit(&world, before).await;
-    let (_postgres, journal) = registered(&world.options(), "127.0.0.1:1").await;
+    let (_postgres, journal) = start_registered(&world.options(), "127.0.0.1:1").await;
     let note = "create table settings (setting text not null);
                 create function note() returns trigger language plpgsql as
                     'begin insert into settings values (current_setting(''synchronous_commit'')); return new; end';

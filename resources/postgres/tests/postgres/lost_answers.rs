@@ -11,7 +11,7 @@ use unanimo_participant::{Bytes, ResourceManager as _};
 use unanimo_postgres::PostgresOptions;
 
 use crate::reservations::take_lamp;
-use crate::reserving_processes::{hold, process};
+use crate::reserving_processes::{reserve, start_process};
 use crate::support::{World, commit, transaction, yes};
 
 /// A proxy that closes the connection instead of forwarding the server's reply to the first commit of a reservation.
@@ -71,8 +71,8 @@ async fn a_reservation_is_looked_up_after_a_lost_reply() {
 #[tokio::test]
 async fn a_shared_promise_survives_a_lost_reply() {
     let world = World::with_stock("lost_shared_answer").await;
-    let (manager, journal) = process(drop_first_commit_reply(&world).await, "127.0.0.1:1").await;
-    hold(&manager, 1, take_lamp()).await;
+    let (manager, journal) = start_process(drop_first_commit_reply(&world).await, "127.0.0.1:1").await;
+    reserve(&manager, 1, take_lamp()).await;
     let promise = journal.promise(transaction(1), RequestHash::NONE, Bytes::new());
     promise.await.unwrap_err();
     let found = journal.find(transaction(1)).await.unwrap();

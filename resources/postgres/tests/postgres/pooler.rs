@@ -207,7 +207,7 @@ async fn a_pooler_is_skipped_if_the_connection_string_also_names_a_server() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_of_two_poolers_may_be_down() {
     let (pooler, mut world) = Pooler::start("pooled_twice", "transaction").await;
-    let [first, last] = [0, 1].map(|place| pooler.ports.address(place));
+    let [first, last] = [0, 1].map(|index| pooler.ports.address(index));
     world.url = format!("postgres://pooled_twice@{first},{last}/postgres?connect_timeout=60");
     let postgres = world.start().await;
     let redo = yes(&postgres, 1, take_seat(1)).await;
@@ -221,7 +221,7 @@ async fn a_pooler_that_replaces_a_server_is_refused() {
     let (pooler, mut world) =
         Pooler::start_with("pooled_later", "transaction", ignored, PathSource::Role).await;
     // Nothing listens on the first host yet.
-    let [address, first] = [0, 1].map(|place| pooler.ports.address(place));
+    let [address, first] = [0, 1].map(|index| pooler.ports.address(index));
     world.url = url_with_first_host(&first, "pooled_later");
     let postgres = world.start().await;
     // The open branch occupies the connection that was opened at the start.

@@ -20,7 +20,7 @@ fn take_sofa() -> Bytes {
 }
 
 /// Starts one process's resource manager and shared journal, and confirms its generation as if the cluster had registered it.
-pub(crate) async fn process(
+pub(crate) async fn start_process(
     mut options: PostgresOptions,
     address: &str,
 ) -> (Reservations<Plans>, Arc<dyn SharedJournal>) {
@@ -34,7 +34,7 @@ pub(crate) async fn process(
 }
 
 /// Runs `reserve` without making the promise yet, and returns the redo.
-pub(crate) async fn hold(manager: &Reservations<Plans>, number: u64, operation: Bytes) -> Bytes {
+pub(crate) async fn reserve(manager: &Reservations<Plans>, number: u64, operation: Bytes) -> Bytes {
     match manager.prepare(transaction(number), operation).await.unwrap() {
         Preparation::Yes { redo } => redo,
         other => panic!("{other:?}"),
@@ -44,15 +44,15 @@ pub(crate) async fn hold(manager: &Reservations<Plans>, number: u64, operation: 
 #[tokio::test]
 async fn any_process_can_apply_a_decision_exactly_once() {
     let world = World::with_stock("any_process").await;
-    let (first, journal) = process(world.options(), "127.0.0.1:1").await;
-    let (second, other_journal) = process(world.options(), "127.0.0.1:2").await;
+    let (first, journal) = start_process(world.options(), "127.0.0.1:1").await;
+    let (second, other_journal) = start_process(world.options(), "127.0.0.1:2").await;
     let (request, record) = (RequestHash::from_bytes([7; 32]), Bytes::from_static(b"record"));
     let assert_owned_elsewhere = async || {
         let error = second.prepare(transaction(1), take_sofa()).await.unwrap_err();
         assert!(error.to_string().contains("another process"), "{error}");
     };
 
-    let held = hold(&first, 1, take_sofa()).await;
+    let held = reserve(&first, 1, take_sofa()).await;
     assert_owned_elsewhere().await;
     let promise = journal.promise(transaction(1), request, record.clone()).await;
     assert!(matches!(promise.unwrap(), Promise::Yes(_)));
@@ -76,7 +76,7 @@ async fn any_process_can_apply_a_decision_exactly_once() {
     let put_back = "update stock set free = 1 where item = 'sofa'";
     world.client.batch_execute(put_back).await.unwrap();
     for number in 2..4 {
-        hold(&first, number, take_sofa()).await;
+        reserve(&first, number, take_sofa()).await;
         let promise = journal
             .promise(transaction(number), request, record.clone())
             .await;
@@ -89,7 +89,7 @@ async fn any_process_can_apply_a_decision_exactly_once() {
     }
 
     // After the ids were closed, only promises in doubt keep their rows.
-    hold(&first, 4, take_sofa()).await;
+    reserve(&first, 4, take_sofa()).await;
     let promise = journal.promise(transaction(4), request, record.clone()).await;
     assert!(matches!(promise.unwrap(), Promise::Yes(_)));
     journal.close_below(transaction(5)).await.unwrap();
@@ -109,10 +109,10 @@ async fn any_process_can_apply_a_decision_exactly_once() {
 #[tokio::test]
 async fn every_process_sees_a_manual_commit() {
     let world = World::with_stock("settled").await;
-    let (first, journal) = process(world.options(), "127.0.0.1:1").await;
-    let (second, other_journal) = process(world.options(), "127.0.0.1:2").await;
+    let (first, journal) = start_process(world.options(), "127.0.0.1:1").await;
+    let (second, other_journal) = start_process(world.options(), "127.0.0.1:2").await;
     let (tx, request) = (transaction(1), RequestHash::from_bytes([7; 32]));
-    hold(&first, 1, take_sofa()).await;
+    reserve(&first, 1, take_sofa()).await;
     let promise = journal.promise(tx, request, "record".into()).await;
     assert!(matches!(promise.unwrap(), Promise::Yes(_)));
     let remove = "delete from unanimo_reservations";
@@ -127,9 +127,9 @@ async fn every_process_sees_a_manual_commit() {
 #[tokio::test]
 async fn no_process_cancels_a_reservation_after_a_manual_abort() {
     let world = World::with_stock("settled_abort").await;
-    let (manager, journal) = process(world.options(), "127.0.0.1:1").await;
+    let (manager, journal) = start_process(world.options(), "127.0.0.1:1").await;
     let (tx, request) = (transaction(1), RequestHash::from_bytes([7; 32]));
-    hold(&manager, 1, take_lamp()).await;
+    reserve(&manager, 1, take_lamp()).await;
     let promise = journal.promise(tx, request, "record".into()).await;
     assert!(matches!(promise.unwrap(), Promise::Yes(_)));
     let put_back = "update stock set free = 20 where item = 'lamp'";
@@ -144,14 +144,14 @@ async fn no_process_cancels_a_reservation_after_a_manual_abort() {
 #[tokio::test]
 async fn an_abort_leaves_the_record_of_a_reservation_that_is_being_committed() {
     let world = World::with_stock("late_reservation").await;
-    let (late, journal) = process(world.options(), "127.0.0.1:1").await;
-    let (other, other_journal) = process(world.options(), "127.0.0.1:2").await;
+    let (late, journal) = start_process(world.options(), "127.0.0.1:1").await;
+    let (other, other_journal) = start_process(world.options(), "127.0.0.1:2").await;
     let delay = "create function wait() returns trigger language plpgsql as \
                  $$ begin perform pg_advisory_xact_lock_shared(87); return new; end $$; \
                  create trigger wait before update on unanimo_reservations for each row execute function wait(); \
                  select pg_advisory_lock(87)";
     world.client.batch_execute(delay).await.unwrap();
-    hold(&late, 1, take_sofa()).await;
+    reserve(&late, 1, take_sofa()).await;
     let record = Bytes::from_static(b"record");
     let promise = tokio::spawn(async move {
         let promised = journal.promise(transaction(1), RequestHash::NONE, record);

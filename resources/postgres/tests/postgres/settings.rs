@@ -14,7 +14,7 @@ use crate::support::{
     CONNECTIONS, Plans, SLOTS, Script, TIMEOUT, World, commit, take_seat, transaction, yes,
 };
 
-async fn refused(options: PostgresOptions) -> ConnectError {
+async fn connect_error(options: PostgresOptions) -> ConnectError {
     Postgres::connect_with(options)
         .await
         .err()
@@ -27,7 +27,7 @@ async fn a_stalled_start_check_times_out() {
     // The check waits for this transaction when it creates the same table.
     let block = "begin; create table unanimo_marks ()";
     world.client.batch_execute(block).await.unwrap();
-    let mut start = Box::pin(refused(world.options()));
+    let mut start = Box::pin(connect_error(world.options()));
     let is_blocked = "select exists (select from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid)))";
     tokio::select! {
         error = &mut start => panic!("{error}"),
@@ -48,7 +48,7 @@ async fn wrong_settings_are_reported_with_their_remedies() {
     let wrong = "-csynchronous_commit%3Doff%20-cdefault_transaction_read_only%3Don%20-c";
     options.url = options.url.replace("-c", wrong);
     (options.in_flight, options.connections) = (SLOTS + 1, CONNECTIONS);
-    let error = refused(options).await;
+    let error = connect_error(options).await;
     let ConnectError::Server(ServerError::Settings(wrong)) = &error else {
         panic!("{error}");
     };
@@ -78,7 +78,7 @@ async fn a_low_connection_limit_of_the_role_is_reported() {
     world.client.batch_execute(role).await.unwrap();
     let mut options = world.options();
     options.url = options.url.replace("postgres@", "low_limit@");
-    let error = refused(options.clone()).await.to_string();
+    let error = connect_error(options.clone()).await.to_string();
     let remedy = "alter role low_limit connection limit 52";
     assert!(error.contains(remedy), "{error}");
     world.client.batch_execute(remedy).await.unwrap();
@@ -115,7 +115,7 @@ async fn a_privilege_error_includes_the_grant_statement() {
     world.client.batch_execute(role).await.unwrap();
     let mut options = world.options();
     options.url = options.url.replace("postgres@", "no_rights@");
-    let error = refused(options.clone()).await;
+    let error = connect_error(options.clone()).await;
     let ConnectError::Server(ServerError::Table { sql, .. }) = &error else {
         panic!("{error}");
     };
@@ -133,7 +133,7 @@ async fn a_table_of_the_library_with_partitions_or_children_is_refused() {
             world.client.batch_execute(&create).await.unwrap();
             let mut options = world.options();
             options.shares_journal = true;
-            let error = refused(options).await;
+            let error = connect_error(options).await;
             let is_named = matches!(error, ConnectError::Server(ServerError::Partitioned { table: named }) if named == table);
             assert!(is_named, "{create}: {error}");
             let remove = format!("drop table {table} cascade");
@@ -152,7 +152,7 @@ async fn a_pooler_is_refused_where_it_would_break_promises() {
 
     let mut options = world.options();
     options.role = Some("postgres".to_owned());
-    let error = refused(options).await.to_string();
+    let error = connect_error(options).await.to_string();
     let remedy = "run `alter role \"pooled_session\" set role = \"postgres\"`";
     assert!(error.contains(remedy), "{error}");
 
@@ -162,11 +162,11 @@ async fn a_pooler_is_refused_where_it_would_break_promises() {
     let end =
         "select pg_terminate_backend(pid, 60000) from pg_stat_activity where usename = 'pooled_timeout'";
     world.client.batch_execute(end).await.unwrap();
-    let error = refused(world.options()).await.to_string();
+    let error = connect_error(world.options()).await.to_string();
     assert!(error.contains("statement_timeout is 5s"), "{error}");
 
     let (_pooler, world) = Pooler::start("pooled_statement", "statement").await;
-    let error = refused(world.options()).await.to_string();
+    let error = connect_error(world.options()).await.to_string();
     assert!(error.contains("pool_mode is statement"), "{error}");
 }
 

@@ -8,14 +8,14 @@ use unanimo_core::RequestHash;
 use unanimo_participant::ResourceManager as _;
 
 use crate::interruptions::{IS_WAITING, add_slow_trigger, hold_preparing, resume_preparing};
-use crate::journal::registered;
+use crate::journal::start_registered;
 use crate::reservations::take_lamp;
 use crate::support::{TIMEOUT, World, commit, take_seat, transaction, vote, yes};
 
 /// Waits until the condition holds for the value of a gauge.
-async fn wait_for(metrics: &Snapshotter, name: &str, holds: impl Fn(f64) -> bool) {
+async fn wait_for(metrics: &Snapshotter, name: &str, condition: impl Fn(f64) -> bool) {
     wait_for_snapshot(metrics, |gauges| {
-        gauges.get(name).is_some_and(|value| holds(*value))
+        gauges.get(name).is_some_and(|value| condition(*value))
     })
     .await;
 }
@@ -30,7 +30,7 @@ async fn wait_for_all(metrics: &Snapshotter, values: [(&str, f64); 2]) {
     .await;
 }
 
-async fn wait_for_snapshot(metrics: &Snapshotter, holds: impl Fn(&BTreeMap<String, f64>) -> bool) {
+async fn wait_for_snapshot(metrics: &Snapshotter, condition: impl Fn(&BTreeMap<String, f64>) -> bool) {
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
         let all = metrics.snapshot().into_vec().into_iter();
@@ -39,7 +39,7 @@ async fn wait_for_snapshot(metrics: &Snapshotter, holds: impl Fn(&BTreeMap<Strin
             _ => None,
         });
         let gauges = gauges.collect();
-        if holds(&gauges) {
+        if condition(&gauges) {
             return;
         }
         assert!(tokio::time::Instant::now() < deadline, "timed out: {gauges:?}");
@@ -91,7 +91,7 @@ async fn a_prepared_transaction_without_a_record_is_exported() {
     let world = World::new("unrecorded").await;
     let mut options = world.options();
     options.sweep_pause = Duration::from_millis(10);
-    let (postgres, journal) = registered(&options, "127.0.0.1:1").await;
+    let (postgres, journal) = start_registered(&options, "127.0.0.1:1").await;
     for (number, seat) in [(1, 1), (2, 2)] {
         let tx = transaction(number);
         postgres.prepare(tx, take_seat(seat)).await.unwrap();

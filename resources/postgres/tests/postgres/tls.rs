@@ -99,7 +99,7 @@ async fn server_certificates_are_verified() {
         assert_eq!(connect(host, trust.clone()).await, is_trusted, "{host} {trust:?}");
     }
 
-    // No driver ignores the setting. This server asks for no password, so it cannot bind the channel.
+    // No driver may ignore `channel_binding=require`. This server asks for no password, so it cannot bind the channel.
     let bound = format!("{}&sslmode=require&channel_binding=require", world.url);
     let driver = Driver::new(Some(&Trust::Anyone)).unwrap();
     let error = driver
