@@ -12,38 +12,41 @@ const LENGTH: usize = 12;
 fn main() {
     println!("cargo:rerun-if-env-changed=UNANIMO_COMMIT");
     println!("cargo:rerun-if-changed=build.rs");
-    let commit = given().or_else(packaged).or_else(checked_out).unwrap_or_default();
+    let commit = commit_from_environment()
+        .or_else(commit_from_package)
+        .or_else(commit_from_git)
+        .unwrap_or_default();
     let version = std::env::var("CARGO_PKG_VERSION").unwrap_or_default();
-    let described = match commit.as_str() {
+    let full_version = match commit.as_str() {
         "" => version,
         commit => format!("{version} ({commit})"),
     };
     println!("cargo:rustc-env=UNANIMO_COMMIT={commit}");
-    println!("cargo:rustc-env=UNANIMO_VERSION={described}");
+    println!("cargo:rustc-env=UNANIMO_VERSION={full_version}");
 }
 
 /// Accepts only a hash, because it becomes a label of metrics and a part of output lines.
-fn hash(text: &str) -> Option<String> {
+fn parse_hash(text: &str) -> Option<String> {
     let text = text.trim();
     let is_hash = text.len() >= 7 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_hash.then(|| text.chars().take(LENGTH).collect())
 }
 
-fn given() -> Option<String> {
-    hash(&std::env::var("UNANIMO_COMMIT").ok()?)
+fn commit_from_environment() -> Option<String> {
+    parse_hash(&std::env::var("UNANIMO_COMMIT").ok()?)
 }
 
-fn packaged() -> Option<String> {
-    let noted = std::fs::read_to_string(".cargo_vcs_info.json").ok()?;
-    let (_, after) = noted.split_once("\"sha1\"")?;
-    hash(after.split('"').nth(1)?)
+fn commit_from_package() -> Option<String> {
+    let vcs_info = std::fs::read_to_string(".cargo_vcs_info.json").ok()?;
+    let (_, after) = vcs_info.split_once("\"sha1\"")?;
+    parse_hash(after.split('"').nth(1)?)
 }
 
-fn checked_out() -> Option<String> {
+fn commit_from_git() -> Option<String> {
     // Checks that git tracks this crate, because a copy of the source may lie inside an unrelated repository.
     git(&["ls-files", "--error-unmatch", "Cargo.toml"])?;
-    let commit = hash(&git(&["rev-parse", "HEAD"])?)?;
-    for path in watched() {
+    let commit = parse_hash(&git(&["rev-parse", "HEAD"])?)?;
+    for path in watched_paths() {
         println!("cargo:rerun-if-changed={}", path.display());
     }
     Some(commit)
@@ -53,13 +56,13 @@ fn checked_out() -> Option<String> {
 ///
 /// A release build always reports the checked-out commit, at the cost of recompiling this crate and its dependents after each commit. Other
 /// builds look up the commit only when source code has changed, which causes that recompilation anyway.
-fn watched() -> Vec<PathBuf> {
+fn watched_paths() -> Vec<PathBuf> {
     let release = std::env::var("PROFILE").is_ok_and(|profile| profile == "release");
     let paths = if release {
         // Asks git for the paths, because in a worktree these files are not in `.git`. The reflog gets a line for each commit and each
         // checkout.
-        let inside = ["HEAD", "logs/HEAD"].map(|name| git(&["rev-parse", "--git-path", name]));
-        inside.into_iter().flatten().map(PathBuf::from).collect()
+        let git_paths = ["HEAD", "logs/HEAD"].map(|name| git(&["rev-parse", "--git-path", name]));
+        git_paths.into_iter().flatten().map(PathBuf::from).collect()
     } else {
         [
             "src",

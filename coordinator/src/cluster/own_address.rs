@@ -72,10 +72,10 @@ impl OwnAddress {
         let address = &self.local().address;
         let mut backoff = SHORTEST_BACKOFF;
         loop {
-            let misplaced = self.nodes.replica.until_address_mismatch().await;
-            match self.correct(&misplaced).await {
+            let mismatch = self.nodes.replica.until_address_mismatch().await;
+            match self.correct(&mismatch).await {
                 Ok(()) => tracing::info!(
-                    listed = misplaced.listed,
+                    listed = mismatch.listed,
                     address,
                     "the cluster lists this node's new address"
                 ),
@@ -84,7 +84,7 @@ impl OwnAddress {
                     reason,
                 }) => return reason,
                 Err(Refusal { reason, .. }) => {
-                    tracing::warn!(listed = misplaced.listed, address, error = reason, retry_in = ?backoff, "the cluster lists this node at another address than its configuration");
+                    tracing::warn!(listed = mismatch.listed, address, error = reason, retry_in = ?backoff, "the cluster lists this node at another address than its configuration");
                 }
             }
             // Backs off after a success, too, because the mismatch lasts until this node's log has the change.
@@ -157,8 +157,8 @@ impl OwnAddress {
         listed.map(|listed| listed.address.clone())
     }
 
-    async fn correct(&self, misplaced: &AddressMismatch) -> Result<(), Refusal> {
-        if misplaced.this_node_leads {
+    async fn correct(&self, mismatch: &AddressMismatch) -> Result<(), Refusal> {
+        if mismatch.this_node_leads {
             let LocalNode { id, address, .. } = self.local().clone();
             let corrected = self.nodes.add(id, address, Requester::Node).await;
             return corrected.map(drop).map_err(|error| Refusal {
@@ -167,7 +167,7 @@ impl OwnAddress {
             });
         }
         let mut refusals = Vec::new();
-        for member in &misplaced.others {
+        for member in &mismatch.others {
             match self.correct_at(member).await {
                 Err(refusal) if !refusal.is_copy => refusals.push(format!("{member}: {}", refusal.reason)),
                 answer => return answer,

@@ -85,7 +85,7 @@ impl PeerNode {
             omit_participants: true,
             participants_after: String::new(),
         };
-        let (address, silent) = (self.address.clone(), |reason| PeerError::Unreachable {
+        let (address, no_answer) = (self.address.clone(), |reason| PeerError::Unreachable {
             address: self.address.clone(),
             reason,
         });
@@ -95,8 +95,8 @@ impl PeerNode {
                 let reason = refused.message().to_owned();
                 return Err(PeerError::Foreign { address, reason });
             }
-            Ok(Err(error)) => return Err(silent(with_causes(error.message().to_owned(), &error))),
-            Err(_) => return Err(silent(format!("no answer within {CALL_TIMEOUT:?}"))),
+            Ok(Err(error)) => return Err(no_answer(with_causes(error.message().to_owned(), &error))),
+            Err(_) => return Err(no_answer(format!("no answer within {CALL_TIMEOUT:?}"))),
         };
         let process = reply.metadata().get(PROCESS);
         let process = process.and_then(|name| name.to_str().ok()?.parse().ok());
@@ -131,10 +131,10 @@ mod tests {
             let mut error = String::new();
             // On a busy machine the call may time out first.
             for _ in 0..100 {
-                let Err(silent) = peer.status(&ClusterId::new("test").unwrap()).await else {
+                let Err(no_answer) = peer.status(&ClusterId::new("test").unwrap()).await else {
                     panic!("{address} answers")
                 };
-                error = silent.to_string();
+                error = no_answer.to_string();
                 if error.contains(cause) {
                     break;
                 }

@@ -1,7 +1,7 @@
 //! Formats counts for human-readable output, with the correct singular or plural.
 
 /// A count and what it counts, such as `1 entry` or `2 entries`.
-pub(super) fn counted(count: u64, one: &str, many: &str) -> String {
+pub(super) fn format_count(count: u64, one: &str, many: &str) -> String {
     let noun = if count == 1 { one } else { many };
     format!("{count} {noun}")
 }
@@ -20,7 +20,7 @@ mod tests {
     #[test]
     fn one_is_singular() {
         for (count, text) in [(0, "0 entries"), (1, "1 entry"), (2, "2 entries")] {
-            assert_eq!(counted(count, "entry", "entries"), text);
+            assert_eq!(format_count(count, "entry", "entries"), text);
         }
         for (answers, all, text) in [
             (0, 3, "0 of 3 nodes answer"),

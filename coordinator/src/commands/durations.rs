@@ -16,14 +16,14 @@ const UNITS: [(&str, u64); 5] = [
 pub fn duration(
     bounds: RangeInclusive<Duration>,
 ) -> impl Fn(&str) -> Result<Duration, String> + Clone + Send + Sync + 'static {
-    let (least, most) = bounds.into_inner();
+    let (min, max) = bounds.into_inner();
     move |text| {
         read(text)
-            .filter(|duration| (least..=most).contains(duration))
+            .filter(|duration| (min..=max).contains(duration))
             .ok_or_else(|| {
-                let (least, most) = (in_units(least), in_units(most));
+                let (min, max) = (in_units(min), in_units(max));
                 format!(
-                    "use a time from {least} to {most} with its unit (ms, s, m, h or d), such as 200ms, 5s or 1m"
+                    "use a time from {min} to {max} with its unit (ms, s, m, h or d), such as 200ms, 5s or 1m"
                 )
             })
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use unanimo_core::table::Level;
 use unanimo_proto::v1::{self, get_status_reply::Role, participant_status::Health};
 
-use super::counts::counted;
+use super::counts::format_count;
 
 /// Protections, each with the lowest level that provides it.
 const PROTECTIONS: [(Level, &str); 6] = [
@@ -137,7 +137,7 @@ fn describe_health(known: &v1::ParticipantStatus) -> String {
         0 => String::new(),
         count => format!(
             ", {} for its vote",
-            counted(count, "transaction waits", "transactions wait")
+            format_count(count, "transaction waits", "transactions wait")
         ),
     };
     format!(", {fails} for {since:?}{waiting}: {}", known.last_error)
@@ -155,7 +155,11 @@ fn describe_security(text: &mut String, status: &v1::GetStatusReply) {
             .certificate_expires_unix_ms
             .saturating_sub(status.wall_clock_unix_ms);
         let days = Duration::from_millis(left).as_secs() / (24 * 3600);
-        let _ = writeln!(text, "certificate  valid for {}", counted(days, "day", "days"));
+        let _ = writeln!(
+            text,
+            "certificate  valid for {}",
+            format_count(days, "day", "days")
+        );
     }
 }
 

@@ -72,13 +72,13 @@ impl Draft {
         file.raft.check(&mut findings);
         file.limits.check(&mut findings);
         file.retention.check(&mut findings);
-        let peers = checked_peers(&file, &mut findings);
-        let cluster = required("cluster", file.cluster, &mut findings);
+        let peers = check_peers(&file, &mut findings);
+        let cluster = require("cluster", file.cluster, &mut findings);
         let cluster = cluster.and_then(|name| findings.check("cluster", ClusterId::new(&name)));
-        let node = required("node", file.node, &mut findings).map(NodeId);
-        let listen = required("listen", file.listen, &mut findings);
+        let node = require("node", file.node, &mut findings).map(NodeId);
+        let listen = require("listen", file.listen, &mut findings);
         let listen = listen.and_then(|text| findings.check("listen", Address::with_bare_ipv6(&text)));
-        let data = required("data", file.data, &mut findings);
+        let data = require("data", file.data, &mut findings);
         if data.as_ref().is_some_and(|data| data.as_os_str().is_empty()) {
             findings.add("data", "name the folder for the data of this node");
         }
@@ -111,7 +111,7 @@ impl Draft {
     /// The configuration, if nothing is wrong with it. `file` appears in the error.
     pub(crate) fn finish(mut self, file: &Path) -> Result<Config, ConfigError> {
         let findings = std::mem::take(&mut self.findings);
-        checked(self.complete(), findings, file)
+        value_or_problems(self.complete(), findings, file)
     }
 
     /// The cluster's name and its nodes, from a file that nodes may share.
@@ -122,7 +122,7 @@ impl Draft {
         for key in KEYS_OF_ONE_NODE {
             self.findings.ignore(key);
         }
-        checked(self.cluster.zip(self.peers), self.findings, file)
+        value_or_problems(self.cluster.zip(self.peers), self.findings, file)
     }
 
     /// The roles of certificates, from a file that nodes may share.
@@ -130,7 +130,7 @@ impl Draft {
         for key in KEYS_OF_ONE_NODE.into_iter().chain(["peers"]) {
             self.findings.ignore(key);
         }
-        checked(self.roles, self.findings, file)
+        value_or_problems(self.roles, self.findings, file)
     }
 
     fn complete(self) -> Option<Config> {
@@ -153,7 +153,7 @@ impl Draft {
 }
 
 /// Returns the value, or fails with all problems found.
-fn checked<T>(value: Option<T>, findings: Findings, file: &Path) -> Result<T, ConfigError> {
+fn value_or_problems<T>(value: Option<T>, findings: Findings, file: &Path) -> Result<T, ConfigError> {
     let problems = findings.into_texts();
     match value {
         Some(value) if problems.is_empty() => Ok(value),
@@ -197,8 +197,8 @@ fn read(text: &str, environment: &dyn Fn(&str) -> Option<OsString>) -> (File, Fi
 }
 
 /// Reports a value that neither the file nor the environment has.
-fn required<T>(key: &str, value: Option<T>, findings: &mut Findings) -> Option<T> {
-    if value.is_none() && !findings.concern(key) && !findings.is_partial() {
+fn require<T>(key: &str, value: Option<T>, findings: &mut Findings) -> Option<T> {
+    if value.is_none() && !findings.has_problem_with(key) && !findings.is_partial() {
         let or_variable = match variable_for(key) {
             Some(name) => format!(", or the environment variable {name}"),
             None => String::new(),
@@ -208,16 +208,16 @@ fn required<T>(key: &str, value: Option<T>, findings: &mut Findings) -> Option<T
     value
 }
 
-fn checked_peers(file: &File, findings: &mut Findings) -> Option<BTreeMap<NodeId, String>> {
-    let listed = required("peers", file.peers.as_ref(), findings)?;
+fn check_peers(file: &File, findings: &mut Findings) -> Option<BTreeMap<NodeId, String>> {
+    let listed = require("peers", file.peers.as_ref(), findings)?;
     let mut peers = BTreeMap::new();
     for (peer, number) in listed.iter().zip(1..) {
         let key = |name: &str| format!("peers[{number}].{name}");
-        let node = required(&key("node"), peer.node, findings);
+        let node = require(&key("node"), peer.node, findings);
         if node == Some(0) {
             findings.add(&key("node"), "0 is not allowed; ids start at 1");
         }
-        let address = required(&key("address"), peer.address.as_deref(), findings);
+        let address = require(&key("address"), peer.address.as_deref(), findings);
         let address = address.and_then(|text| findings.check(&key("address"), Address::with_bare_ipv6(text)));
         let (Some(node), Some(address)) = (node, address) else {
             continue;
@@ -230,7 +230,7 @@ fn checked_peers(file: &File, findings: &mut Findings) -> Option<BTreeMap<NodeId
             findings.add(&key("node"), format!("node {node} is listed twice"));
         }
     }
-    if findings.concern("peers") || findings.is_partial() {
+    if findings.has_problem_with("peers") || findings.is_partial() {
         // The other checks need the complete list.
         return None;
     }

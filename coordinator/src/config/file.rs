@@ -46,14 +46,14 @@ impl File {
     pub(super) fn read(text: &str) -> (Self, Findings) {
         let (mut table, errors) = DeTable::parse_recoverable(text);
         let mut findings = Findings::new(Sources::of_file(text, table.get_ref()));
-        let place = |span: Option<Range<usize>>| match span {
+        let source_of = |span: Option<Range<usize>>| match span {
             Some(span) => Source::File {
                 line: line(text, span.start),
             },
             None => Source::Default,
         };
         for error in errors {
-            findings.add_unreadable(place(error.span()), error.message());
+            findings.add_unreadable(source_of(error.span()), error.message());
         }
         loop {
             let error = match Self::deserialize(toml::Deserializer::from(table.clone())) {
@@ -64,7 +64,7 @@ impl File {
             match at.as_ref().and_then(|at| remove(table.get_mut(), at)) {
                 Some(key) => findings.add(&key, replace_type_names(error.message())),
                 None => {
-                    findings.add_unreadable(place(at), error.message());
+                    findings.add_unreadable(source_of(at), error.message());
                     return (Self::default(), findings);
                 }
             }

@@ -28,7 +28,7 @@ impl fmt::Display for Problem {
 }
 
 impl Problem {
-    /// Whether it is about this key or a part of it.
+    /// Whether the problem is about this key or a part of the key.
     fn concerns(&self, key: &str) -> bool {
         let rest = self.key.strip_prefix(key);
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
@@ -96,7 +96,7 @@ impl Findings {
     }
 
     /// Whether there is a problem with the key or a part of it.
-    pub(super) fn concern(&self, key: &str) -> bool {
+    pub(super) fn has_problem_with(&self, key: &str) -> bool {
         self.problems.iter().any(|problem| problem.concerns(key))
     }
 

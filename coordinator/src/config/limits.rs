@@ -64,10 +64,10 @@ impl LimitsConfig {
         }
     }
 
-    /// Whether the limits, multiplied by `times`, allow this number of transactions and operation bytes in flight.
-    pub(crate) fn allow_in_flight(&self, transactions: usize, bytes: usize, times: usize) -> bool {
-        let most_bytes = self.in_flight_mib.saturating_mul(1024 * 1024);
-        transactions <= self.in_flight.saturating_mul(times) && bytes <= most_bytes.saturating_mul(times)
+    /// Whether the limits, multiplied by `factor`, allow this number of transactions and operation bytes in flight.
+    pub(crate) fn allow_in_flight(&self, transactions: usize, bytes: usize, factor: usize) -> bool {
+        let max_bytes = self.in_flight_mib.saturating_mul(1024 * 1024);
+        transactions <= self.in_flight.saturating_mul(factor) && bytes <= max_bytes.saturating_mul(factor)
     }
 
     /// The timeout of the voting phase for a request with `requested_ms`, where 0 means the default.
@@ -99,18 +99,18 @@ impl LimitsConfig {
             let problem = format!("{} is not allowed; use 4 or more", self.in_flight_mib);
             findings.add("limits.in_flight_mib", problem);
         }
-        let most = Limits::default();
+        let max = Limits::default();
         let at_most = [
-            ("limits.members", self.members, most.members),
+            ("limits.members", self.members, max.members),
             (
                 "limits.operation_bytes",
                 self.operation_bytes,
-                most.operation_bytes,
+                max.operation_bytes,
             ),
         ];
-        for (key, value, most) in at_most {
-            if value > most {
-                findings.add(key, format!("{value} is not allowed; use at most {most}"));
+        for (key, value, max) in at_most {
+            if value > max {
+                findings.add(key, format!("{value} is not allowed; use at most {max}"));
             }
         }
         if self.voting_timeout_ms == 0 || self.voting_timeout_ms > self.longest_voting_timeout_ms {

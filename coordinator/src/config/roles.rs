@@ -28,7 +28,7 @@ pub(super) fn role_table(
     for (entry, number) in entries.into_iter().zip(1..) {
         let key = format!("roles[{number}]");
         // A malformed value was reported and removed from the entry, so further errors would mislead.
-        if findings.concern(&key) {
+        if findings.has_problem_with(&key) {
             continue;
         }
         let read = findings.check(&key, entry.read());

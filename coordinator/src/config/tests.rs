@@ -15,7 +15,7 @@ fn refused(text: &str) -> String {
         .to_string()
 }
 
-fn with(from: &str, to: &str) -> String {
+fn sample_with(from: &str, to: &str) -> String {
     assert!(SAMPLE.contains(from), "the sample has {from}");
     SAMPLE.replace(from, to)
 }
@@ -31,8 +31,8 @@ fn the_samples_are_accepted_and_agree() {
         .iter()
         .map(|text| Config::parse(text, Path::new("node.toml")).unwrap())
         .collect();
-    for (place, config) in configs.iter().enumerate() {
-        assert_eq!(config.node, NodeId(place as u64 + 1));
+    for (index, config) in configs.iter().enumerate() {
+        assert_eq!(config.node, NodeId(index as u64 + 1));
         assert_eq!(
             (&config.cluster, &config.peers),
             (&configs[0].cluster, &configs[0].peers)
@@ -57,34 +57,38 @@ fn the_samples_are_accepted_and_agree() {
 fn a_bad_value_is_refused_with_the_file_the_key_and_the_allowed_values() {
     let cases = [
         (
-            with("cluster = \"demo\"", "cluster = \"De mo\""),
+            sample_with("cluster = \"demo\"", "cluster = \"De mo\""),
             "key cluster",
             "a-z",
         ),
-        (with("cluster = \"demo\"", ""), "key cluster", "it is missing"),
         (
-            with("node = 1\nlisten", "node = 9\nlisten"),
+            sample_with("cluster = \"demo\"", ""),
+            "key cluster",
+            "it is missing",
+        ),
+        (
+            sample_with("node = 1\nlisten", "node = 9\nlisten"),
             "key peers",
             "not among the peers (1, 2, 3)",
         ),
         (
-            with("node = 1\nlisten", "node = \"one\"\nlisten"),
+            sample_with("node = 1\nlisten", "node = \"one\"\nlisten"),
             "key node",
             "expected a whole number",
         ),
         (
-            with("listen = \"127.0.0.1:7101\"", "listen = \"7101\""),
+            sample_with("listen = \"127.0.0.1:7101\"", "listen = \"7101\""),
             "key listen",
             "host:port",
         ),
         (
-            with("address = \"127.0.0.1:7103\"", "address = \"127.0.0.1\""),
+            sample_with("address = \"127.0.0.1:7103\"", "address = \"127.0.0.1\""),
             "key peers[3].address: \"127.0.0.1\"",
             "names no port",
         ),
-        (with("listen =", "lisen ="), "lisen", "expected one of"),
+        (sample_with("listen =", "lisen ="), "lisen", "expected one of"),
         (
-            with(
+            sample_with(
                 "# metrics_address = \"127.0.0.1:9101\"",
                 "metrics_address = \"9101\"",
             ),
@@ -92,80 +96,80 @@ fn a_bad_value_is_refused_with_the_file_the_key_and_the_allowed_values() {
             "invalid socket address",
         ),
         (
-            with("# log_format = \"json\"", "log_format = \"xml\""),
+            sample_with("# log_format = \"json\"", "log_format = \"xml\""),
             "log_format",
             "expected `text` or `json`",
         ),
         (
-            with("# tls = \"offered\"", "tls = \"off\""),
+            sample_with("# tls = \"offered\"", "tls = \"off\""),
             "tls",
             "expected `offered` or `required`",
         ),
         (
-            with(CERTIFICATES, "tls = \"required\""),
+            sample_with(CERTIFICATES, "tls = \"required\""),
             "key tls",
             "key certificates",
         ),
         (
-            with("node = 3", "node = 2"),
+            sample_with("node = 3", "node = 2"),
             "key peers",
             "node 2 is listed twice",
         ),
         (
-            with("127.0.0.1:7103", "127.0.0.1:7102"),
+            sample_with("127.0.0.1:7103", "127.0.0.1:7102"),
             "key peers",
             "given to two nodes",
         ),
         (
-            with("heartbeat_ms = 100", "heartbeat_ms = 150"),
+            sample_with("heartbeat_ms = 100", "heartbeat_ms = 150"),
             "key raft.heartbeat_ms",
             "1 to 149",
         ),
         (
-            with("election_max_ms = 600", "election_max_ms = 200"),
+            sample_with("election_max_ms = 600", "election_max_ms = 200"),
             "key raft.election_max_ms",
             "exceed",
         ),
         (
-            with("in_flight = 10000", "in_flight = 0"),
+            sample_with("in_flight = 10000", "in_flight = 0"),
             "key limits.in_flight",
             "1 or more",
         ),
         (
-            with("in_flight_mib = 256", "in_flight_mib = 3"),
+            sample_with("in_flight_mib = 256", "in_flight_mib = 3"),
             "key limits.in_flight_mib",
             "4 or more",
         ),
         (
-            with("in_flight = 10000", "inflight = 1"),
+            sample_with("in_flight = 10000", "inflight = 1"),
             "inflight",
             "expected one of",
         ),
         (
-            with("voting_timeout_ms = 10000", "voting_timeout_ms = 99999"),
+            sample_with("voting_timeout_ms = 10000", "voting_timeout_ms = 99999"),
             "key limits.voting_timeout_ms",
             "60000",
         ),
         (
-            with("window_seconds = 86400", "window_seconds = 0"),
+            sample_with("window_seconds = 86400", "window_seconds = 0"),
             "key retention.window_seconds",
             "use 1 to",
         ),
         (
-            with("future_tolerance_ms = 600000", "future_tolerance_ms = 0"),
+            sample_with("future_tolerance_ms = 600000", "future_tolerance_ms = 0"),
             "key retention.future_tolerance_ms",
             "a day",
         ),
         (
-            with("members = 64", "members = 65"),
+            sample_with("members = 64", "members = 65"),
             "key limits.members",
             "at most 64",
         ),
     ];
-    for (text, names, says) in cases {
+    for (text, names, expected_text) in cases {
         let error = refused(&text);
         assert!(
-            error.contains(names) && error.contains(says) && error.contains("node1.toml"),
+            error.contains(names) && error.contains(expected_text) && error.contains("node1.toml"),
             "{error}"
         );
     }
@@ -240,16 +244,16 @@ fn the_environment_has_precedence_over_the_file_and_the_file_over_the_defaults()
         };
         Some(value.into())
     };
-    let text = with("in_flight = 10000", "in_flight = 5");
+    let text = sample_with("in_flight = 10000", "in_flight = 5");
     let draft = Draft::new(&text, &environment);
     let shown = describe_settings(&draft.settings);
     let replaced: Vec<String> = draft.replaced().iter().map(ToString::to_string).collect();
     // A key that the file lacks does not count as replaced.
     assert_eq!(replaced.len(), 6, "{replaced:?}");
-    let place = text.lines().position(|line| line == "node = 1").unwrap() + 1;
+    let number = text.lines().position(|line| line == "node = 1").unwrap() + 1;
     assert_eq!(
         replaced[0],
-        format!("UNANIMO_NODE replaces line {place}, key node")
+        format!("UNANIMO_NODE replaces line {number}, key node")
     );
     let config = draft.finish(Path::new("node1.toml")).unwrap();
     assert_eq!((config.node, config.address()), (NodeId(2), "node-2:7101"));
@@ -313,7 +317,7 @@ fn a_file_has_precedence_over_the_environment_of_another_node() {
     );
     // Only keys that the file lacks are read from the environment.
     let data = SAMPLE.lines().find(|line| line.starts_with("data = ")).unwrap();
-    let read = Draft::beside_another(&with(data, ""), &environment)
+    let read = Draft::beside_another(&sample_with(data, ""), &environment)
         .finish(file)
         .unwrap();
     assert_eq!((read.node, read.data.as_path()), (NodeId(1), Path::new("/data")));
@@ -324,12 +328,12 @@ fn a_node_with_certificates_accepts_plaintext_only_if_tls_is_optional() {
     for (setting, accepts) in [("", false), ("offered", true), ("required", false)] {
         let text = match setting {
             "" => SAMPLE.to_owned(),
-            setting => with("# tls = \"offered\"", &format!("tls = \"{setting}\"")),
+            setting => sample_with("# tls = \"offered\"", &format!("tls = \"{setting}\"")),
         };
         let config = Config::parse(&text, Path::new("node1.toml")).unwrap();
         assert_eq!(config.tls.accepts_plain_text(), accepts, "{setting}");
     }
-    let earlier = Config::parse(&with(CERTIFICATES, ""), Path::new("node1.toml")).unwrap();
+    let earlier = Config::parse(&sample_with(CERTIFICATES, ""), Path::new("node1.toml")).unwrap();
     assert!(earlier.tls.accepts_plain_text());
 }
 

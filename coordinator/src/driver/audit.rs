@@ -127,7 +127,7 @@ impl Driver {
     /// Adds an entry to the trail, if this node leads.
     pub(crate) async fn record_command(&self, entry: AuditEntry) -> Result<(), SettingError> {
         let shared = &self.shared;
-        shared.leading()?;
+        shared.leader_term()?;
         shared.check_audit_level()?;
         let time = self.assign_timestamp(&entry);
         let entry = AuditEntry { time, ..entry };

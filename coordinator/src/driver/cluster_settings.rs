@@ -180,7 +180,7 @@ impl DriverState {
             }
             let command = Command::Configure(shared.first_settings(level, &members));
             let applied = shared.replica.propose_until_known(command).await;
-            Ok(shared.configured(applied.map_err(DriverError::from)?.pop()))
+            Ok(shared.apply_settings(applied.map_err(DriverError::from)?.pop()))
         };
         self.replica.change(|_| raising).await
     }
@@ -196,7 +196,7 @@ impl DriverState {
     }
 
     /// Applies changed settings to this node.
-    fn configured(&self, applied: Option<CommandResult>) -> Option<Settings> {
+    fn apply_settings(&self, applied: Option<CommandResult>) -> Option<Settings> {
         let Some(CommandResult::Configured(settings)) = applied else {
             unreachable!("a setting was proposed, the table applied {applied:?}")
         };
@@ -286,7 +286,7 @@ impl Driver {
     /// Raises the cluster to the highest level of this version, if every member supports it. Returns the level.
     pub(crate) async fn finish_upgrade(&self) -> Result<Level, SettingError> {
         let shared = &self.shared;
-        shared.leading()?;
+        shared.leader_term()?;
         if let Some(settings) = shared
             .replica
             .settings()
@@ -300,14 +300,14 @@ impl Driver {
 
     /// Changes the retention window of decisions and idempotency keys.
     pub(crate) async fn set_window(&self, seconds: u64) -> Result<(), SettingError> {
-        self.shared.leading()?;
+        self.shared.leader_term()?;
         check_window(seconds).map_err(SettingError::Window)?;
         self.change(Setting::Window(Duration::from_secs(seconds))).await
     }
 
     /// Accepts participants of a lost cluster.
     pub(crate) async fn accept_participants_of(&self, lost: ClusterIdentity) -> Result<(), SettingError> {
-        self.shared.leading()?;
+        self.shared.leader_term()?;
         let level = self.shared.level();
         if level < Level::RECOVERY {
             return Err(SettingError::CannotReplace(level));
@@ -329,7 +329,7 @@ impl Driver {
             return Err(SettingError::NoSettings);
         }
         let applied = self.shared.propose(Command::Configure(setting)).await?;
-        self.shared.configured(Some(applied));
+        self.shared.apply_settings(Some(applied));
         tracing::info!(?setting, "cluster setting changed");
         Ok(())
     }
@@ -337,7 +337,7 @@ impl Driver {
     /// Removes a participant that will not come back.
     pub(crate) async fn remove_participant(&self, participant: ParticipantId) -> Result<(), SettingError> {
         let shared = &self.shared;
-        shared.leading()?;
+        shared.leader_term()?;
         if shared.replica.settings().is_none() {
             return Err(SettingError::NoSettings);
         }

@@ -63,7 +63,7 @@ pub(crate) struct Driver {
 
 /// State for handling registrations, inquiries and operator commands. Transaction tasks do not need it.
 struct RequestState {
-    newcomers: PendingRegistrations,
+    pending_registrations: PendingRegistrations,
     doubts: InDoubtTransactions,
     versions: ParticipantVersions,
     backups: Backups,
@@ -88,7 +88,7 @@ impl Driver {
             .tasks
             .spawn(shared.replica.watched("the leader task", leading));
         let requests = Arc::new(RequestState {
-            newcomers: PendingRegistrations::default(),
+            pending_registrations: PendingRegistrations::default(),
             doubts: InDoubtTransactions::default(),
             versions: ParticipantVersions::default(),
             backups: Backups::default(),
@@ -107,7 +107,7 @@ impl Driver {
         let shared = &self.shared;
         Ok(IdClocks {
             // Measured first, so that the horizon is at least as recent.
-            lag: shared.replica.lag(),
+            lag: shared.replica.lag().measure(),
             horizon: shared.horizon()?,
             settings: shared.replica.settings(),
             wall_clock: shared.time.wall_clock(),

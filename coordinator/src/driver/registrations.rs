@@ -39,7 +39,7 @@ impl Driver {
         registering: RegisterMessage,
         origin: Option<&str>,
     ) -> Result<(), DriverError> {
-        self.shared.leading()?;
+        self.shared.leader_term()?;
         let RegisterMessage {
             participant,
             mut registration,
@@ -104,18 +104,18 @@ impl Driver {
             return Ok(None);
         }
         let limit = shared.usage.limits().participants;
-        let (newcomer, newcomers) = self.requests.newcomers.admit();
+        let (guard, pending) = self.requests.pending_registrations.admit();
         // A no-op command as a barrier: it is applied after any in-flight registration whose call was cancelled.
         shared.propose(Command::Advance(Horizon::default())).await?;
         // The table is read after this participant is counted, so every other new participant is in the count, in the table, or briefly in
         // both. The limit therefore holds. Close to the limit, a participant may be refused although there is room, and retries.
         let known = shared.replica.count_registrations_async(limit).await;
         let known = known.map_err(DriverError::storage)?;
-        if known + newcomers > limit {
+        if known + pending > limit {
             let participant = participant.clone();
             return Err(DriverError::TooManyParticipants { participant, limit });
         }
-        Ok(Some(newcomer))
+        Ok(Some(guard))
     }
 }
 
@@ -165,8 +165,8 @@ impl DriverState {
             address: registered.to_owned(),
         };
         let address: Address = registered.parse().map_err(|_| unknown())?;
-        // A retry may come from another address of the same host, or through another node. It keeps the recorded address, or the table
-        // would mistake it for a second copy of the participant.
+        // A retry may come from another address of the same host, or through another node. The recorded address is kept, because the
+        // table would otherwise mistake the retry for a second copy of the participant.
         let is_same = |known: &Address| {
             *known == address || (address.is_unspecified() && known.port() == address.port())
         };

@@ -67,11 +67,11 @@ async fn lead(
     let mut sweep = Sweep::after_takeover();
     loop {
         let Some(shared) = weak.upgrade() else { return };
-        let still = {
+        let still_leads = {
             let now = leadership.borrow_and_update();
             now.this_node_leads && now.term == term
         };
-        if !still || !has_quorum(&shared.replica, quorum_timeout) {
+        if !still_leads || !has_quorum(&shared.replica, quorum_timeout) {
             return;
         }
         if Instant::now() >= next_page {
@@ -143,8 +143,8 @@ impl Sweep {
             };
         }
         for (transaction, record) in page {
-            // Deliberately exceeds the limit by one. Only above the limit do tasks leave their deliveries to unreachable members to the
-            // sweep, which makes room for other deliveries.
+            // Deliberately exceeds the limit by one. Only above the limit does a task whose member is unreachable hand its delivery back
+            // to the sweep, which makes room for other deliveries.
             if shared.usage.is_over_completing_limit() {
                 return CHECK_INTERVAL;
             }

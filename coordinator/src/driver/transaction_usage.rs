@@ -54,7 +54,7 @@ impl TransactionUsage {
 
     pub(super) fn load(&self) -> Load {
         let active = self.active.load(Ordering::Relaxed);
-        // Read once, or a transaction that is answered in between would count twice.
+        // Read only once: a transaction that is answered between two reads would count twice.
         let in_flight = self.in_flight();
         Load {
             in_flight,
@@ -89,8 +89,8 @@ impl TransactionUsage {
         let (in_flight, bytes) = (self.in_flight.count(), self.in_flight.bytes());
         let (stalled, stalled_bytes) = (self.stalled.count(), self.stalled.bytes());
         let limits = self.limits();
-        let fits = |in_flight: usize, bytes: usize, times| {
-            limits.allow_in_flight(in_flight + 1, bytes.saturating_add(operation_bytes), times)
+        let fits = |in_flight: usize, bytes: usize, factor| {
+            limits.allow_in_flight(in_flight + 1, bytes.saturating_add(operation_bytes), factor)
         };
         if !fits(in_flight, bytes, 1) {
             let fits_beside_stalled = fits(in_flight, bytes, 2)

@@ -73,19 +73,19 @@ const ALL: [Metric; 38] = {
             ADOPTED,
             Counter,
             Unit::Count,
-            "Undecided transactions taken over because a participant asked about them.",
+            "Undecided transactions adopted after an inquiry.",
         ),
         metric(
             INQUIRY_CALLS,
             Counter,
             Unit::Count,
-            "Calls of participants that ask for decisions.",
+            "Inquire calls from participants.",
         ),
         metric(
             INQUIRIES,
             Counter,
             Unit::Count,
-            "Branches asked about, by the answer.",
+            "Inquiries about branches in doubt, by answer.",
         ),
         metric(
             IS_LEADER,
@@ -115,7 +115,7 @@ const ALL: [Metric; 38] = {
             UNAPPLIED,
             Gauge,
             Unit::Count,
-            "Entries of the log that this node has and has yet to apply.",
+            "Entries in this node's log that are not applied yet.",
         ),
         metric(
             PEER_LAG,
@@ -205,7 +205,7 @@ const ALL: [Metric; 38] = {
             RETENTION,
             Gauge,
             Unit::Seconds,
-            "For how long the cluster remembers decisions.",
+            "The retention window of decisions.",
         ),
         metric(
             WATERMARK_AGE,
@@ -349,7 +349,7 @@ pub(crate) fn describe() {
     metrics::describe_gauge!(
         BUILD_INFO,
         Unit::Count,
-        "Always 1; its labels tell the version and the commit of the program."
+        "Always 1; its labels give the version and the commit of the program."
     );
     gauge!(BUILD_INFO, "version" => VERSION, "commit" => COMMIT).set(1.0);
 }

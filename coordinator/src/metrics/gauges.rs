@@ -11,7 +11,7 @@ use super::names::{
     RETENTION, TERM, UNAPPLIED, VOTE_TIME, WAITING_DECISIONS, WATERMARK_AGE,
 };
 
-/// The gauges of a node at one moment.
+/// One sample of a node's gauges.
 pub(crate) struct NodeGauges {
     pub(crate) leads: bool,
     pub(crate) leader_known: bool,

@@ -17,8 +17,8 @@ const MAX_OPEN_FILES: &str = "process_max_fds";
 const STARTED: &str = "process_start_time_seconds";
 
 pub(super) const ALL: [(&str, Unit, &str); 6] = [
-    (CPU, Unit::Seconds, "Processor time that the process has taken."),
-    (MEMORY, Unit::Bytes, "Memory that the process occupies."),
+    (CPU, Unit::Seconds, "User and system CPU time of the process."),
+    (MEMORY, Unit::Bytes, "Resident memory of the process."),
     (THREADS, Unit::Count, "Threads of the process."),
     (OPEN_FILES, Unit::Count, "Open files and connections."),
     (
@@ -29,7 +29,7 @@ pub(super) const ALL: [(&str, Unit, &str); 6] = [
     (
         STARTED,
         Unit::Seconds,
-        "When the process started, since the beginning of 1970.",
+        "Start time of the process, since the Unix epoch.",
     ),
 ];
 

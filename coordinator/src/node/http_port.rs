@@ -59,17 +59,17 @@ pub(super) async fn export(
     address: SocketAddr,
     readiness: ReadinessCheck,
 ) -> Result<AbortOnDropHandle<()>, ExportError> {
-    let cannot = |source| ExportError { address, source };
+    let to_error = |source| ExportError { address, source };
     let listener = TcpListener::bind(address)
         .await
-        .map_err(|error| cannot(error.into()))?;
+        .map_err(|error| to_error(error.into()))?;
     let metrics = PrometheusBuilder::new()
         .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), &BUCKETS)
         .and_then(|builder| {
             builder.set_buckets_for_metric(Matcher::Full(VOTE_TIME.to_owned()), &VOTE_BUCKETS)
         })
         .and_then(PrometheusBuilder::install_recorder)
-        .map_err(|error| cannot(error.into()))?;
+        .map_err(|error| to_error(error.into()))?;
     describe_process();
     let acceptor = Acceptor::with_limit(listener, MAX_CONNECTIONS);
     Ok(AbortOnDropHandle::new(tokio::spawn(serve(

@@ -46,12 +46,12 @@ impl Parts {
     pub fn real(config: &Config) -> Result<Self, RunError> {
         let (credentials, connector) = connections(config)?;
         let folder = open(&config.data)?;
-        // First, because the table's lock keeps a second process out of the whole folder.
+        // Opened first, because the table's lock keeps a second process out of the whole folder.
         let opened = SledTable::open(config.data.join(TABLE), SledOptions::new("packed decision"))?;
-        let beneath = Arc::new(opened.table);
+        let sled = Arc::new(opened.table);
         // Applying an entry changes only memory, which is safe because the log is replayed after a crash. Transactions arrive in id order,
         // so packing their records into blocks saves writes. Idempotency keys arrive in random order, so each rewrites a block.
-        let (table, writer) = WriteBackTable::new(Arc::new(PackedTable::new(beneath.clone())));
+        let (table, writer) = WriteBackTable::new(Arc::new(PackedTable::new(sled.clone())));
         let table = Arc::new(table);
         writer.spawn().map_err(StartError::Thread)?;
         let mut rebuilt: RebuildHook = Box::new(|| Ok(()));
@@ -63,7 +63,7 @@ impl Parts {
             let table = table.clone();
             rebuilt = Box::new(move || {
                 table.checkpoint()?;
-                beneath.rebuilt()
+                sled.rebuilt()
             });
         }
         Ok(Self {

@@ -46,11 +46,11 @@ impl LocalPage {
         nodes: Vec<String>,
         port: u16,
     ) -> Result<Self, PageError> {
-        let cannot = |source| PageError { port, source };
+        let to_error = |source| PageError { port, source };
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
-        let listener = listener.map_err(cannot)?;
+        let listener = listener.map_err(to_error)?;
         Ok(Self {
-            address: listener.local_addr().map_err(cannot)?,
+            address: listener.local_addr().map_err(to_error)?,
             listener,
             secret: format!("{:032x}", rand::random::<u128>()),
             page: Page::new(connector, nodes),

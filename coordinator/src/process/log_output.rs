@@ -93,10 +93,10 @@ impl LogOutput {
 
     /// Waits for room, and drops the entry if the queue is still full at the deadline.
     fn enqueue(&self, mut entry: QueueEntry, deadline: Instant) {
-        while let Err(TrySendError::Full(back)) = self.lines.queue.try_send(entry)
+        while let Err(TrySendError::Full(rejected)) = self.lines.queue.try_send(entry)
             && Instant::now() < deadline
         {
-            entry = back;
+            entry = rejected;
             thread::sleep(FLUSH_INTERVAL);
         }
     }

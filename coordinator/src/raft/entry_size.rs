@@ -81,9 +81,9 @@ fn changed_bytes(
             Command::Release { keys } => keys.len() * SMALL_BYTES,
         };
     }
-    let most = witnesses.len() * REGISTRATION_BYTES;
-    if bytes + most <= MAX_CHANGED_BYTES {
-        return bytes + most;
+    let upper_bound = witnesses.len() * REGISTRATION_BYTES;
+    if bytes + upper_bound <= MAX_CHANGED_BYTES {
+        return bytes + upper_bound;
     }
     bytes + witnesses.into_iter().map(registration_bytes).sum::<usize>()
 }

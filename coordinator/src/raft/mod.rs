@@ -35,6 +35,7 @@ mod entry_size;
 mod error;
 mod failure;
 mod handle;
+mod lag;
 mod log;
 mod membership;
 mod network;

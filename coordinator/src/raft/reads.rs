@@ -151,7 +151,7 @@ impl Replica {
         let mut from = after.map_or(UNENDED.0.to_vec(), |after| successor(&layout::unended_key(after)));
         let mut found = Vec::new();
         self.shared.storage.read(|table| {
-            // Scans on if all transactions of a page have ended since its scan, because callers take an empty page for the last one.
+            // Callers treat an empty page as the last one. So the scan continues if all transactions of a page have ended meanwhile.
             while found.is_empty() {
                 let page = table.scan(&from, Some(UNENDED.1), limit)?;
                 let Some((last, _)) = page.last() else { break };

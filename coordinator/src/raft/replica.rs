@@ -21,6 +21,7 @@ use super::adapter::type_config::{Commands, TypeConfig};
 use super::error::{ProposeError, StartError};
 use super::failure::{Cause, NodeFailure};
 use super::handle::{Metrics, Raft};
+use super::lag::LagMeter;
 use super::network::leader_contact::LeaderContact;
 use super::network::leader_watch::LeaderWatch;
 use super::network::outbound::Network;
@@ -62,6 +63,7 @@ pub(super) struct ReplicaState {
     stopping: CancellationToken,
     rejoin_guard: Arc<RejoinGuard>,
     leader_contact: Arc<LeaderContact>,
+    lag: Arc<LagMeter>,
 }
 
 impl Replica {
@@ -101,7 +103,8 @@ impl Replica {
         warn_of_other_address(&raft, &options).await;
         let failure = storage.failure().clone();
         let stopping = CancellationToken::new();
-        let leader_contact = Arc::new(LeaderContact::new());
+        let leader_contact = Arc::new(LeaderContact::default());
+        let lag = Arc::new(LagMeter::new(storage.machine().clone()));
         let may_answer = used_before || options.answer_when_new;
         let rejoin_guard = Arc::new(RejoinGuard::new(may_answer, background, failure.clone()));
         let service = RaftService::new(
@@ -110,6 +113,7 @@ impl Replica {
             SnapshotIntake::new(Arc::clone(storage.snapshots()), background, failure.clone()),
             Arc::clone(&rejoin_guard),
             Arc::clone(&leader_contact),
+            Arc::clone(&lag),
             stopping.clone(),
         );
         let watch = LeaderWatch::new(
@@ -143,6 +147,7 @@ impl Replica {
             stopping,
             rejoin_guard,
             leader_contact,
+            lag,
         };
         let shared = Arc::new(shared);
         Ok((Self { shared }, service))
@@ -197,20 +202,16 @@ impl Replica {
 
     /// Returns once the entry is applied, or this node can no longer learn its outcome.
     async fn write(&self, encoded: Bytes) -> Result<Vec<CommandResult>, ProposeError> {
-        let proposed_at = Instant::now();
         match self.shared.raft.client_write(Commands(encoded)).await {
-            Ok(response) => {
-                self.shared.leader_contact.note_own_commit(proposed_at);
-                Ok(response.data.0)
-            }
+            Ok(response) => Ok(response.data.0),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
-                Err(self.refused(forward))
+                Err(self.refusal_error(forward))
             }
             Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))) => Err(ProposeError::Unknown),
             Err(RaftError::APIError(error)) => {
                 unreachable!("only membership changes and preconditions fail this way: {error}")
             }
-            Err(RaftError::Fatal(fatal)) => Err(self.stopped(&fatal)),
+            Err(RaftError::Fatal(fatal)) => Err(self.fatal_error(&fatal)),
         }
     }
 
@@ -224,12 +225,12 @@ impl Replica {
         match tokio::time::timeout(self.shared.options.propose_timeout(), confirmed).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => {
-                Err(self.refused(forward))
+                Err(self.refusal_error(forward))
             }
             Ok(Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)))) | Err(_) => {
                 Err(ProposeError::Busy)
             }
-            Ok(Err(RaftError::Fatal(fatal))) => Err(self.stopped(&fatal)),
+            Ok(Err(RaftError::Fatal(fatal))) => Err(self.fatal_error(&fatal)),
         }
     }
 
@@ -259,10 +260,8 @@ impl Replica {
             || (leadership.leader.is_some() && self.shared.leader_contact.within(silence))
     }
 
-    /// How far this node's table is behind the leader's; none if it has not caught up since its start.
-    pub(crate) fn lag(&self) -> Option<Duration> {
-        let applied = self.shared.storage.machine().applied_index();
-        self.shared.leader_contact.lag(applied)
+    pub(crate) fn lag(&self) -> &LagMeter {
+        &self.shared.lag
     }
 
     /// Takes a durable snapshot of everything applied, which lets the log be purged.
@@ -283,14 +282,14 @@ impl Replica {
                 return Err(ProposeError::Unknown);
             }
             let triggered = self.shared.raft.trigger().snapshot().await;
-            triggered.map_err(|fatal| self.stopped(&fatal))?;
+            triggered.map_err(|fatal| self.fatal_error(&fatal))?;
             let wait = self.shared.raft.wait(Some(SNAPSHOT_RETRY_INTERVAL));
             match wait
                 .metrics(|metrics| metrics.snapshot > newest, "snapshot taken")
                 .await
             {
                 Ok(_) | Err(WaitError::Timeout(..)) => {}
-                Err(WaitError::ShuttingDown) => return Err(self.stopped(&Fatal::Stopped)),
+                Err(WaitError::ShuttingDown) => return Err(self.fatal_error(&Fatal::Stopped)),
             }
         }
     }
@@ -340,7 +339,7 @@ impl Replica {
         self.shared.raft.metrics().borrow_watched().clone()
     }
 
-    fn refused(&self, forward: ForwardToLeader<TypeConfig>) -> ProposeError {
+    fn refusal_error(&self, forward: ForwardToLeader<TypeConfig>) -> ProposeError {
         match forward.reason {
             ForwardReason::LeaseExpired => ProposeError::Busy,
             ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => ProposeError::NotLeader {
@@ -363,7 +362,7 @@ impl Replica {
         Duration::from_millis(self.shared.options.election_max_ms)
     }
 
-    fn stopped(&self, fatal: &Fatal<TypeConfig>) -> ProposeError {
+    fn fatal_error(&self, fatal: &Fatal<TypeConfig>) -> ProposeError {
         let reason = self.shared.storage.failure().reason();
         ProposeError::Failed(reason.unwrap_or_else(|| fatal.to_string()))
     }

@@ -224,7 +224,7 @@ impl<'a> ApplyBatch<'a> {
     fn apply_commands(&mut self, commands: &Commands) -> Result<Vec<CommandResult>, ReadTableError> {
         let mut outcome = Vec::new();
         for command in decode_commands(commands.0.clone())? {
-            let command = unaffected_by_clock(command);
+            let command = apply_clock_mutant(command);
             if let Command::Configure(Setting::Level { level, .. }) = command {
                 check_level(level)?;
             }
@@ -267,7 +267,7 @@ impl<'a> ApplyBatch<'a> {
 }
 
 /// Returns the command unchanged, because applying it must not depend on the clock of the node. Mutant M24 breaks this rule.
-fn unaffected_by_clock(mut command: Command) -> Command {
+fn apply_clock_mutant(mut command: Command) -> Command {
     if mutants::is_on(Mutant::M24)
         && let Command::Decide(proposal) = &mut command
         && SystemClock.now().since(proposal.decided_at) > Duration::from_millis(500)

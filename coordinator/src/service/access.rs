@@ -66,7 +66,7 @@ impl AccessLayer {
             let serial = caller_serial.as_ref().and_then(|serial| serial.to_str().ok());
             has_revoked_serial = serial.is_some_and(is_revoked);
         }
-        // The open connections of a revoked certificate are closed a moment later. Until then this check refuses their calls.
+        // The open connections of a revoked certificate are closed asynchronously. Until they are, this check refuses their calls.
         if has_revoked_serial {
             let refusal = "an operator has revoked the certificate of the caller: make another one with `unanimo cert`; nothing was \
                            started";

@@ -65,8 +65,8 @@ fn memory(node: &Node) -> usize {
 
 async fn connect(node: &Node, count: usize) -> Vec<TcpStream> {
     let mut connections = Vec::new();
-    for (place, beginning) in (0..count).zip(PREFIXES.iter().cycle()) {
-        let host = u8::try_from(place / CONNECTIONS_PER_ADDRESS).unwrap();
+    for (index, beginning) in (0..count).zip(PREFIXES.iter().cycle()) {
+        let host = u8::try_from(index / CONNECTIONS_PER_ADDRESS).unwrap();
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind((Ipv4Addr::new(127, 0, 1, host), 0).into()).unwrap();
         let stream = socket.connect(node.address.parse().unwrap()).await.unwrap();
@@ -86,7 +86,7 @@ async fn connect(node: &Node, count: usize) -> Vec<TcpStream> {
 
 /// Waits until the node has closed all these connections.
 fn until_closed(connections: Vec<TcpStream>) {
-    for (place, mut connection) in connections.into_iter().enumerate() {
+    for (index, mut connection) in connections.into_iter().enumerate() {
         connection.set_read_timeout(Some(TIMEOUT)).unwrap();
         let ended = loop {
             match connection.read(&mut [0; 1024]) {
@@ -97,8 +97,8 @@ fn until_closed(connections: Vec<TcpStream>) {
         };
         assert!(
             matches!(ended, Ok(()) | Err(ErrorKind::ConnectionReset)),
-            "connection {place}, which sent {:?}: {ended:?}",
-            String::from_utf8_lossy(PREFIXES[place % PREFIXES.len()])
+            "connection {index}, which sent {:?}: {ended:?}",
+            String::from_utf8_lossy(PREFIXES[index % PREFIXES.len()])
         );
     }
 }

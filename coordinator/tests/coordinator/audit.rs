@@ -19,14 +19,14 @@ use crate::cluster::{TIMEOUT, TestCluster, eventually, new_transaction, registra
 /// An expected audit entry: the caller, the node, the command, and a prefix of the failure message.
 type Entry = (String, u64, String, Option<String>);
 
-async fn trail(cluster: &TestCluster, place: usize) -> Option<Vec<v1::AuditEntry>> {
-    let mut node = cluster.admin(place).await;
+async fn trail(cluster: &TestCluster, index: usize) -> Option<Vec<v1::AuditEntry>> {
+    let mut node = cluster.admin(index).await;
     let trail = node.get_audit_trail(v1::GetAuditTrailRequest::default()).await;
     Some(trail.ok()?.into_inner().entries)
 }
 
 /// The node's refusal of a call. Retries while no connection is made: on a busy machine handshakes may time out.
-async fn refused<T>(mut ask: impl AsyncFnMut() -> Result<T, Status>) -> Status {
+async fn until_refused<T>(mut ask: impl AsyncFnMut() -> Result<T, Status>) -> Status {
     eventually("a refusal", async || {
         let error = ask().await.map(drop).unwrap_err();
         reason_of(&error).is_some().then_some(error)
@@ -34,18 +34,18 @@ async fn refused<T>(mut ask: impl AsyncFnMut() -> Result<T, Status>) -> Status {
     .await
 }
 
-fn entry(caller: &str, place: usize, command: &str, failure: Option<&str>) -> Entry {
+fn entry(caller: &str, index: usize, command: &str, failure: Option<&str>) -> Entry {
     let failure = failure.map(str::to_owned);
-    (caller.to_owned(), place as u64 + 1, command.to_owned(), failure)
+    (caller.to_owned(), index as u64 + 1, command.to_owned(), failure)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_has_the_commands_of_operators_and_their_results() {
     let (authority, begun) = (Authority::new("authority"), Instant::now());
     let mut cluster = TestCluster::start_with_tls(&authority).await;
-    let connect = |role: &str, place| {
+    let connect = |role: &str, index| {
         let connector: TlsConnector = authority.connector(role);
-        AdminClient::new(connector.channel(&cluster.address(place)).unwrap())
+        AdminClient::new(connector.channel(&cluster.address(index)).unwrap())
     };
     let window = v1::SetRetentionRequest {
         window_seconds: 7200,
@@ -70,33 +70,33 @@ async fn every_node_has_the_commands_of_operators_and_their_results() {
         None,
     )];
     // One of these nodes leads. The others forward the entry to the leader.
-    for place in 0..3 {
+    for index in 0..3 {
         // A node retries this call for as long as the cluster lists it at another address, so the trail does not record the refusal.
         let moved = v1::AddNodeRequest {
             cluster: "test".to_owned(),
             node: 2,
             address: cluster.address(0),
         };
-        let mut member = connect("node/2", place);
-        refused(async || member.add_node(moved.clone()).await).await;
-        let mut stranger = connect("node/9", place);
-        let forged = refused(async || stranger.add_node(moved.clone()).await).await;
+        let mut member = connect("node/2", index);
+        until_refused(async || member.add_node(moved.clone()).await).await;
+        let mut stranger = connect("node/9", index);
+        let forged = until_refused(async || stranger.add_node(moved.clone()).await).await;
         assert_eq!(forged.code(), Code::PermissionDenied);
         let command = format!("AddNode node=2 address={}", cluster.address(0));
         let refusal = Some("AddNode needs the role node/2 or operator");
-        expected.push(entry("node/9", place, &command, refusal));
-        let mut client = connect("client/billing", place);
-        let forbidden = refused(async || client.remove_node(removal.clone()).await).await;
+        expected.push(entry("node/9", index, &command, refusal));
+        let mut client = connect("client/billing", index);
+        let forbidden = until_refused(async || client.remove_node(removal.clone()).await).await;
         assert_eq!(forbidden.code(), Code::PermissionDenied);
         let refusal = Some("RemoveNode needs the role operator");
-        expected.push(entry("client/billing", place, "RemoveNode", refusal));
-        let mut alice = connect("operator/alice", place);
+        expected.push(entry("client/billing", index, "RemoveNode", refusal));
+        let mut alice = connect("operator/alice", index);
         let nowhere = v1::RemoveNodeRequest {
             node: 77,
             ..removal.clone()
         };
-        refused(async || alice.remove_node(nowhere.clone()).await).await;
-        expected.push(entry("operator/alice", place, "RemoveNode node=77", Some("")));
+        until_refused(async || alice.remove_node(nowhere.clone()).await).await;
+        expected.push(entry("operator/alice", index, "RemoveNode node=77", Some("")));
     }
     // A node's call that changes nothing is not recorded.
     let listed = v1::AddNodeRequest {
@@ -121,8 +121,8 @@ async fn every_node_has_the_commands_of_operators_and_their_results() {
         (refused.code() == Code::PermissionDenied).then_some(())
     })
     .await;
-    let has_all = async |cluster: &TestCluster, place: usize| {
-        let found = trail(cluster, place).await?;
+    let has_all = async |cluster: &TestCluster, index: usize| {
+        let found = trail(cluster, index).await?;
         let is_there = |(caller, node, command, failure): &Entry| {
             found.iter().any(|found| {
                 let same_failure = match (&found.failure, failure) {
@@ -136,8 +136,8 @@ async fn every_node_has_the_commands_of_operators_and_their_results() {
         assert!(times.is_sorted(), "{found:?}");
         expected.iter().all(is_there).then_some(found)
     };
-    for place in 0..3 {
-        eventually("the trail", async || has_all(&cluster, place).await).await;
+    for index in 0..3 {
+        eventually("the trail", async || has_all(&cluster, index).await).await;
     }
 
     // A caller may disconnect before the command has a result. Here the node to add accepts connections and never answers.
@@ -212,8 +212,8 @@ async fn entries_have_the_right_date_although_cluster_time_is_far_behind() {
     // With this window the leader reads the clocks each second.
     let cluster = TestCluster::start_with(3, "[retention]\nwindow_seconds = 100\n").await;
     // The clocks are a day ahead, as after a day without a leader. Cluster time catches up slowly.
-    for place in 0..3 {
-        cluster.clock(place).shift(DAY.as_millis() as i64);
+    for index in 0..3 {
+        cluster.clock(index).shift(DAY.as_millis() as i64);
     }
     let tomorrow = new_transaction().timestamp().after(DAY).unix_ms();
     eventually("an entry of tomorrow", async || {
@@ -263,7 +263,7 @@ async fn a_revoked_certificate_is_refused_by_all_nodes_and_its_connections_end()
         let mut client = CoordinatorClient::new(connector.channel(address).unwrap());
         client.begin(request).await
     };
-    let addresses = [0, 1, 2].map(|place| cluster.address(place));
+    let addresses = [0, 1, 2].map(|index| cluster.address(index));
     let mut open = Vec::new();
     for address in &addresses {
         until_known(async || begin(&leaked, address).await).await.unwrap();

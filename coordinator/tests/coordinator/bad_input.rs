@@ -70,15 +70,18 @@ async fn a_malformed_request_is_refused_without_effect() {
             "49153 bytes, the limit is 49152",
         ),
     ];
-    for place in 0..3 {
-        let mut client = cluster.coordinator(place).await;
-        for (change, reason, says) in &cases {
+    for index in 0..3 {
+        let mut client = cluster.coordinator(index).await;
+        for (change, reason, expected_text) in &cases {
             let mut request = good();
             change(&mut request);
             let refused = until_known(async || client.submit(request.clone()).await).await;
             let error = refused.unwrap_err();
             assert_eq!(reason_of(&error), Some(*reason), "{error}");
-            assert!(error.message().contains(says), "{says}: {error}");
+            assert!(
+                error.message().contains(expected_text),
+                "{expected_text}: {error}"
+            );
         }
         // Above the maximum message size, which gRPC itself checks.
         let mut request = good();
@@ -232,8 +235,8 @@ async fn lower_limits_do_not_refuse_transactions_committed_under_higher_ones() {
 async fn unknown_members_are_refused_by_every_node() {
     let cluster = TestCluster::start(3).await;
     let a = TestParticipant::start(&cluster, "a").await;
-    for place in 0..3 {
-        let client = cluster.coordinator(place).await;
+    for index in 0..3 {
+        let client = cluster.coordinator(index).await;
         let transaction = new_transaction().to_string();
         let abort = v1::AbortTransactionRequest {
             cluster: "test".to_owned(),
@@ -277,8 +280,8 @@ async fn the_error_names_a_port_in_use() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_data_folder_of_another_node_or_cluster_is_refused() {
     let mut cluster = TestCluster::start_with_short_elections().await;
-    for place in 0..3 {
-        cluster.stop_node(place).await;
+    for index in 0..3 {
+        cluster.stop_node(index).await;
     }
     let data = cluster.data(0);
     let error = refused(cluster.config_with(1, 2, &data, "test")).await;
@@ -286,8 +289,8 @@ async fn the_data_folder_of_another_node_or_cluster_is_refused() {
     let error = refused(cluster.config_with(0, 1, &data, "elsewhere")).await;
     assert!(error.contains("elsewhere") && error.contains("test"), "{error}");
     // The attempts have not changed the data.
-    for place in 0..3 {
-        cluster.start_node(place);
+    for index in 0..3 {
+        cluster.start_node(index);
     }
     cluster.leader().await;
 }
@@ -358,8 +361,12 @@ async fn begins_beyond_the_rate_limit_are_refused_with_a_retry_hint() {
             }
         }
     }
-    let most = 10.0 + started.elapsed().as_secs_f64() * 10.0;
-    assert!(f64::from(begun) <= most, "{begun} in {:?}", started.elapsed());
+    let max_begun = 10.0 + started.elapsed().as_secs_f64() * 10.0;
+    assert!(
+        f64::from(begun) <= max_begun,
+        "{begun} in {:?}",
+        started.elapsed()
+    );
     // Other transactions continue, and a retry succeeds.
     let submitted = cluster.submit_at(0, new_transaction(), &[(&a, "x")]).await;
     assert_eq!(submitted.unwrap(), Decision::Commit);

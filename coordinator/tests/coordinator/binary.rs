@@ -98,9 +98,9 @@ impl Processes {
     fn configure(&self, node: usize, name: &str, change: impl FnOnce(String) -> String) {
         let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("config/node{node}.toml"));
         let mut text = std::fs::read_to_string(sample).unwrap();
-        for (place, port) in self.ports.iter().enumerate() {
+        for (index, port) in self.ports.iter().enumerate() {
             text = text.replace(
-                &format!("127.0.0.1:710{}", place + 1),
+                &format!("127.0.0.1:710{}", index + 1),
                 &format!("127.0.0.1:{port}"),
             );
         }
@@ -123,12 +123,12 @@ impl Processes {
             .unwrap()
     }
 
-    pub(crate) fn address(&self, place: usize) -> String {
-        format!("127.0.0.1:{}", self.ports[place])
+    pub(crate) fn address(&self, index: usize) -> String {
+        format!("127.0.0.1:{}", self.ports[index])
     }
 
-    fn status(&self, place: usize) -> String {
-        text(&self.operate(&["status", "--node", &self.address(place)]).stdout)
+    fn status(&self, index: usize) -> String {
+        text(&self.operate(&["status", "--node", &self.address(index)]).stdout)
     }
 
     /// Sends a command to the leader, with retries if the leader changes.
@@ -142,8 +142,8 @@ impl Processes {
     }
 
     /// Sends a signal, such as `-TERM`, to a node.
-    pub(crate) fn signal(&self, place: usize, signal: &str) {
-        let process = self.nodes[place].id().to_string();
+    pub(crate) fn signal(&self, index: usize, signal: &str) {
+        let process = self.nodes[index].id().to_string();
         let sent = Command::new("kill").args([signal, &process]).status();
         assert!(sent.unwrap().success());
     }
@@ -151,7 +151,7 @@ impl Processes {
     pub(crate) fn leader(&self) -> usize {
         let mut leader = 0;
         until("an election", || {
-            match (0..self.ports.len()).find(|place| self.status(*place).contains("(leader, term")) {
+            match (0..self.ports.len()).find(|index| self.status(*index).contains("(leader, term")) {
                 Some(found) => {
                     leader = found;
                     true
@@ -258,13 +258,13 @@ fn failover_time(election_ms: (u64, u64)) -> Duration {
     until("all nodes know the leader", || {
         leader = cluster.leader();
         let named = format!("leader       {}", leader + 1);
-        (0..3).all(|place| cluster.status(place).contains(&named))
+        (0..3).all(|index| cluster.status(index).contains(&named))
     });
     let killed_at = Instant::now();
     cluster.nodes[leader].kill().unwrap();
     cluster.nodes[leader].wait().unwrap();
     until("another leader", || {
-        (0..3).any(|place| place != leader && cluster.status(place).contains("(leader, term"))
+        (0..3).any(|index| index != leader && cluster.status(index).contains("(leader, term"))
     });
     killed_at.elapsed()
 }
@@ -375,11 +375,11 @@ fn errors_name_the_cause_and_set_the_exit_code() {
             &["--since", "--stuck"],
         ),
     ];
-    for (arguments, says) in cases {
+    for (arguments, expected_texts) in cases {
         let output = unanimo(arguments);
         assert!(!output.status.success(), "{arguments:?}");
         let error = text(&output.stderr);
-        for word in says {
+        for word in expected_texts {
             assert!(error.contains(word), "{arguments:?}: {error}");
         }
     }

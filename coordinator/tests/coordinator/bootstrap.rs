@@ -179,8 +179,8 @@ async fn add(cluster: &TestCluster, node: u64, address: &str) {
 async fn a_node_joins_only_if_the_leader_confirms_it() {
     let mut cluster = TestCluster::start_with_short_elections().await;
     let left = (cluster.leader().await + 1) % 3;
-    for place in (0..3).filter(|place| *place != left) {
-        cluster.stop_node(place).await;
+    for index in (0..3).filter(|index| *index != left) {
+        cluster.stop_node(index).await;
     }
     // The last leader may have transferred the leadership to this node, which then leads until it loses its quorum.
     eventually("a member that does not lead", async || {
@@ -214,15 +214,15 @@ async fn a_node_joins_only_if_the_leader_confirms_it() {
     // A follower may not know that the node id was used before, so the new node keeps polling until a leader answers.
     let mut polls = proxy.polls.subscribe();
     let before = *polls.borrow();
-    let polled_often = polls.wait_for(|polls| *polls >= before + 5);
-    let keeps_polling = tokio::time::timeout(TIMEOUT, polled_often).await.is_ok();
+    let five_more_polls = polls.wait_for(|polls| *polls >= before + 5);
+    let keeps_polling = tokio::time::timeout(TIMEOUT, five_more_polls).await.is_ok();
     assert!(keeps_polling, "the node keeps polling");
     assert!(
         !joiner.status().await.waiting_to_form,
         "the node trusts a follower"
     );
-    for place in (0..3).filter(|place| *place != left) {
-        cluster.start_node(place);
+    for index in (0..3).filter(|index| *index != left) {
+        cluster.start_node(index);
     }
     eventually("the leader's confirmation", async || {
         joiner.status().await.waiting_to_form.then_some(())
@@ -295,11 +295,11 @@ async fn a_node_that_lost_its_log_but_not_its_markers_is_refused() {
     assert!(error.contains("disk was lost"), "{error}");
     // The membership still lists the node as a voter, and no operator has added it again.
     let (id, address) = (lost as u64 + 1, cluster.address(lost));
-    add_refused(&cluster, id, &address, "is a member, and does not run").await;
+    until_add_is_refused(&cluster, id, &address, "is a member, and does not run").await;
 }
 
 /// Waits until the leader refuses to add a node for this reason.
-async fn add_refused(cluster: &TestCluster, node: u64, address: &str, says: &str) {
+async fn until_add_is_refused(cluster: &TestCluster, node: u64, address: &str, expected_text: &str) {
     let request = v1::AddNodeRequest {
         cluster: "test".to_owned(),
         node,
@@ -307,7 +307,7 @@ async fn add_refused(cluster: &TestCluster, node: u64, address: &str, says: &str
     };
     eventually("the refusal", async || {
         let refused = leader(cluster).await.add_node(request.clone()).await.unwrap_err();
-        refused.message().contains(says).then_some(())
+        refused.message().contains(expected_text).then_some(())
     })
     .await;
 }
@@ -317,14 +317,14 @@ async fn an_unreachable_or_different_node_is_not_added_and_its_id_stays_free() {
     let cluster = TestCluster::start(3).await;
     let data = TempDir::new().unwrap();
     let config = joining(&cluster, 4, data.path());
-    add_refused(&cluster, 4, &config.listen, "no answer").await;
-    add_refused(&cluster, 4, "node-4.invalid:7104", "lookup").await;
-    add_refused(&cluster, 4, &cluster.address(0), "it is node n1").await;
+    until_add_is_refused(&cluster, 4, &config.listen, "no answer").await;
+    until_add_is_refused(&cluster, 4, "node-4.invalid:7104", "lookup").await;
+    until_add_is_refused(&cluster, 4, &cluster.address(0), "it is node n1").await;
     let joiner = Joiner::start(config);
-    add_refused(&cluster, 5, &joiner.address, "it is node n4").await;
+    until_add_is_refused(&cluster, 5, &joiner.address, "it is node n4").await;
     // Another cluster of the same name, which also has a node 1.
     let other = TestCluster::start(1).await;
-    add_refused(&cluster, 1, &other.address(0), "another cluster of the same name").await;
+    until_add_is_refused(&cluster, 1, &other.address(0), "another cluster of the same name").await;
     let status = cluster.status(cluster.leader().await).await;
     assert_eq!((status.nodes.len(), status.known_nodes), (3, vec![1, 2, 3]));
     add(&cluster, 4, &joiner.address).await;
@@ -341,13 +341,13 @@ async fn a_misconfigured_node_exits_and_the_others_form_the_cluster() {
         (3, "tset", ["contradicts most of its peers", "tset"]),
         (2, "test", ["this is node n2", "the address of node n3"]),
     ];
-    for (node, name, says) in cases {
+    for (node, name, expected_texts) in cases {
         let data = TempDir::new().unwrap();
         let error = refused(cluster.config_with(2, node, data.path(), name)).await;
-        assert!(says.iter().all(|says| error.contains(says)), "{error}");
+        assert!(expected_texts.iter().all(|text| error.contains(text)), "{error}");
     }
-    for place in [0, 1] {
-        assert!(!cluster.status(place).await.formed);
+    for index in [0, 1] {
+        assert!(!cluster.status(index).await.formed);
     }
     cluster.start_node(2);
     cluster.leader().await;

@@ -48,7 +48,7 @@ impl Folder {
     }
 
     /// The error of a command that has to fail.
-    fn refused(&self, arguments: &str) -> String {
+    fn run_err(&self, arguments: &str) -> String {
         let output = self.run(arguments);
         assert!(!output.status.success(), "{arguments}");
         assert_eq!(output.stdout, b"", "{arguments}");
@@ -176,7 +176,7 @@ fn openssl_accepts_the_certificates_and_each_is_read_back_as_its_role() {
     }
     // Without the earlier certificate, the command cannot know which participants the client may use.
     fs::remove_file(folder.file("billing/tls.crt")).unwrap();
-    let refused = folder.refused("client billing --replace");
+    let refused = folder.run_err("client billing --replace");
     assert!(refused.contains("name them with --may-use"), "{refused}");
     folder.make("client billing --replace --may-use bank-west");
     // The certificates are not valid under another authority of the same name.
@@ -209,7 +209,7 @@ fn the_configuration_of_a_node_names_the_cluster_and_its_nodes() {
 #[test]
 fn files_are_overwritten_only_with_replace() {
     let folder = Folder::new();
-    let missing = folder.refused("node 1");
+    let missing = folder.run_err("node 1");
     assert!(
         missing.contains("has no authority") && missing.contains("unanimo cert init"),
         "{missing}"
@@ -228,7 +228,7 @@ fn files_are_overwritten_only_with_replace() {
         ),
         ("participant authority --replace", "belongs to the authority"),
     ] {
-        let refused = folder.refused(arguments);
+        let refused = folder.run_err(arguments);
         assert!(refused.contains(reason), "{arguments}: {refused}");
     }
     let after = ["authority/ca.key", "node-1/tls.crt", "shop/tls.key"].map(|file| folder.read(file));
@@ -250,7 +250,7 @@ fn files_are_overwritten_only_with_replace() {
     fs::copy(other.file("authority/ca.crt"), folder.file("shop/ca.crt")).unwrap();
     let files = || ["shop/ca.crt", "shop/tls.crt", "shop/tls.key"].map(|file| folder.read(file));
     let before = files();
-    let refused = folder.refused("participant shop --replace");
+    let refused = folder.run_err("participant shop --replace");
     assert!(
         refused.contains("shop/ca.crt trusts another authority"),
         "{refused}"
@@ -259,7 +259,7 @@ fn files_are_overwritten_only_with_replace() {
 
     // `init` refuses to create a new authority beside existing certificates, because they would not be valid under it.
     fs::remove_dir_all(folder.file("authority")).unwrap();
-    let refused = folder.refused("init --cluster demo");
+    let refused = folder.run_err("init --cluster demo");
     assert!(refused.contains("authority is missing"), "{refused}");
     assert!(!folder.file("authority").exists());
 }
@@ -354,7 +354,7 @@ fn errors_name_the_cause_and_the_remedy() {
             "name the folder of the authority with --folder",
         ),
     ] {
-        let refused = folder.refused(arguments);
+        let refused = folder.run_err(arguments);
         assert!(refused.contains(reason), "{arguments}: {refused}");
     }
     assert!(!folder.path().exists());
@@ -384,13 +384,13 @@ fn errors_name_the_cause_and_the_remedy() {
     }
 
     let many: Vec<String> = (0..40).map(|number| format!("{number:064}")).collect();
-    let refused = folder.refused(&format!("client billing --may-use {}", many.join(",")));
+    let refused = folder.run_err(&format!("client billing --may-use {}", many.join(",")));
     assert!(refused.contains("name fewer participants"), "{refused}");
     // The authority's certificate and key have to match.
     let other = Folder::new();
     other.make("init --cluster demo --nodes 1");
     fs::copy(other.file("authority/ca.key"), folder.file("authority/ca.key")).unwrap();
-    let refused = folder.refused("node 2");
+    let refused = folder.run_err("node 2");
     assert!(
         refused.contains("ca.key is not usable: it is not the key of"),
         "{refused}"
@@ -399,13 +399,13 @@ fn errors_name_the_cause_and_the_remedy() {
     let key = folder.read("authority/ca.key");
     let damaged = key.replace("-----END", "\n-----END");
     fs::write(folder.file("authority/ca.key"), damaged).unwrap();
-    let refused = folder.refused("node 2");
+    let refused = folder.run_err("node 2");
     assert!(refused.contains("it has no private key in PEM"), "{refused}");
     for line in key.lines().filter(|line| !line.starts_with("-----")) {
         assert!(!refused.contains(line), "{refused}");
     }
     fs::copy(other.file("node-1/tls.crt"), folder.file("authority/ca.crt")).unwrap();
-    let refused = folder.refused("node 2");
+    let refused = folder.run_err("node 2");
     assert!(
         refused.contains("`unanimo cert init` has not made it"),
         "{refused}"

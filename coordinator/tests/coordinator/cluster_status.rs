@@ -136,8 +136,8 @@ async fn a_node_of_a_replaced_cluster_that_still_runs_is_a_problem() {
 async fn the_page_changes_to_the_cluster_that_replaces_a_lost_one() {
     let mut lost = TestCluster::start_with_short_elections().await;
     let left = lost.leader().await;
-    for place in (0..3).filter(|place| *place != left) {
-        lost.stop_node(place).await;
+    for index in (0..3).filter(|index| *index != left) {
+        lost.stop_node(index).await;
     }
     let mut cluster = TestCluster::stopped(1, "");
     let read_page = serve_page(vec![lost.address(left), cluster.address(0)]).await;
@@ -196,7 +196,11 @@ async fn listing_transactions_of_an_unknown_participant_fails() {
 }
 
 /// Starts a participant that does not vote, and reports that it waits for a lock of the transaction `holder`.
-async fn blocked(cluster: &TestCluster, name: &str, holder: TransactionId) -> TestParticipant {
+async fn start_blocked_participant(
+    cluster: &TestCluster,
+    name: &str,
+    holder: TransactionId,
+) -> TestParticipant {
     let participant = TestParticipant::start(cluster, name).await;
     let holder = Holder::Transaction(holder.to_string());
     participant.change(|participant| {
@@ -229,8 +233,8 @@ async fn the_page_names_a_deadlock_as_unanimo_why_does() {
     let cluster = TestCluster::start(1).await;
     let (first, second) = (new_transaction(), new_transaction());
     let members = [
-        (first, blocked(&cluster, "a", second).await),
-        (second, blocked(&cluster, "b", first).await),
+        (first, start_blocked_participant(&cluster, "a", second).await),
+        (second, start_blocked_participant(&cluster, "b", first).await),
     ];
     let client = cluster.coordinator(0).await;
     let submitted = members.each_ref().map(|(transaction, member)| {
@@ -326,9 +330,9 @@ async fn removing_a_lost_participant_ends_its_open_transactions() {
         participant: "a".to_owned(),
         inquiries: vec![inquiry(open, &branches)],
     };
-    for place in 0..3 {
+    for index in 0..3 {
         eventually("a refused inquiry", async || {
-            let inquired = cluster.coordinator(place).await.inquire(request.clone()).await;
+            let inquired = cluster.coordinator(index).await.inquire(request.clone()).await;
             let reason = reason_of(&inquired.err()?)?;
             (reason == ErrorReason::UnknownParticipant).then_some(())
         })

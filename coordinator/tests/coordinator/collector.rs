@@ -45,7 +45,7 @@ impl Collector {
         let of_trace: BTreeMap<&[u8], &(String, Span)> = of_trace
             .map(|found| (found.1.span_id.as_slice(), found))
             .collect();
-        let way = |last: &&(String, Span)| {
+        let path_to = |last: &&(String, Span)| {
             let mut names = Vec::new();
             let mut next = Some(*last);
             while let Some((service, span)) = next {
@@ -57,7 +57,7 @@ impl Collector {
             names.reverse();
             names.join(" > ")
         };
-        of_trace.values().map(way).collect()
+        of_trace.values().map(path_to).collect()
     }
 
     /// The ids of all received traces.

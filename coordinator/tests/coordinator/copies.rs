@@ -14,20 +14,20 @@ use unanimo_core::Decision;
 use unanimo_proto::v1;
 
 /// Copies the data folder of a stopped node, and returns that node's configuration with the copy as its folder.
-fn copy_of(cluster: &TestCluster, place: usize, folder: &TempDir) -> Config {
-    let mut config = cluster.config(place);
+fn copy_of(cluster: &TestCluster, index: usize, folder: &TempDir) -> Config {
+    let mut config = cluster.config(index);
     config.data = folder.path().join("copy");
     let copied = Command::new("cp")
         .arg("-r")
-        .args([cluster.data(place), config.data.clone()])
+        .args([cluster.data(index), config.data.clone()])
         .status();
     assert!(copied.unwrap().success());
     config
 }
 
 /// As `copy_of`, at another address.
-fn moved_copy_of(cluster: &TestCluster, place: usize, folder: &TempDir) -> Config {
-    let mut config = copy_of(cluster, place, folder);
+fn moved_copy_of(cluster: &TestCluster, index: usize, folder: &TempDir) -> Config {
+    let mut config = copy_of(cluster, index, folder);
     config.listen = format!("127.0.0.1:{}", free_port());
     config.peers.insert(config.node, config.listen.clone());
     config
@@ -61,14 +61,14 @@ fn write_config(config: &Config, folder: &TempDir) -> PathBuf {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_on_the_stale_folder_of_a_moved_member_exits() {
     let mut cluster = TestCluster::start(3).await;
-    let place = (cluster.leader().await + 1) % 3;
-    cluster.stop_node(place).await;
+    let index = (cluster.leader().await + 1) % 3;
+    cluster.stop_node(index).await;
     let folder = TempDir::new().unwrap();
-    let stale_config = write_config(&copy_of(&cluster, place, &folder), &folder);
-    cluster.move_nodes(|ports| ports[place] = free_port());
-    cluster.start_node(place);
+    let stale_config = write_config(&copy_of(&cluster, index, &folder), &folder);
+    cluster.move_nodes(|ports| ports[index] = free_port());
+    cluster.start_node(index);
     until_listed(&cluster).await;
-    // The address may stay in use for a moment.
+    // The address may briefly stay in use.
     let (error, code) = eventually("the copy exits", async || {
         let mut serve = Command::new("timeout");
         serve.args(["60", env!("CARGO_BIN_EXE_unanimo"), "serve", "--config"]);
@@ -77,7 +77,7 @@ async fn a_node_on_the_stale_folder_of_a_moved_member_exits() {
         error.contains("runs twice").then_some((error, code))
     })
     .await;
-    assert!(error.contains(&cluster.address(place)), "{error}");
+    assert!(error.contains(&cluster.address(index)), "{error}");
     // With any other exit code systemd would restart the copy, which could take the member's place once the member is down.
     assert_eq!(code, Some(78), "{error}");
     let unit = include_str!("../../../deploy/systemd/unanimo.service");
@@ -91,11 +91,11 @@ async fn a_node_on_the_stale_folder_of_a_moved_member_exits() {
 async fn a_leader_without_a_majority_reports_no_stale_copy() {
     let mut cluster = TestCluster::start_with_short_elections().await;
     let leader = cluster.leader().await;
-    let (place, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    cluster.stop_node(place).await;
+    let (index, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.stop_node(index).await;
     let folder = TempDir::new().unwrap();
-    let config = moved_copy_of(&cluster, place, &folder);
-    cluster.start_node(place);
+    let config = moved_copy_of(&cluster, index, &folder);
+    cluster.start_node(index);
     let participant = TestParticipant::start(&cluster, "a").await;
     let branches = [(&participant, "debit")];
     let reply = cluster.submit_at(leader, new_transaction(), &branches).await;
@@ -103,18 +103,18 @@ async fn a_leader_without_a_majority_reports_no_stale_copy() {
     eventually("the member has caught up", async || {
         let (leader, member) = (
             cluster.poll_status(leader).await?,
-            cluster.poll_status(place).await?,
+            cluster.poll_status(index).await?,
         );
         (member.last_log_index >= leader.last_log_index).then_some(())
     })
     .await;
-    cluster.stop_node(place).await;
+    cluster.stop_node(index).await;
     cluster.stop_node(other).await;
     let moved = Joiner::start(config);
     moved.status().await;
     let request = v1::AddNodeRequest {
         cluster: "test".to_owned(),
-        node: place as u64 + 1,
+        node: index as u64 + 1,
         address: moved.address.clone(),
     };
     let refused = admin(&cluster.address(leader)).await.add_node(request).await;
@@ -126,12 +126,12 @@ async fn a_leader_without_a_majority_reports_no_stale_copy() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_of_a_member_exits_without_replacing_it() {
     let mut cluster = TestCluster::start(3).await;
-    let place = (cluster.leader().await + 1) % 3;
-    cluster.stop_node(place).await;
+    let index = (cluster.leader().await + 1) % 3;
+    cluster.stop_node(index).await;
     let folder = TempDir::new().unwrap();
-    let config = moved_copy_of(&cluster, place, &folder);
-    cluster.start_node(place);
-    let (node, listed) = (config.node.0, cluster.address(place));
+    let config = moved_copy_of(&cluster, index, &folder);
+    cluster.start_node(index);
+    let (node, listed) = (config.node.0, cluster.address(index));
     let is_listed = |status: &v1::GetStatusReply| {
         let is_original = |known: &v1::NodeStatus| known.node == node && known.address == listed;
         status.nodes.iter().any(is_original)
@@ -151,12 +151,12 @@ async fn a_copy_of_a_member_exits_without_replacing_it() {
     let term = eventually("the member has caught up", async || {
         let (leader, member) = (
             cluster.poll_status(leader).await?,
-            cluster.poll_status(place).await?,
+            cluster.poll_status(index).await?,
         );
         (member.last_log_index >= leader.last_log_index).then_some(leader.epoch)
     })
     .await;
-    cluster.stop_node(place).await;
+    cluster.stop_node(index).await;
     let copy = Joiner::start(config);
     // A later leader has no record of the member's log, so it cannot recognise the copy.
     let same_leader = eventually("the old copy exits", async || {

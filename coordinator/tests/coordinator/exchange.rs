@@ -20,9 +20,9 @@ use unanimo_proto::{ErrorReason, Outcome, reason_of, v1};
 /// Returns an initiator with a stream to one node, and a list that collects the leader address from each of the node's replies.
 async fn initiator(
     cluster: &TestCluster,
-    place: usize,
+    index: usize,
 ) -> (Arc<StreamClient<Initiators>>, Arc<Mutex<Vec<String>>>) {
-    let client = cluster.coordinator(place).await;
+    let client = cluster.coordinator(index).await;
     let named: Arc<Mutex<Vec<String>>> = Arc::default();
     let names = Arc::clone(&named);
     let caller = StreamClient::new(move |calls| {
@@ -71,8 +71,8 @@ async fn a_stream_to_any_node_carries_many_transactions_and_names_the_leader() {
         TestParticipant::start(&cluster, "b").await,
     );
     let leader = cluster.leader().await;
-    for place in [(leader + 1) % 3, leader] {
-        let (caller, named) = initiator(&cluster, place).await;
+    for index in [(leader + 1) % 3, leader] {
+        let (caller, named) = initiator(&cluster, index).await;
         let submitted = (0..100).map(async |number| {
             let mut request = submit_request(new_transaction(), &[(&a, "debit"), (&b, "credit")]);
             if number == 50 {
@@ -88,7 +88,7 @@ async fn a_stream_to_any_node_carries_many_transactions_and_names_the_leader() {
                 Err(error) => assert_eq!((number, reason_of(&error)), (50, Some(ErrorReason::Malformed))),
             }
         }
-        let expected = if place == leader {
+        let expected = if index == leader {
             String::new()
         } else {
             cluster.address(leader)
@@ -136,13 +136,13 @@ async fn shutdown_does_not_wait_for_clients_to_close_their_streams() {
 }
 
 /// How long a node with an open stream takes to stop.
-async fn time_to_stop(cluster: &mut TestCluster, place: usize, a: &TestParticipant) -> Duration {
-    let (caller, _) = initiator(cluster, place).await;
+async fn time_to_stop(cluster: &mut TestCluster, index: usize, a: &TestParticipant) -> Duration {
+    let (caller, _) = initiator(cluster, index).await;
     let request = || submit_request(new_transaction(), &[(a, "x")]);
     let result = until_known(async || submit(&caller, request()).await).await;
     assert_eq!(result.unwrap(), Decision::Commit);
     let begun = Instant::now();
-    cluster.stop_node(place).await;
+    cluster.stop_node(index).await;
     let took = begun.elapsed();
     assert!(submit(&caller, request()).await.is_err());
     took

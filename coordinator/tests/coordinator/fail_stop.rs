@@ -48,8 +48,8 @@ struct Nodes {
 impl Drop for Nodes {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            for place in 0..self.ports.len() {
-                eprintln!("node {}: {}", place + 1, self.log(place));
+            for index in 0..self.ports.len() {
+                eprintln!("node {}: {}", index + 1, self.log(index));
             }
         }
         for process in self.processes.iter_mut().flatten() {
@@ -73,23 +73,23 @@ impl Nodes {
             data,
             log_sink,
         };
-        for place in 0..nodes.data.len() {
-            nodes.start_node(place);
+        for index in 0..nodes.data.len() {
+            nodes.start_node(index);
         }
         nodes
     }
 
-    fn file(&self, place: usize, extension: &str) -> PathBuf {
-        self.folder.path().join(format!("node{}.{extension}", place + 1))
+    fn file(&self, index: usize, extension: &str) -> PathBuf {
+        self.folder.path().join(format!("node{}.{extension}", index + 1))
     }
 
-    fn start_node(&mut self, place: usize) {
-        assert!(self.processes[place].is_none(), "node {place} is already running");
+    fn start_node(&mut self, index: usize) {
+        assert!(self.processes[index].is_none(), "node {index} is already running");
         let mut text = format!(
             "cluster = \"test\"\nnode = {}\nlisten = \"{}\"\ndata = \"{}\"\n",
-            place + 1,
-            self.address(place),
-            self.data[place].display()
+            index + 1,
+            self.address(index),
+            self.data[index].display()
         );
         for peer in 0..self.ports.len() {
             let address = self.address(peer);
@@ -98,11 +98,11 @@ impl Nodes {
         // Small files, and few deliveries to unreachable members, keep the load of the test low. The election timeouts match `TestCluster`:
         // a busy machine may keep a leader silent for seconds.
         text += "[raft]\nlog_segment_mib = 8\nelection_min_ms = 2000\nelection_max_ms = 4000\n[limits]\ncompleting = 1\n";
-        let config = self.file(place, "toml");
+        let config = self.file(index, "toml");
         fs::write(&config, text).unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_unanimo"));
         command.args(["serve", "--config"]).arg(&config);
-        let log = File::create(self.file(place, "log")).unwrap();
+        let log = File::create(self.file(index, "log")).unwrap();
         match self.log_sink {
             LogSink::File => command.stderr(log),
             LogSink::FullDevice => command.stderr(File::options().write(true).open("/dev/full").unwrap()),
@@ -116,46 +116,46 @@ impl Nodes {
         if self.log_sink == LogSink::BrokenPipe {
             drop(process.stderr.take());
         }
-        self.processes[place] = Some(process);
+        self.processes[index] = Some(process);
     }
 
-    fn address(&self, place: usize) -> String {
-        format!("127.0.0.1:{}", self.ports[place])
+    fn address(&self, index: usize) -> String {
+        format!("127.0.0.1:{}", self.ports[index])
     }
 
-    fn process(&self, place: usize) -> u32 {
-        self.processes[place].as_ref().unwrap().id()
+    fn process(&self, index: usize) -> u32 {
+        self.processes[index].as_ref().unwrap().id()
     }
 
-    fn log(&self, place: usize) -> String {
-        fs::read_to_string(self.file(place, "log")).unwrap()
+    fn log(&self, index: usize) -> String {
+        fs::read_to_string(self.file(index, "log")).unwrap()
     }
 
     /// Injects errors into these system calls of a node.
-    fn fail(&self, place: usize, calls: &str) -> FailingCalls {
-        FailingCalls::of(self.process(place), calls, self.file(place, "strace"))
+    fn fail(&self, index: usize, calls: &str) -> FailingCalls {
+        FailingCalls::of(self.process(index), calls, self.file(index, "strace"))
     }
 
     /// Waits until the node has exited.
-    async fn wait_for_exit(&mut self, place: usize) -> ExitStatus {
-        eventually("the node's exit", async || self.try_wait(place)).await
+    async fn wait_for_exit(&mut self, index: usize) -> ExitStatus {
+        eventually("the node's exit", async || self.try_wait(index)).await
     }
 
     /// The exit status, if the node has exited.
-    fn try_wait(&mut self, place: usize) -> Option<ExitStatus> {
-        let status = self.processes[place].as_mut().unwrap().try_wait().unwrap()?;
-        self.processes[place] = None;
+    fn try_wait(&mut self, index: usize) -> Option<ExitStatus> {
+        let status = self.processes[index].as_mut().unwrap().try_wait().unwrap()?;
+        self.processes[index] = None;
         Some(status)
     }
 
-    fn kill(&mut self, place: usize) {
-        let mut process = self.processes[place].take().unwrap();
+    fn kill(&mut self, index: usize) {
+        let mut process = self.processes[index].take().unwrap();
         process.kill().unwrap();
         process.wait().unwrap();
     }
 
-    async fn coordinator(&self, place: usize) -> CoordinatorClient<Channel> {
-        let address = format!("http://{}", self.address(place));
+    async fn coordinator(&self, index: usize) -> CoordinatorClient<Channel> {
+        let address = format!("http://{}", self.address(index));
         eventually("a connection", async || {
             CoordinatorClient::connect(address.clone()).await.ok()
         })
@@ -163,8 +163,8 @@ impl Nodes {
     }
 
     /// Opens a health `Watch` call, which stays open until the node stops.
-    async fn watch_health(&self, place: usize) -> Streaming<HealthCheckResponse> {
-        let address = format!("http://{}", self.address(place));
+    async fn watch_health(&self, index: usize) -> Streaming<HealthCheckResponse> {
+        let address = format!("http://{}", self.address(index));
         let channel = Channel::from_shared(address).unwrap().connect().await.unwrap();
         let mut health = HealthClient::new(channel);
         let mut answers = health
@@ -176,12 +176,12 @@ impl Nodes {
         answers
     }
 
-    async fn status(&self, place: usize) -> v1::GetStatusReply {
-        eventually("a status", async || self.poll_status(place).await).await
+    async fn status(&self, index: usize) -> v1::GetStatusReply {
+        eventually("a status", async || self.poll_status(index).await).await
     }
 
-    async fn poll_status(&self, place: usize) -> Option<v1::GetStatusReply> {
-        let mut admin = AdminClient::connect(format!("http://{}", self.address(place)))
+    async fn poll_status(&self, index: usize) -> Option<v1::GetStatusReply> {
+        let mut admin = AdminClient::connect(format!("http://{}", self.address(index)))
             .await
             .ok()?;
         Some(
@@ -196,9 +196,9 @@ impl Nodes {
     /// The index of the ready leader.
     async fn leader(&self) -> usize {
         eventually("an election", async || {
-            for place in 0..self.ports.len() {
-                if self.poll_status(place).await.is_some_and(|status| status.ready) {
-                    return Some(place);
+            for index in 0..self.ports.len() {
+                if self.poll_status(index).await.is_some_and(|status| status.ready) {
+                    return Some(index);
                 }
             }
             None
@@ -221,9 +221,9 @@ impl Nodes {
     }
 
     /// Commits a transaction at this node, with retries.
-    async fn commit(&self, place: usize, participant: &TestParticipant) -> TransactionId {
+    async fn commit(&self, index: usize, participant: &TestParticipant) -> TransactionId {
         let transaction = new_transaction();
-        let mut client = self.coordinator(place).await;
+        let mut client = self.coordinator(index).await;
         let request = submit_request(transaction, &[(participant, "x")]);
         let reply = eventually("a commit", async || client.submit(request.clone()).await.ok()).await;
         assert_eq!(decision(reply.into_inner().outcome), Decision::Commit);
@@ -231,8 +231,8 @@ impl Nodes {
     }
 
     /// The outcome of a transaction according to this node.
-    async fn outcome(&self, place: usize, transaction: TransactionId) -> Option<Decision> {
-        let mut client = self.coordinator(place).await;
+    async fn outcome(&self, index: usize, transaction: TransactionId) -> Option<Decision> {
+        let mut client = self.coordinator(index).await;
         let request = v1::GetOutcomeRequest {
             cluster: "test".to_owned(),
             transaction: transaction.to_string(),
@@ -248,15 +248,15 @@ impl Nodes {
     }
 
     /// Asserts that the node exited with code 1, and that the last line of its log has the cause and the remedy.
-    fn assert_logged(&self, place: usize, status: ExitStatus, what: &[&str]) {
-        let log = self.log(place);
+    fn assert_logged(&self, index: usize, status: ExitStatus, what: &[&str]) {
+        let log = self.log(index);
         assert_eq!(status.code(), Some(1), "{status}: {log}");
         let last = log.lines().last().unwrap();
-        for says in ["the storage of this node failed", "start the node again"]
+        for expected_text in ["the storage of this node failed", "start the node again"]
             .iter()
             .chain(what)
         {
-            assert!(last.contains(says), "{says}: {log}");
+            assert!(last.contains(expected_text), "{expected_text}: {log}");
         }
     }
 }
@@ -265,13 +265,13 @@ fn decision(outcome: Option<v1::Outcome>) -> Decision {
     unanimo_proto::Outcome::try_from(outcome).unwrap().0
 }
 
-fn folder(parent: &Path, place: usize) -> PathBuf {
-    parent.join(format!("data{}", place + 1))
+fn folder(parent: &Path, index: usize) -> PathBuf {
+    parent.join(format!("data{}", index + 1))
 }
 
 /// Makes every system call of this kind fail while initiators submit transactions. The node must not confirm any of them. Returns how long
 /// the node takes to exit.
-async fn time_to_exit_after_failed(call: &str, says: &[&str]) -> (Duration, ()) {
+async fn time_to_exit_after_failure(call: &str, expected_texts: &[&str]) -> (Duration, ()) {
     let disk = TempDir::new().unwrap();
     let mut nodes = Nodes::start(vec![folder(disk.path(), 0)]);
     let a = TestParticipant::start_unregistered("a").await;
@@ -296,7 +296,7 @@ async fn time_to_exit_after_failed(call: &str, says: &[&str]) -> (Duration, ()) 
     let refused = Instant::now();
     let status = nodes.wait_for_exit(0).await;
     let took = refused.elapsed();
-    nodes.assert_logged(0, status, says);
+    nodes.assert_logged(0, status, expected_texts);
     // The node must not retry a failed call: the kernel may report success for bytes that it has dropped.
     let mut failed = failing.failed_files();
     failed.retain(|file| file.contains("/log/"));
@@ -321,18 +321,18 @@ const EXIT_LIMIT: Duration = Duration::from_secs(4);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_fsync_fails_exits_and_confirms_nothing_more() {
-    let says = ["raft log could not sync", "Input/output error"];
+    let expected_texts = ["raft log could not sync", "Input/output error"];
     undisturbed(EXIT_LIMIT, async || {
-        time_to_exit_after_failed("fdatasync", &says).await
+        time_to_exit_after_failure("fdatasync", &expected_texts).await
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_writes_fail_exits_and_confirms_nothing_more() {
-    let says = ["raft log could not write", "Input/output error"];
+    let expected_texts = ["raft log could not write", "Input/output error"];
     undisturbed(EXIT_LIMIT, async || {
-        time_to_exit_after_failed("pwrite64", &says).await
+        time_to_exit_after_failure("pwrite64", &expected_texts).await
     })
     .await;
 }
@@ -389,7 +389,7 @@ async fn a_node_exits_on_a_full_disk_and_recovers_once_space_is_freed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_whose_disk_fails_is_replaced_and_rejoins() {
     let disk = TempDir::new().unwrap();
-    let mut nodes = Nodes::start((0..3).map(|place| folder(disk.path(), place)).collect());
+    let mut nodes = Nodes::start((0..3).map(|index| folder(disk.path(), index)).collect());
     let a = TestParticipant::start_unregistered("a").await;
     nodes.register(&a).await;
     let failed = nodes.leader().await;
@@ -417,7 +417,7 @@ async fn a_leader_whose_disk_fails_is_replaced_and_rejoins() {
 /// commit without the third node.
 async fn replicate_while_logging_to(log_sink: LogSink) {
     let disk = TempDir::new().unwrap();
-    let data = (0..3).map(|place| folder(disk.path(), place)).collect();
+    let data = (0..3).map(|index| folder(disk.path(), index)).collect();
     let mut nodes = Nodes::start_logging_to(log_sink, data);
     let a = TestParticipant::start_unregistered("a").await;
     nodes.register(&a).await;
@@ -434,8 +434,8 @@ async fn replicate_while_logging_to(log_sink: LogSink) {
     nodes.kill(gone);
     let transaction = nodes.commit(leader, &a).await;
     assert_eq!(nodes.outcome(back, transaction).await, Some(Decision::Commit));
-    for place in [leader, back] {
-        assert_eq!(nodes.try_wait(place), None);
+    for index in [leader, back] {
+        assert_eq!(nodes.try_wait(index), None);
     }
 }
 
@@ -488,7 +488,10 @@ async fn a_node_exits_with_the_reason_when_a_task_panics() {
     let ended = tokio::time::timeout(TIMEOUT, running).await.unwrap().unwrap();
     let error = ended.unwrap_err();
     assert!(matches!(error, RunError::Panicked(_)), "{error:?}");
-    for says in ["planted in the clock", "Start it again"] {
-        assert!(error.to_string().contains(says), "{says}: {error}");
+    for expected_text in ["planted in the clock", "Start it again"] {
+        assert!(
+            error.to_string().contains(expected_text),
+            "{expected_text}: {error}"
+        );
     }
 }

@@ -11,30 +11,33 @@ use unanimo_proto::v1::{self, admin_client::AdminClient};
 const ALIVE: &str = "";
 const READY: &str = "unanimo.v1.Coordinator";
 
-fn about(service: &str) -> HealthCheckRequest {
+fn health_request(service: &str) -> HealthCheckRequest {
     HealthCheckRequest {
         service: service.to_owned(),
     }
 }
 
-async fn client(cluster: &TestCluster, place: usize) -> HealthClient<Channel> {
-    let address = Channel::from_shared(format!("http://{}", cluster.address(place))).unwrap();
+async fn client(cluster: &TestCluster, index: usize) -> HealthClient<Channel> {
+    let address = Channel::from_shared(format!("http://{}", cluster.address(index))).unwrap();
     let channel = eventually("a connection", async || address.connect().await.ok());
     HealthClient::new(channel.await)
 }
 
-async fn health(cluster: &TestCluster, place: usize, service: &str) -> Result<ServingStatus, tonic::Status> {
-    let checked = client(cluster, place).await.check(about(service)).await?;
+async fn health(cluster: &TestCluster, index: usize, service: &str) -> Result<ServingStatus, tonic::Status> {
+    let checked = client(cluster, index)
+        .await
+        .check(health_request(service))
+        .await?;
     Ok(checked.into_inner().status())
 }
 
-async fn until(cluster: &TestCluster, place: usize, status: ServingStatus) {
+async fn until(cluster: &TestCluster, index: usize, status: ServingStatus) {
     eventually("a change of the readiness", async || {
-        let now = health(cluster, place, READY).await.unwrap();
+        let now = health(cluster, index, READY).await.unwrap();
         (now == status).then_some(())
     })
     .await;
-    let alive = health(cluster, place, ALIVE).await.unwrap();
+    let alive = health(cluster, index, ALIVE).await.unwrap();
     assert_eq!(alive, ServingStatus::Serving);
 }
 
@@ -42,27 +45,27 @@ async fn until(cluster: &TestCluster, place: usize, status: ServingStatus) {
 async fn a_node_without_a_majority_is_alive_and_not_ready() {
     for survivor_leads in [true, false] {
         let mut cluster = TestCluster::start_with_short_elections().await;
-        for place in 0..3 {
-            until(&cluster, place, ServingStatus::Serving).await;
+        for index in 0..3 {
+            until(&cluster, index, ServingStatus::Serving).await;
         }
         let leader = cluster.leader().await;
         let survivor = if survivor_leads { leader } else { (leader + 1) % 3 };
-        for place in (0..3).filter(|place| *place != survivor) {
-            cluster.stop_node(place).await;
+        for index in (0..3).filter(|index| *index != survivor) {
+            cluster.stop_node(index).await;
         }
         until(&cluster, survivor, ServingStatus::NotServing).await;
         let unknown = health(&cluster, survivor, "unanimo").await.unwrap_err();
         assert_eq!(unknown.code(), Code::NotFound);
         // A `Watch` call reports the change.
         let mut client = client(&cluster, survivor).await;
-        let mut changes = client.watch(about(READY)).await.unwrap().into_inner();
+        let mut changes = client.watch(health_request(READY)).await.unwrap().into_inner();
         let reply = changes.message().await.unwrap().unwrap();
         assert_eq!(reply.status(), ServingStatus::NotServing);
         cluster.start_node((survivor + 1) % 3);
         let reply = eventually("a change", async || changes.message().await.unwrap()).await;
         assert_eq!(reply.status(), ServingStatus::Serving);
         // A `Watch` call about the liveness ends with the node, and does not delay its shutdown.
-        let mut changes = client.watch(about(ALIVE)).await.unwrap().into_inner();
+        let mut changes = client.watch(health_request(ALIVE)).await.unwrap().into_inner();
         let reply = changes.message().await.unwrap().unwrap();
         assert_eq!(reply.status(), ServingStatus::Serving);
         cluster.stop_node(survivor).await;

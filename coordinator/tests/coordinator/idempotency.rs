@@ -13,7 +13,7 @@ use unanimo_core::{Decision, TransactionId, Vote};
 use unanimo_proto::{ErrorReason, reason_of, v1};
 
 /// A request with an id of its own, under this key.
-fn keyed(key: &str, branches: &[(&TestParticipant, &str)]) -> v1::SubmitRequest {
+fn keyed_request(key: &str, branches: &[(&TestParticipant, &str)]) -> v1::SubmitRequest {
     v1::SubmitRequest {
         idempotency_key: key.to_owned(),
         ..submit_request(new_transaction(), branches)
@@ -22,11 +22,11 @@ fn keyed(key: &str, branches: &[(&TestParticipant, &str)]) -> v1::SubmitRequest 
 
 async fn submit_once(
     cluster: &TestCluster,
-    place: usize,
+    index: usize,
     request: v1::SubmitRequest,
 ) -> Result<(TransactionId, Decision), Status> {
     let reply = cluster
-        .coordinator(place)
+        .coordinator(index)
         .await
         .submit(request)
         .await?
@@ -39,12 +39,13 @@ async fn submit_once(
 /// is replaced.
 async fn submit(
     cluster: &TestCluster,
-    place: usize,
+    index: usize,
     key: &str,
     branches: &[(&TestParticipant, &str)],
 ) -> Result<(TransactionId, Decision), Status> {
     eventually("an answer to a fresh id", async || {
-        let answer = until_known(async || submit_once(cluster, place, keyed(key, branches)).await).await;
+        let answer =
+            until_known(async || submit_once(cluster, index, keyed_request(key, branches)).await).await;
         let reason = answer.as_ref().err().and_then(reason_of);
         (reason != Some(ErrorReason::Expired)).then_some(answer)
     })
@@ -99,15 +100,15 @@ async fn a_key_stays_bound_across_leader_changes_and_restarts() {
         first
     );
     cluster.start_node(leader);
-    for place in 0..3 {
-        cluster.stop_node(place).await;
+    for index in 0..3 {
+        cluster.stop_node(index).await;
     }
-    for place in 0..3 {
-        cluster.start_node(place);
+    for index in 0..3 {
+        cluster.start_node(index);
     }
-    for place in 0..3 {
+    for index in 0..3 {
         assert_eq!(
-            submit(&cluster, place, "order", &[(&a, "x")]).await.unwrap(),
+            submit(&cluster, index, "order", &[(&a, "x")]).await.unwrap(),
             first
         );
     }
@@ -120,7 +121,7 @@ async fn a_key_finds_the_transaction_that_a_lost_leader_began() {
     let a = TestParticipant::start(&cluster, "a").await;
     // Participant `a` does not vote, so there is no decision when the leader stops.
     a.change(|a| a.vote = None);
-    let request = keyed("order", &[(&a, "x")]);
+    let request = keyed_request("order", &[(&a, "x")]);
     let begun: TransactionId = request.transaction.parse().unwrap();
     let (leader, waiting) = cluster
         .submit_until_received(request, &a, &ReceivedMessage::prepare(begun, Some("x")))
@@ -144,8 +145,8 @@ async fn a_key_with_another_request_is_refused_with_both_hashes_and_without_effe
     let cluster = TestCluster::start(3).await;
     let a = TestParticipant::start(&cluster, "a").await;
     let first = submit(&cluster, 0, "order", &[(&a, "x")]).await.unwrap();
-    for place in 0..3 {
-        let refused = submit(&cluster, place, "order", &[(&a, "y")]).await.unwrap_err();
+    for index in 0..3 {
+        let refused = submit(&cluster, index, "order", &[(&a, "y")]).await.unwrap_err();
         assert_eq!(
             reason_of(&refused),
             Some(ErrorReason::RequestMismatch),
@@ -188,7 +189,7 @@ async fn a_key_is_released_only_when_its_transaction_is_forgotten() {
     let taken = submit(&cluster, 1, "taken", &[(&a, "y")]).await.unwrap();
     let outlived = v1::SubmitRequest {
         transaction: first.0.to_string(),
-        ..keyed("taken", &[(&a, "x")])
+        ..keyed_request("taken", &[(&a, "x")])
     };
     let refused = eventually("an answer", async || {
         let refused = submit_once(&cluster, 1, outlived.clone()).await.unwrap_err();
@@ -216,15 +217,15 @@ async fn a_malformed_key_is_refused_by_every_node_without_effect() {
     let cluster = TestCluster::start(3).await;
     let a = TestParticipant::start(&cluster, "a").await;
     for key in ["x".repeat(129), "line\nbreak".to_owned(), "käse".to_owned()] {
-        for place in 0..3 {
-            let refused = submit_once(&cluster, place, keyed(&key, &[(&a, "x")]))
+        for index in 0..3 {
+            let refused = submit_once(&cluster, index, keyed_request(&key, &[(&a, "x")]))
                 .await
                 .unwrap_err();
             assert_eq!(refused.code(), Code::InvalidArgument, "{refused}");
             assert_eq!(reason_of(&refused), Some(ErrorReason::Malformed));
-            let says = format!("{} bytes", key.len());
+            let expected_text = format!("{} bytes", key.len());
             assert!(
-                refused.message().contains("idempotency key") && refused.message().contains(&says),
+                refused.message().contains("idempotency key") && refused.message().contains(&expected_text),
                 "{refused}"
             );
         }
@@ -255,7 +256,7 @@ async fn a_request_above_the_in_flight_limit_binds_no_key() {
     let cluster = TestCluster::start_with(1, "[limits]\nin_flight = 1\n").await;
     let a = TestParticipant::start(&cluster, "a").await;
     a.change(|a| a.vote = None);
-    let request = keyed("first", &[(&a, "x")]);
+    let request = keyed_request("first", &[(&a, "x")]);
     let begun = request.transaction.parse().unwrap();
     cluster
         .submit_until_received(request, &a, &ReceivedMessage::prepare(begun, Some("x")))

@@ -11,7 +11,7 @@ const DAY_MS: u64 = 86_400_000;
 
 async fn inquire(
     cluster: &TestCluster,
-    place: usize,
+    index: usize,
     inquirer: &str,
     inquiries: &[v1::Inquiry],
 ) -> Vec<(String, Answer)> {
@@ -20,7 +20,7 @@ async fn inquire(
         participant: inquirer.to_owned(),
         inquiries: inquiries.to_vec(),
     };
-    let mut client = cluster.coordinator(place).await;
+    let mut client = cluster.coordinator(index).await;
     let reply = client.inquire(request).await.unwrap().into_inner();
     let answers = reply.answers.into_iter();
     answers
@@ -31,11 +31,11 @@ async fn inquire(
 /// The answer to a single inquiry.
 pub(crate) async fn inquire_one(
     cluster: &TestCluster,
-    place: usize,
+    index: usize,
     inquirer: &TestParticipant,
     inquiry: v1::Inquiry,
 ) -> Answer {
-    let answers = inquire(cluster, place, inquirer.name().as_str(), &[inquiry]).await;
+    let answers = inquire(cluster, index, inquirer.name().as_str(), &[inquiry]).await;
     assert_eq!(answers.len(), 1);
     answers.into_iter().next().unwrap().1
 }
@@ -75,7 +75,7 @@ async fn a_refused_inquiry_does_not_block_the_rest_of_its_batch() {
         members: Some(encode_names(members.iter().map(String::as_str))),
         ..good()
     };
-    for place in 0..3 {
+    for index in 0..3 {
         let bad = [
             (
                 with_members(vec!["a".to_owned(), "ghost".to_owned()]),
@@ -119,7 +119,7 @@ async fn a_refused_inquiry_does_not_block_the_rest_of_its_batch() {
         let asked: Vec<String> = inquiries.iter().map(|asked| asked.transaction.clone()).collect();
         // Polls, because a node without a leader reports only recorded decisions and refuses only malformed inquiries.
         let result = eventually("a decision or a refusal for each inquiry", async || {
-            let result = inquire(&cluster, place, "a", &inquiries).await;
+            let result = inquire(&cluster, index, "a", &inquiries).await;
             let answers = || result.iter().map(|(_, answer)| answer);
             let decided = answers().filter(|answer| matches!(answer, Answer::Committed(_)));
             let refused = answers().filter(|answer| matches!(answer, Answer::Refused(_)));
@@ -131,25 +131,31 @@ async fn a_refused_inquiry_does_not_block_the_rest_of_its_batch() {
             result.iter().map(|(transaction, _)| transaction).eq(&asked),
             "{result:?}"
         );
-        for (inquiry, reason, says) in &bad {
+        for (inquiry, reason, expected_text) in &bad {
             let (_, answer) = result.iter().find(|(tx, _)| *tx == inquiry.transaction).unwrap();
             let Answer::Refused(refused) = answer else {
-                panic!("{says}: {answer:?}")
+                panic!("{expected_text}: {answer:?}")
             };
             assert_eq!(refused.reason, reason.as_str(), "{refused:?}");
-            assert!(refused.message.contains(says), "{says}: {refused:?}");
+            assert!(
+                refused.message.contains(expected_text),
+                "{expected_text}: {refused:?}"
+            );
             if inquiry.transaction == "t1" {
                 continue;
             }
             assert!(
                 is_undecided(&cluster, &inquiry.transaction).await,
-                "nothing is recorded: {says}"
+                "nothing is recorded: {expected_text}"
             );
             let asked = ReceivedMessage::Prepare {
                 transaction: inquiry.transaction.clone(),
                 operation: None,
             };
-            assert!(!a.received().contains(&asked), "no participant is asked: {says}");
+            assert!(
+                !a.received().contains(&asked),
+                "no participant is asked: {expected_text}"
+            );
         }
     }
 }
@@ -166,9 +172,9 @@ async fn a_far_future_id_is_not_adopted() {
     let branches = [(&a, "x"), (&b, "y")];
     let ahead = Timestamp::from_unix_ms(new_transaction().timestamp().unix_ms() + DAY_MS);
     let ahead = inquiry(TransactionId::new(ahead, 1), &branches);
-    for place in 0..3 {
+    for index in 0..3 {
         let refused = eventually("a refusal", async || {
-            match inquire_one(&cluster, place, &a, ahead.clone()).await {
+            match inquire_one(&cluster, index, &a, ahead.clone()).await {
                 // The leader has not read the clocks yet.
                 Answer::Undecided(_) => None,
                 answer => Some(answer),
@@ -215,8 +221,8 @@ async fn a_lowered_member_limit_does_not_block_inquiries() {
 async fn until_decided(cluster: &TestCluster, inquirer: &TestParticipant, inquiry: v1::Inquiry) -> Answer {
     eventually("a decision", async || {
         // Any node may answer.
-        for place in 0..3 {
-            match inquire_one(cluster, place, inquirer, inquiry.clone()).await {
+        for index in 0..3 {
+            match inquire_one(cluster, index, inquirer, inquiry.clone()).await {
                 Answer::Undecided(_) => {}
                 decided @ (Answer::Committed(_) | Answer::Aborted(_)) => return Some(decided),
                 Answer::Refused(refused) => panic!("{refused:?}"),
@@ -297,9 +303,9 @@ async fn an_inquiry_about_a_partly_prepared_transaction_is_answered_by_a_recorde
         until_decided(&cluster, &a, inquiry.clone()).await,
         Answer::Aborted(_)
     ));
-    for place in 0..3 {
+    for index in 0..3 {
         // The abort is recorded, so that no later Submit can commit the transaction.
-        let result = cluster.submit_at(place, t, &branches).await.unwrap();
+        let result = cluster.submit_at(index, t, &branches).await.unwrap();
         assert!(matches!(result, Decision::Abort(_)), "{result}");
     }
     // Another request under this id can never commit either, so its branches are aborted.

@@ -200,9 +200,9 @@ async fn without_a_majority_no_decision_is_sent() {
     let (leader, submitted) = cluster
         .submit_until_received(request, &a, &ReceivedMessage::prepare(t, Some("x")))
         .await;
-    let others: Vec<usize> = (0..3).filter(|place| *place != leader).collect();
-    for place in &others {
-        cluster.stop_node(*place).await;
+    let others: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
+    for index in &others {
+        cluster.stop_node(*index).await;
     }
     // The last vote arrives when there is no majority to decide.
     a.change(|a| a.vote = Some(Vote::Yes));
@@ -216,8 +216,8 @@ async fn without_a_majority_no_decision_is_sent() {
                 .all(|message| matches!(message, ReceivedMessage::Prepare { .. }))
         );
     }
-    for place in &others {
-        cluster.start_node(*place);
+    for index in &others {
+        cluster.start_node(*index);
     }
     // Retried until the outcome is known, as the client does.
     let result = eventually("a decision", async || {

@@ -11,11 +11,11 @@ use unanimo_core::Decision;
 use unanimo_proto::transport::{BadAddress, Connector, TcpConnector};
 use unanimo_proto::v1::{self, admin_client::AdminClient};
 
-async fn remove(cluster: &TestCluster, place: usize) -> Result<(), Status> {
+async fn remove(cluster: &TestCluster, index: usize) -> Result<(), Status> {
     let mut leader = cluster.admin(cluster.leader().await).await;
     let request = v1::RemoveNodeRequest {
         cluster: "test".to_owned(),
-        node: place as u64 + 1,
+        node: index as u64 + 1,
     };
     leader.remove_node(request).await.map(drop)
 }
@@ -27,9 +27,9 @@ async fn a_live_node_is_not_removed_while_another_is_dead() {
     let dead = (cluster.leader().await + 1) % 3;
     cluster.stop_node(dead).await;
     let silent = format!("no answer from n{}", dead + 1);
-    for place in (0..3).filter(|place| *place != dead) {
+    for index in (0..3).filter(|index| *index != dead) {
         eventually("a refusal that names the dead node", async || {
-            let refused = remove(&cluster, place).await.unwrap_err();
+            let refused = remove(&cluster, index).await.unwrap_err();
             refused.message().contains(&silent).then_some(())
         })
         .await;
@@ -56,8 +56,8 @@ async fn a_live_node_is_not_removed_while_another_is_dead() {
 pub(crate) async fn until_listed(cluster: &TestCluster) {
     eventually("every node is listed at its address", async || {
         let status = cluster.poll_status(cluster.leader().await).await?;
-        let is_listed = |place: usize| {
-            let (node, address) = (place as u64 + 1, cluster.address(place));
+        let is_listed = |index: usize| {
+            let (node, address) = (index as u64 + 1, cluster.address(index));
             status
                 .nodes
                 .iter()
@@ -79,12 +79,12 @@ async fn nodes_that_restart_at_other_addresses_find_each_other() {
         |ports| ports.rotate_left(1),
     ];
     for change in moves {
-        for place in 0..3 {
-            cluster.stop_node(place).await;
+        for index in 0..3 {
+            cluster.stop_node(index).await;
         }
         cluster.move_nodes(change);
-        for place in 0..3 {
-            cluster.start_node(place);
+        for index in 0..3 {
+            cluster.start_node(index);
         }
         until_listed(&cluster).await;
         let reply = cluster

@@ -29,12 +29,12 @@ fn inquiry(transaction: TransactionId, members: &[&str]) -> v1::InquireRequest {
 }
 
 /// True if the transaction has no decision.
-async fn is_undecided(cluster: &TestCluster, place: usize, transaction: TransactionId) -> bool {
+async fn is_undecided(cluster: &TestCluster, index: usize, transaction: TransactionId) -> bool {
     let request = v1::GetOutcomeRequest {
         cluster: "test".to_owned(),
         transaction: transaction.to_string(),
     };
-    let mut client = cluster.coordinator(place).await;
+    let mut client = cluster.coordinator(index).await;
     let known = client.get_outcome(request).await.unwrap().into_inner().known;
     matches!(known, Some(v1::get_outcome_reply::Known::Undecided(_)))
 }
@@ -62,7 +62,7 @@ async fn an_inquiry_for_another_cluster_is_refused_and_counted_without_effect() 
 }
 
 /// The reason why a leader refuses a call.
-async fn refused<A>(mut call: impl AsyncFnMut() -> Result<A, Status>) -> ErrorReason {
+async fn until_refused<A>(mut call: impl AsyncFnMut() -> Result<A, Status>) -> ErrorReason {
     eventually("a refusal", async || {
         let reason = reason_of(&call().await.err()?)?;
         (reason != ErrorReason::NoLeader).then_some(reason)
@@ -75,16 +75,16 @@ async fn unknown_members_are_refused_and_counted_once_by_every_node() {
     let metrics = TestMetrics::start();
     let cluster = TestCluster::start(3).await;
     let a = TestParticipant::start(&cluster, "a").await;
-    for place in 0..3 {
+    for index in 0..3 {
         let transaction = new_transaction();
-        let client = cluster.coordinator(place).await;
+        let client = cluster.coordinator(index).await;
         metrics.counter_deltas();
         let mut submit = submit_request(transaction, &[(&a, "x")]);
         submit.branches.push(v1::Branch {
             participant: "ghost".to_owned(),
             operation: vec![].into(),
         });
-        let reason = refused(async || client.clone().submit(submit.clone()).await).await;
+        let reason = until_refused(async || client.clone().submit(submit.clone()).await).await;
         assert_eq!(reason, ErrorReason::UnknownParticipant);
         let commit = v1::CommitTransactionRequest {
             cluster: "test".to_owned(),
@@ -92,7 +92,7 @@ async fn unknown_members_are_refused_and_counted_once_by_every_node() {
             participants: vec!["a".to_owned(), "ghost".to_owned()],
             voting_timeout_ms: 0,
         };
-        let reason = refused(async || client.clone().commit(commit.clone()).await).await;
+        let reason = until_refused(async || client.clone().commit(commit.clone()).await).await;
         assert_eq!(reason, ErrorReason::UnknownParticipant);
         // A participant may inquire only about its own transactions, whose other members are registered.
         for (members, reason) in [(["b", "c"], "MALFORMED"), (["a", "ghost"], "UNKNOWN_PARTICIPANT")] {
@@ -112,16 +112,16 @@ async fn unknown_members_are_refused_and_counted_once_by_every_node() {
             "refusals_total{call=inquire,reason=MALFORMED}",
             "refusals_total{call=inquire,reason=UNKNOWN_PARTICIPANT}",
         ];
-        let mut risen = metrics.counter_deltas();
+        let mut deltas = metrics.counter_deltas();
         // On a busy machine leaders may change at any time.
-        risen.retain(|name, _| !name.contains("NO_LEADER") && !name.starts_with("leader_changes"));
+        deltas.retain(|name, _| !name.contains("NO_LEADER") && !name.starts_with("leader_changes"));
         assert_eq!(
-            risen.remove("inquiries_total{answer=refused}"),
+            deltas.remove("inquiries_total{answer=refused}"),
             Some(2),
-            "{risen:?}"
+            "{deltas:?}"
         );
-        risen.retain(|name, _| !name.starts_with("inquir"));
-        assert_eq!(risen, once(&expected), "at node {}", place + 1);
+        deltas.retain(|name, _| !name.starts_with("inquir"));
+        assert_eq!(deltas, once(&expected), "at node {}", index + 1);
     }
     let leader = cluster.leader().await;
     assert_eq!(cluster.status(leader).await.in_flight, 0);
@@ -142,10 +142,10 @@ async fn a_vote_of_a_non_member_is_not_counted_as_a_vote() {
     let request = submit_request(transaction, &[(&a, "x"), (&b, "y")]);
     let submitted = submit_until_decided(&client, request);
     eventually("the reply is ignored", async || {
-        let risen = metrics.counter_deltas();
+        let deltas = metrics.counter_deltas();
         let expected = "replies_refused_total{reason=wrong_sender,reply=vote}";
-        assert!(risen.keys().all(|name| name == expected), "{risen:?}");
-        (!risen.is_empty()).then_some(())
+        assert!(deltas.keys().all(|name| name == expected), "{deltas:?}");
+        (!deltas.is_empty()).then_some(())
     })
     .await;
     assert!(is_undecided(&cluster, 0, transaction).await);
@@ -225,9 +225,9 @@ async fn begins_beyond_the_rate_limit_are_counted_and_start_nothing() {
         }
     }
     assert!(refused > 0, "no call is refused");
-    let risen = metrics.counter_deltas();
-    assert_eq!(risen["refusals_total{call=begin,reason=OVERLOADED}"], refused);
-    assert_eq!(risen.len(), 1, "{risen:?}");
+    let deltas = metrics.counter_deltas();
+    assert_eq!(deltas["refusals_total{call=begin,reason=OVERLOADED}"], refused);
+    assert_eq!(deltas.len(), 1, "{deltas:?}");
     assert_eq!(cluster.status(0).await.in_flight, 0);
 }
 
@@ -296,7 +296,7 @@ async fn transactions_are_counted_by_outcome_and_abort_reason() {
     let mut client = cluster.coordinator(0).await;
     // The scenario is repeated after a disk stall, because a call then ends with an unknown outcome, and the metrics do not count its
     // retry.
-    let (times, risen) = undisturbed(Duration::from_secs(4), async || {
+    let (times, deltas) = undisturbed(Duration::from_secs(4), async || {
         let begun = Instant::now();
         let submit = async |transaction, vote| {
             a.change(|a| a.vote = Some(vote));
@@ -320,8 +320,8 @@ async fn transactions_are_counted_by_outcome_and_abort_reason() {
         };
         let aborted = until_known(async || client.abort(abort.clone()).await).await;
         aborted.unwrap();
-        let risen = [retried, committed, refused, metrics.counter_deltas()];
-        (begun.elapsed(), (times, risen))
+        let deltas = [retried, committed, refused, metrics.counter_deltas()];
+        (begun.elapsed(), (times, deltas))
     })
     .await;
     assert_eq!(times["decision_seconds{outcome=committed}"].len(), 1);
@@ -334,7 +334,7 @@ async fn transactions_are_counted_by_outcome_and_abort_reason() {
         once(&["transactions_total{outcome=aborted,reason=voted_no}"]),
         once(&["transactions_total{outcome=aborted,reason=requested}"]),
     ];
-    assert_eq!(risen, expected);
+    assert_eq!(deltas, expected);
 }
 
 #[tokio::test]
@@ -378,10 +378,12 @@ async fn the_gauges_show_which_participant_keeps_transactions_waiting_and_for_ho
     let metrics = TestMetrics::start();
     let cluster = TestCluster::start(1).await;
     let a = TestParticipant::start(&cluster, "a").await;
-    let until = async |gauge: &str, least: f64| {
+    let until = async |gauge: &str, minimum: f64| {
         eventually(gauge, async || {
             let now = metrics.gauges();
-            now.get(gauge).is_some_and(|value| *value >= least).then_some(())
+            now.get(gauge)
+                .is_some_and(|value| *value >= minimum)
+                .then_some(())
         })
         .await;
     };
@@ -427,8 +429,8 @@ async fn a_leader_without_a_majority_shows_that_it_knows_no_leader() {
     let metrics = TestMetrics::start();
     let mut cluster = TestCluster::start(3).await;
     let leader = cluster.leader().await;
-    for place in (0..3).filter(|place| *place != leader) {
-        cluster.stop_node(place).await;
+    for index in (0..3).filter(|index| *index != leader) {
+        cluster.stop_node(index).await;
     }
     // Discards the values of the stopped nodes.
     metrics.gauges();

@@ -249,8 +249,8 @@ async fn every_node_serves_the_page_to_operators_only() {
     let authority = Authority::new("authority");
     let cluster = TestCluster::start_with_tls(&authority).await;
     let [operator, client] = ["operator/alice", "client/billing"].map(|role| authority.connector(role));
-    for place in 0..3 {
-        let address = cluster.address(place);
+    for index in 0..3 {
+        let address = cluster.address(index);
         let document = ask(&operator, &address, || get_request("/page/")).await;
         assert_eq!(document.status(), StatusCode::OK);
         let policy = document.headers()["content-security-policy"].to_str().unwrap();

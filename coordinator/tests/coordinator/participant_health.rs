@@ -215,7 +215,7 @@ async fn faulty_replies_of_a_participant_are_logged_and_reported() {
         assert!(failing.last_error.contains(cause), "{}", failing.last_error);
         a.change(|a| a.clone_from(&healthy));
         submitted.await.unwrap();
-        // After a missed vote the health recovers without another transaction.
+        // After a vote timeout the participant's health recovers without another transaction.
         if expected != Health::NoVote {
             submit(&client, &a, 0).await.unwrap();
         }

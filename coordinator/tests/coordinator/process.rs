@@ -394,12 +394,15 @@ async fn a_log_is_plain_text_or_json_in_a_file_and_an_empty_rust_log_silences_no
         );
     }
     // The malformed filter is reported, and the default applies.
-    let says = |text: &str| {
+    let has_logged = |text: &str| {
         lines
             .iter()
             .any(|line| line["message"].as_str().unwrap().contains(text))
     };
-    assert!(says("RUST_LOG cannot be used") && says("unanimo starts"), "{log}");
+    assert!(
+        has_logged("RUST_LOG cannot be used") && has_logged("unanimo starts"),
+        "{log}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -38,7 +38,7 @@ fn run_err(arguments: &[&str]) -> String {
 }
 
 /// Runs a command that must fail under a file size limit, and returns its stderr.
-fn on_full_disk(arguments: &[&str]) -> String {
+fn run_on_full_disk(arguments: &[&str]) -> String {
     let script = "trap '' XFSZ; ulimit -f 1024; exec \"$0\" \"$@\"";
     let mut shell = Command::new("sh");
     shell.args(["-c", script, env!("CARGO_BIN_EXE_unanimo")]);
@@ -47,7 +47,7 @@ fn on_full_disk(arguments: &[&str]) -> String {
     String::from_utf8(output.stderr).unwrap()
 }
 
-/// Writes the configuration file of a node that has this folder.
+/// Writes a node's configuration file into `folder`, with `data` as its data folder.
 fn configure(folder: &TempDir, node: u64, data: &Path) -> PathBuf {
     let (file, port) = (folder.path().join(format!("node{node}.toml")), free_port());
     let text = format!(
@@ -164,7 +164,7 @@ async fn a_restore_keeps_all_commits_acknowledged_before_the_backup() {
     let config = configure(&folder, 4, &folder.path().join("new"));
     let new = config.display().to_string();
     let restore: [&str; 4] = ["restore", &file, "--config", &new];
-    let full = on_full_disk(&restore);
+    let full = run_on_full_disk(&restore);
     assert!(full.contains("File too large"), "{full}");
     let left = std::fs::read_dir(folder.path().join("new")).unwrap().count();
     assert_eq!(left, 0, "a node would start on an unfinished folder");
@@ -233,7 +233,7 @@ async fn recover_refuses_a_configuration_with_other_peers() {
     let config = configure(&folder, 4, &data).display().to_string();
     add_peers(&config);
     let recover: [&str; 6] = ["recover", "--accept-loss", "--from", &from, "--config", &config];
-    // The stopped node may hold the lock on its folder for a moment longer.
+    // The stopped node may briefly keep its folder locked.
     eventually("a refusal because of the peers", async || {
         run_err(&recover).contains("on one node only").then_some(())
     })
@@ -300,15 +300,15 @@ async fn a_recovered_cluster_does_not_abort_possibly_committed_transactions() {
     let (from, new) = (from.display().to_string(), config.display().to_string());
     let recover: [&str; 5] = ["recover", "--from", &from, "--config", &new];
     let accepted = [recover.as_slice(), &["--accept-loss"]].concat();
-    // The stopped node may hold the lock on its folder for a moment longer.
+    // The stopped node may briefly keep its folder locked.
     eventually("a refusal because other nodes answer", async || {
         run_err(&accepted)
             .contains("the cluster is not lost")
             .then_some(())
     })
     .await;
-    for place in (0..3).filter(|place| *place != survivor) {
-        cluster.stop_node(place).await;
+    for index in (0..3).filter(|index| *index != survivor) {
+        cluster.stop_node(index).await;
     }
     let statement = run_err(&recover);
     assert!(
@@ -455,7 +455,7 @@ async fn a_cluster_is_not_lost_while_a_node_answers_with_an_error() {
     // This server has no admin service, so it answers with an error.
     let _running = TestParticipant::start_at("bank", &cluster.address(0)).await;
     let recover: [&str; 6] = ["recover", "--accept-loss", "--from", &from, "--config", &new];
-    // The stopped node may hold the lock on its folder for a moment longer.
+    // The stopped node may briefly keep its folder locked.
     eventually("the error of the node", async || {
         let refused = run_err(&recover);
         let is_named = refused.contains(&format!("node 1 at {} with the error", cluster.address(0)));
@@ -487,7 +487,7 @@ async fn recover_reads_the_survivor_in_the_environment_of_the_new_node() {
     std::fs::write(&file, shared.collect::<Vec<_>>().join("\n")).unwrap();
     let (_, refused) = recover(&file);
     assert!(refused.contains("both nodes have the data folder"), "{refused}");
-    // The stopped node may hold the lock on its folder for a moment longer.
+    // The stopped node may briefly keep its folder locked.
     let stderr = eventually("a new cluster", async || {
         let (is_done, stderr) = recover(&from);
         is_done.then_some(stderr)

@@ -35,11 +35,11 @@ async fn register_all(cluster: &TestCluster, names: impl Iterator<Item = String>
 /// Registers a participant at one node, with a connection from this local address.
 async fn register_from(
     cluster: &TestCluster,
-    place: usize,
+    index: usize,
     from: &str,
     (name, address): (&str, &str),
 ) -> Result<(), Status> {
-    let endpoint = Endpoint::from_shared(format!("http://{}", cluster.address(place))).unwrap();
+    let endpoint = Endpoint::from_shared(format!("http://{}", cluster.address(index))).unwrap();
     let channel = endpoint.local_address(Some(from.parse().unwrap()));
     let channel = channel.connect().await.unwrap();
     until_known(async || {
@@ -63,17 +63,17 @@ async fn called_at(cluster: &TestCluster, name: &str) -> Option<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unspecified_host_defaults_to_the_source_address() {
     let cluster = TestCluster::start(3).await;
-    for place in 0..3 {
-        let name = format!("at-{place}");
+    for index in 0..3 {
+        let name = format!("at-{index}");
         // Two of the nodes forward the call.
-        let from = format!("127.0.0.{}", place + 7);
-        register_from(&cluster, place, &from, (&name, "0.0.0.0:7200"))
+        let from = format!("127.0.0.{}", index + 7);
+        register_from(&cluster, index, &from, (&name, "0.0.0.0:7200"))
             .await
             .unwrap();
         let address = format!("{from}:7200");
         assert_eq!(called_at(&cluster, &name).await, Some(address.clone()));
         // A retry through another node does not change the address.
-        register_from(&cluster, (place + 1) % 3, "127.0.0.1", (&name, "0.0.0.0:7200"))
+        register_from(&cluster, (index + 1) % 3, "127.0.0.1", (&name, "0.0.0.0:7200"))
             .await
             .unwrap();
         assert_eq!(called_at(&cluster, &name).await, Some(address));
@@ -145,7 +145,7 @@ async fn new_names_past_the_limit_are_refused_and_known_ones_keep_working() {
         assert!(error.message().contains("limits.participants"), "{error}");
         assert!(retry_after(error).is_some_and(|delay| delay > Duration::ZERO));
     }
-    // Near the limit a registration may be refused because of others in flight. Retries fill the remaining places.
+    // Near the limit a registration may be refused because of others in flight. Retries fill the remaining slots.
     let mut client = cluster.coordinator(0).await;
     for n in 0..40 {
         let _ = client.register(register_request(&format!("new-{n}"), 1)).await;
@@ -197,8 +197,8 @@ async fn a_leader_without_a_quorum_reports_no_unknown_participant() {
     let mut cluster = TestCluster::start_with_short_elections().await;
     let stranger = TestParticipant::start_unregistered("stranger").await;
     let leader = cluster.leader().await;
-    for place in (0..3).filter(|place| *place != leader) {
-        cluster.stop_node(place).await;
+    for index in (0..3).filter(|index| *index != leader) {
+        cluster.stop_node(index).await;
     }
     let request = submit_request(new_transaction(), &[(&stranger, "x")]);
     let refused = cluster

@@ -11,36 +11,36 @@ use unanimo_proto::{ErrorReason, Inquiry, reason_of, v1};
 
 const DAY_MS: i64 = 86_400_000;
 
-async fn begin_at(cluster: &TestCluster, place: usize) -> Result<TransactionId, tonic::Status> {
+async fn begin_at(cluster: &TestCluster, index: usize) -> Result<TransactionId, tonic::Status> {
     let request = v1::BeginRequest {
         cluster: "test".to_owned(),
     };
-    let reply = cluster.coordinator(place).await.begin(request).await?;
+    let reply = cluster.coordinator(index).await.begin(request).await?;
     Ok(reply.into_inner().transaction.parse().unwrap())
 }
 
 async fn outcome_at(
     cluster: &TestCluster,
-    place: usize,
+    index: usize,
     transaction: TransactionId,
 ) -> Result<Option<Known>, tonic::Status> {
     let request = v1::GetOutcomeRequest {
         cluster: "test".to_owned(),
         transaction: transaction.to_string(),
     };
-    let reply = cluster.coordinator(place).await.get_outcome(request).await;
+    let reply = cluster.coordinator(index).await.get_outcome(request).await;
     reply.map(|reply| reply.into_inner().known)
 }
 
-async fn is_expired_at(cluster: &TestCluster, place: usize, transaction: TransactionId) -> Option<()> {
-    let error = outcome_at(cluster, place, transaction).await.err()?;
+async fn is_expired_at(cluster: &TestCluster, index: usize, transaction: TransactionId) -> Option<()> {
+    let error = outcome_at(cluster, index, transaction).await.err()?;
     (reason_of(&error) == Some(ErrorReason::Expired)).then_some(())
 }
 
 async fn until_expired_everywhere(cluster: &TestCluster, transaction: TransactionId) {
-    for place in 0..3 {
+    for index in 0..3 {
         eventually("the transaction is closed", || {
-            is_expired_at(cluster, place, transaction)
+            is_expired_at(cluster, index, transaction)
         })
         .await;
     }
@@ -65,8 +65,8 @@ async fn commit(cluster: &TestCluster, branches: &[(&TestParticipant, &str)]) ->
 }
 
 /// The watermark that a node has applied.
-async fn watermark_at(cluster: &TestCluster, place: usize) -> Option<TransactionId> {
-    cluster.poll_status(place).await?.watermark.parse().ok()
+async fn watermark_at(cluster: &TestCluster, index: usize) -> Option<TransactionId> {
+    cluster.poll_status(index).await?.watermark.parse().ok()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -78,10 +78,10 @@ async fn ids_older_than_the_window_are_refused_by_every_node() {
     until_expired_everywhere(&cluster, committed).await;
     until_expired_everywhere(&cluster, never_seen).await;
     let prepared_before = a.received().len();
-    for place in 0..3 {
+    for index in 0..3 {
         for transaction in [committed, never_seen] {
             let again = cluster
-                .submit_at(place, transaction, &branches)
+                .submit_at(index, transaction, &branches)
                 .await
                 .unwrap_err();
             assert_eq!(reason_of(&again), Some(ErrorReason::Expired), "{again}");
@@ -99,7 +99,7 @@ async fn ids_older_than_the_window_are_refused_by_every_node() {
             participant: a.name().to_string(),
             inquiries: vec![inquiry.into()],
         };
-        let reply = cluster.coordinator(place).await.inquire(request).await.unwrap();
+        let reply = cluster.coordinator(index).await.inquire(request).await.unwrap();
         let answer = reply.into_inner().answers.remove(0).answer.unwrap();
         assert!(
             matches!(answer, v1::inquiry_answer::Answer::Aborted(_)),
@@ -118,13 +118,13 @@ async fn a_commit_is_kept_beyond_the_window_for_an_unreachable_member() {
     let kept = commit(&cluster, &[(&here, "x"), (&away, "y")]).await;
     let ended = commit(&cluster, &[(&here, "x")]).await;
     until_expired_everywhere(&cluster, ended).await;
-    for place in 0..3 {
+    for index in 0..3 {
         // The watermark closes this id, too, but the cluster keeps its outcome.
         eventually("the watermark passes", async || {
-            (watermark_at(&cluster, place).await? > kept).then_some(())
+            (watermark_at(&cluster, index).await? > kept).then_some(())
         })
         .await;
-        let outcome = outcome_at(&cluster, place, kept).await.unwrap();
+        let outcome = outcome_at(&cluster, index, kept).await.unwrap();
         assert!(matches!(outcome, Some(Known::Outcome(_))), "{outcome:?}");
     }
     away.change(|away| away.acknowledges = true);
@@ -157,31 +157,31 @@ async fn a_clock_that_jumps_by_a_day_closes_no_id_and_refuses_none() {
     let a = TestParticipant::start(&cluster, "a").await;
     let first = new_transaction();
     cluster.submit_at(0, first, &[(&a, "x")]).await.unwrap();
-    let time_at = async |place| Some(cluster.poll_status(place).await?.cluster_time_unix_ms);
-    let ticked = async || {
+    let time_at = async |index| Some(cluster.poll_status(index).await?.cluster_time_unix_ms);
+    let wait_for_tick = async || {
         let before = time_at(0).await.unwrap_or_default();
         eventually("a tick", async || (time_at(0).await? > before).then_some(())).await;
     };
-    ticked().await;
+    wait_for_tick().await;
     for shift in [DAY_MS, -DAY_MS] {
         for jumping in [vec![0], vec![1], vec![2], vec![0, 1, 2]] {
-            for place in &jumping {
-                cluster.clock(*place).shift(shift);
+            for index in &jumping {
+                cluster.clock(*index).shift(shift);
             }
             if shift > 0 {
                 // The leader reads the shifted clocks when it next advances cluster time.
-                ticked().await;
+                wait_for_tick().await;
             }
             let transaction = new_transaction();
-            for place in 0..3 {
-                let decision = cluster.submit_at(place, transaction, &[(&a, "x")]).await;
+            for index in 0..3 {
+                let decision = cluster.submit_at(index, transaction, &[(&a, "x")]).await;
                 assert_eq!(decision.unwrap(), Decision::Commit, "{jumping:?} by {shift}");
             }
             let begun = begin_at(&cluster, jumping[0]).await.unwrap();
             let decision = cluster.submit_at(0, begun, &[(&a, "x")]).await;
             assert_eq!(decision.unwrap(), Decision::Commit, "{jumping:?} by {shift}");
-            for place in &jumping {
-                cluster.clock(*place).shift(0);
+            for index in &jumping {
+                cluster.clock(*index).shift(0);
             }
             // No id younger than the window is closed.
             let watermark = watermark_at(&cluster, 0).await.unwrap().timestamp();
@@ -206,7 +206,7 @@ async fn cut_off_follower(window_seconds: u64) -> (TestCluster, usize) {
     for step in 2..=5 {
         cluster.stop_node((leader + step) % 5).await;
     }
-    // An earlier election may have chosen the follower, which then leads until it misses its quorum.
+    // An earlier election may have chosen the follower, which then leads until it notices that it has no quorum.
     eventually("no leader", async || {
         (!cluster.poll_status(alone).await?.ready).then_some(())
     })
@@ -236,11 +236,11 @@ async fn an_id_far_in_the_future_is_refused() {
     let a = TestParticipant::start(&cluster, "a").await;
     let now = new_transaction().timestamp();
     let ahead = |milliseconds| TransactionId::new(Timestamp::from_unix_ms(now.unix_ms() + milliseconds), 1);
-    for place in 0..3 {
+    for index in 0..3 {
         let request = submit_request(ahead(86_400_000), &[(&a, "x")]);
         let refused = eventually("a refusal", async || {
             let error = cluster
-                .coordinator(place)
+                .coordinator(index)
                 .await
                 .submit(request.clone())
                 .await

@@ -37,8 +37,8 @@ pub(crate) async fn check_every_cell(
 ) {
     for (kind, role, forwards) in CALLERS {
         let connector = authority.connector(role);
-        for place in 0..3 {
-            let channel = connector.channel(&cluster.address(place)).unwrap();
+        for index in 0..3 {
+            let channel = connector.channel(&cluster.address(index)).unwrap();
             for &call in Call::ALL {
                 // Skips the `Coordinator` calls, which a node may forward for any caller, including one that uses plain text.
                 if forwards && path(call).path().starts_with("/unanimo.v1.Coordinator/") {

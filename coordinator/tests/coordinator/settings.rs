@@ -109,10 +109,10 @@ async fn the_replicated_window_overrides_node_configuration() {
     .await;
     let again = submit(&cluster, new_transaction(), "invoice 4711", &bank).await;
     assert_eq!(again.unwrap(), first);
-    for (place, configured) in [(0, 60_000), (1, 60_000), (2, 1_000)] {
-        let status = cluster.status(place).await;
+    for (index, configured) in [(0, 60_000), (1, 60_000), (2, 1_000)] {
+        let status = cluster.status(index).await;
         let windows = (status.retention_window_ms, status.configured_window_ms);
-        assert_eq!(windows, (60_000, configured), "node {}", place + 1);
+        assert_eq!(windows, (60_000, configured), "node {}", index + 1);
     }
     let ask = async |seconds| {
         until_known(async || {
@@ -131,9 +131,9 @@ async fn the_replicated_window_overrides_node_configuration() {
     let refused = ask(0).await.unwrap_err();
     assert!(refused.message().contains("use 1 to"), "{refused}");
     ask(30).await.unwrap();
-    for place in 0..3 {
+    for index in 0..3 {
         eventually("the new window", async || {
-            (cluster.status(place).await.retention_window_ms == 30_000).then_some(())
+            (cluster.status(index).await.retention_window_ms == 30_000).then_some(())
         })
         .await;
     }
@@ -192,9 +192,9 @@ async fn a_participant_is_removed_when_no_decision_waits_for_it() {
         (error.is_empty() || error.contains("is not registered")).then_some(())
     })
     .await;
-    for place in 0..3 {
+    for index in 0..3 {
         eventually("no node lists the participant", async || {
-            cluster.status(place).await.participants.is_empty().then_some(())
+            cluster.status(index).await.participants.is_empty().then_some(())
         })
         .await;
     }

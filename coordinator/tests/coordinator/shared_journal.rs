@@ -109,16 +109,16 @@ impl Service {
 
     /// The processes that have received the message.
     fn receivers_of(&self, message: &ReceivedMessage) -> Vec<usize> {
-        let mut places: Vec<usize> = (0..self.processes.len()).collect();
-        places.retain(|place| self.processes[*place].participant.received().contains(message));
-        places
+        let mut indexes: Vec<usize> = (0..self.processes.len()).collect();
+        indexes.retain(|index| self.processes[*index].participant.received().contains(message));
+        indexes
     }
 
     /// The first process other than `except` that receives the message.
     async fn until_received(&self, message: &ReceivedMessage, except: Option<usize>) -> usize {
         eventually(&format!("{} receives {message:?}", self.name), async || {
             let mut received = self.receivers_of(message).into_iter();
-            received.find(|place| Some(*place) != except)
+            received.find(|index| Some(*index) != except)
         })
         .await
     }

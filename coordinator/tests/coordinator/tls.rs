@@ -18,7 +18,7 @@ use crate::roles::check_every_cell;
 
 /// Connects the caller to each node. Retries, because a handshake may time out on a busy machine.
 async fn connections(cluster: &TestCluster, connector: &TlsConnector) -> [Channel; 3] {
-    let channels = [0, 1, 2].map(|place| connector.channel(&cluster.address(place)).unwrap());
+    let channels = [0, 1, 2].map(|index| connector.channel(&cluster.address(index)).unwrap());
     for channel in &channels {
         eventually("a connection", async || {
             let mut node = AdminClient::new(channel.clone());
@@ -37,8 +37,8 @@ async fn submit(channel: &Channel, branches: &[(&TestParticipant, &str)]) -> Res
     Ok(Outcome::try_from(reply.into_inner().outcome).unwrap().0)
 }
 
-async fn submit_in_plain_text(cluster: &TestCluster, place: usize, to: &TestParticipant) -> Decision {
-    let channel = TcpConnector::default().channel(&cluster.address(place)).unwrap();
+async fn submit_in_plain_text(cluster: &TestCluster, index: usize, to: &TestParticipant) -> Decision {
+    let channel = TcpConnector::default().channel(&cluster.address(index)).unwrap();
     submit(&channel, &[(to, "debit")]).await.unwrap()
 }
 
@@ -123,20 +123,20 @@ async fn roles_hold_at_every_node_and_plain_text_ends_with_a_rolling_restart() {
     let limited = connections(&cluster, &limited).await;
     let operator = connections(&cluster, &authority.connector("operator/alice")).await;
     // One of these nodes leads, and the others forward.
-    for place in 0..3 {
+    for index in 0..3 {
         assert_eq!(
-            submit(&limited[place], &[(north, "debit")]).await.unwrap(),
+            submit(&limited[index], &[(north, "debit")]).await.unwrap(),
             Decision::Commit
         );
-        let both = submit(&limited[place], &[(north, "debit"), (south, "credit")]).await;
+        let both = submit(&limited[index], &[(north, "debit"), (south, "credit")]).await;
         assert_forbidden(both, "client/billing with the right to use bank-south");
-        let as_bank = submit(&registrars[0][place], &[(north, "debit")]).await;
+        let as_bank = submit(&registrars[0][index], &[(north, "debit")]).await;
         assert_forbidden(as_bank, "needs the role client");
-        let as_operator = submit(&operator[place], &[(north, "debit")]).await;
+        let as_operator = submit(&operator[index], &[(north, "debit")]).await;
         assert_forbidden(as_operator, "needs the role client");
-        let posing = register(&registrars[0][place], "bank-south", north.address()).await;
+        let posing = register(&registrars[0][index], "bank-south", north.address()).await;
         assert_forbidden(posing, "needs the role participant/bank-south");
-        let mut admin = AdminClient::new(limited[place].clone());
+        let mut admin = AdminClient::new(limited[index].clone());
         let removal = v1::RemoveNodeRequest {
             cluster: "test".to_owned(),
             node: 1,
@@ -147,7 +147,7 @@ async fn roles_hold_at_every_node_and_plain_text_ends_with_a_rolling_restart() {
         forged.metadata_mut().insert("unanimo-forwarded", 1.into());
         let other = "spiffe://test/client/other".parse().unwrap();
         forged.metadata_mut().insert("unanimo-caller", other);
-        let mut client = CoordinatorClient::new(limited[place].clone());
+        let mut client = CoordinatorClient::new(limited[index].clone());
         assert_forbidden(client.submit(forged).await, "the right to use bank-south");
     }
     check_every_cell(&cluster, &authority, [north, south]).await;
@@ -156,14 +156,14 @@ async fn roles_hold_at_every_node_and_plain_text_ends_with_a_rolling_restart() {
     assert_eq!(submit_in_plain_text(&cluster, 0, north).await, Decision::Commit);
     let keys = use_keys_while_plain_text_is_accepted(&cluster, &limited[0], north).await;
     cluster.require_tls();
-    for (place, client) in limited.iter().enumerate() {
-        cluster.stop_node(place).await;
-        cluster.start_node(place);
+    for (index, client) in limited.iter().enumerate() {
+        cluster.stop_node(index).await;
+        cluster.start_node(index);
         let decided = eventually("a commit during the restart", async || {
             submit(client, &[(north, "debit")]).await.ok()
         });
         assert_eq!(decided.await, Decision::Commit);
-        if place == 0 {
+        if index == 0 {
             // Makes the restarted node the leader. It requires TLS, but the other nodes still accept plain-text calls and forward them to
             // it.
             eventually("the first node leads", async || {
@@ -185,8 +185,8 @@ async fn roles_hold_at_every_node_and_plain_text_ends_with_a_rolling_restart() {
     }
     let shop = connections(&cluster, &authority.connector("client/shop")).await;
     keys_belong_to_clients_and_outlive_the_change_to_tls(keys, [&limited[1], &shop[1]], north).await;
-    for place in 0..3 {
-        let channel = TcpConnector::default().channel(&cluster.address(place)).unwrap();
+    for index in 0..3 {
+        let channel = TcpConnector::default().channel(&cluster.address(index)).unwrap();
         let refused = submit(&channel, &[(north, "debit")]).await;
         assert_refused(refused, Code::Unauthenticated, "accepts TLS only");
         // The node refuses the stream immediately, not at its end.
@@ -229,7 +229,7 @@ async fn a_node_with_a_foreign_certificate_does_not_start() {
         let config = Config::parse(&text, Path::new("test.toml")).unwrap();
         let error = eventually("the refusal", async || {
             let error = run(config.clone(), std::future::pending()).await.unwrap_err();
-            // The address may stay in use for a moment: see `listen`.
+            // The address may briefly stay in use: see `listen`.
             (!matches!(error, RunError::Listen { .. })).then_some(error)
         })
         .await;

@@ -58,14 +58,14 @@ async fn span_export_follows_the_environment_and_flushes_at_shutdown() {
     node.signal("-TERM");
     let ended = node.ended().await;
     assert!(ended.success(), "{ended}: {}", node.log());
-    let ways = [
+    let paths = [
         "node:transaction",
         "node:transaction > node:Participant/Commit(bank)",
         "node:transaction > node:Participant/Prepare(bank)",
     ];
     assert_eq!(
         collector.span_paths(TRACE),
-        BTreeSet::from(ways.map(str::to_owned))
+        BTreeSet::from(paths.map(str::to_owned))
     );
     assert_eq!(
         collector.traces(),

@@ -1,6 +1,6 @@
 //! Waiting transactions: what operators see of them, and how operators can end them.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use unanimo_coordinator::{ClusterCondition, ClusterOperator, Operator, TransactionQuery};
@@ -14,8 +14,8 @@ use crate::cluster_status::serve_page;
 use crate::initiator::submit_until_decided;
 use crate::inquiry::{inquire_one, inquiry};
 
-fn operator(cluster: &TestCluster, place: usize) -> ClusterOperator {
-    ClusterOperator::of(vec![cluster.address(place)])
+fn operator(cluster: &TestCluster, index: usize) -> ClusterOperator {
+    ClusterOperator::of(vec![cluster.address(index)])
 }
 
 /// The branch of a participant that executes its operation.
@@ -110,7 +110,7 @@ async fn a_missing_vote_is_reported_and_an_operator_may_abort() {
     eventually("the description by b", async || {
         let slow = until_cause(&operator, t, "slow_participant").await;
         let text = slow["explanation"].as_str().unwrap();
-        text.starts_with("b has executed its operation for 7s")
+        text.starts_with("b has been executing its operation for 7s")
             .then_some(())
     })
     .await;
@@ -250,6 +250,46 @@ async fn an_operator_settles_an_undelivered_abort_but_not_a_commit() {
     assert!(refused.contains("ends the delivery of a commit"), "{refused}");
     let known = open_at(&operator, "a").await.unwrap();
     assert_eq!(known[0]["transaction"], committed.to_string());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_is_settled_although_the_abort_overtook_its_request() {
+    let cluster = TestCluster::start_with_rare_elections().await;
+    let gone = TestParticipant::down(&cluster, "gone").await;
+    let leader = cluster.leader().await;
+    let (operator, client) = (operator(&cluster, leader), cluster.coordinator(leader).await);
+    let voting_timeout = Duration::from_millis(500);
+    // Retried, because the request has to arrive while the abort is being replicated.
+    let transaction = eventually("an abort that overtakes its request", async || {
+        let (transaction, began) = (new_transaction(), Instant::now());
+        let (mut aborting, mut submitting) = (client.clone(), client.clone());
+        let abort = aborting.abort(v1::AbortTransactionRequest {
+            cluster: "test".to_owned(),
+            transaction: transaction.to_string(),
+            participants: Vec::new(),
+        });
+        let submit = submitting.submit(v1::SubmitRequest {
+            voting_timeout_ms: voting_timeout.as_millis().try_into().unwrap(),
+            ..submit_request(transaction, &[(&gone, "x")])
+        });
+        tokio::try_join!(abort, submit).ok()?;
+        // Only an overtaken task votes until its deadline, and then still has to deliver the abort.
+        let has_voted_until_deadline = began.elapsed() >= voting_timeout;
+        let is_delivering = operator
+            .why(transaction)
+            .await
+            .ok()?
+            .json()
+            .contains("participant_unavailable");
+        (has_voted_until_deadline && is_delivering).then_some(transaction)
+    })
+    .await;
+    eventually("the end of the delivery", async || {
+        let settled = operator.settle(transaction, "gone".to_owned(), "it is gone".to_owned());
+        settled.await.ok()
+    })
+    .await;
+    until_cause(&operator, transaction, "ended").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -407,8 +447,8 @@ async fn without_a_quorum_a_node_reports_its_local_state() {
         until_listed(&operator(&cluster, 0), limit, exit_code).await;
     }
     let left = cluster.leader().await;
-    for place in (0..3).filter(|place| *place != left) {
-        cluster.stop_node(place).await;
+    for index in (0..3).filter(|index| *index != left) {
+        cluster.stop_node(index).await;
     }
     let operator = operator(&cluster, left);
     let status = eventually("the loss of the majority", async || {

@@ -123,8 +123,8 @@ async fn deliver_after_an_outage() -> (Duration, usize) {
     until_committed(&a, 0, &transactions).await;
     let (calls, seconds) = (commits(&b).len(), gone.elapsed().as_secs_f64());
     // A few probes at the beginning, then two a second. Each initiator may have one more call in flight before the first one fails.
-    let most = 6.0 + 64.0 + 3.0 * seconds;
-    assert!((calls as f64) < most, "{calls} calls in {seconds} s");
+    let max_calls = 6.0 + 64.0 + 3.0 * seconds;
+    assert!((calls as f64) < max_calls, "{calls} calls in {seconds} s");
     let back = Instant::now();
     until_committed(&b, resume_acknowledging(&b), &transactions).await;
     let took = back.elapsed();

@@ -11,14 +11,14 @@ use unanimo_proto::v1::{self, aborted::Later};
 
 async fn outcome_at(
     cluster: &TestCluster,
-    place: usize,
+    index: usize,
     transaction: TransactionId,
 ) -> v1::get_outcome_reply::Known {
     let request = v1::GetOutcomeRequest {
         cluster: "test".to_owned(),
         transaction: transaction.to_string(),
     };
-    let mut client = cluster.coordinator(place).await;
+    let mut client = cluster.coordinator(index).await;
     let reply = until_known(async || client.get_outcome(request.clone()).await).await;
     reply.unwrap().into_inner().known.unwrap()
 }
@@ -65,11 +65,11 @@ async fn all_yes_commits_and_every_node_knows_it() {
             ReceivedMessage::commit(t)
         ]
     );
-    for place in 0..3 {
+    for index in 0..3 {
         use v1::get_outcome_reply::Known;
         assert!(
-            matches!(outcome_at(&cluster, place, t).await, Known::Outcome(_)),
-            "node {place}"
+            matches!(outcome_at(&cluster, index, t).await, Known::Outcome(_)),
+            "node {index}"
         );
     }
 }

@@ -4,7 +4,7 @@ use unanimo_proto::v1::{self, branch_status, lock_holder::Holder};
 use unanimo_proto::v1::{participant_status::Health, transaction_status::State};
 
 use super::diagnosis::Diagnosis;
-use super::transactions::{abort_reason, decided, rounded};
+use super::transactions::{abort_reason, decided, round_for_display};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Severity {
@@ -111,13 +111,13 @@ fn of_branch(
         ));
     }
     let work = match branch.state() {
-        branch_status::State::Executing => "executed its operation",
-        branch_status::State::Applying => "applied the decision",
+        branch_status::State::Executing => "executing its operation",
+        branch_status::State::Applying => "applying the decision",
         _ => return None,
     };
     let explanation = format!(
-        "{name} has {work} for {:?} without an answer",
-        rounded(branch.since_ms)
+        "{name} has been {work} for {:?} without an answer",
+        round_for_display(branch.since_ms)
     );
     let remedy =
         format!("check what delays {name}, such as a slow query or a call to another service{deadline}");
@@ -180,7 +180,10 @@ fn of_silence(known: &v1::TransactionStatus, member: &v1::MemberStatus) -> Diagn
     let name = &member.participant;
     Diagnosis::new(
         "slow_participant",
-        format!("{name} has not answered for {:?}", rounded(known.since_ms)),
+        format!(
+            "{name} has not answered for {:?}",
+            round_for_display(known.since_ms)
+        ),
         format!(
             "check whether {name} is blocked, for example by database locks or a paused process{}",
             deadline(known)
@@ -193,7 +196,7 @@ fn deadline(known: &v1::TransactionStatus) -> String {
     match known.state() {
         State::Voting => format!(
             "; the transaction aborts in {:?} unless it votes",
-            rounded(known.remaining_ms)
+            round_for_display(known.remaining_ms)
         ),
         _ => String::new(),
     }

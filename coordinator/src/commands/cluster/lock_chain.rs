@@ -23,8 +23,8 @@ impl ClusterOperator {
         let mut chain = vec![first.transaction.clone()];
         let mut next = blocker(first);
         while let Some(holder) = next {
-            if let Some(place) = chain.iter().position(|waiting| *waiting == holder) {
-                return Some(deadlock(diagnosis, &chain[place..]));
+            if let Some(index) = chain.iter().position(|waiting| *waiting == holder) {
+                return Some(deadlock(diagnosis, &chain[index..]));
             }
             let known = match holder.parse::<TransactionId>() {
                 Ok(holder) if chain.len() < LONGEST_CHAIN => self.find(view, holder).await.ok().flatten(),
@@ -60,12 +60,12 @@ fn blocker(known: &v1::TransactionStatus) -> Option<String> {
 }
 
 /// Diagnoses a deadlock, which lasts until the voting deadline of one of its transactions.
-fn deadlock(diagnosis: &Diagnosis, circle: &[String]) -> Diagnosis {
+fn deadlock(diagnosis: &Diagnosis, cycle: &[String]) -> Diagnosis {
     // The youngest transaction has the least work to repeat.
-    let youngest = circle.iter().max().map_or("", String::as_str);
+    let youngest = cycle.iter().max().map_or("", String::as_str);
     let abort =
         format!("abort {youngest} (`unanimo abort {youngest} --reason TEXT`), or wait for its deadline");
-    let (explanation, remedy) = match circle {
+    let (explanation, remedy) = match cycle {
         [_] => (
             format!(
                 "{}, and {youngest} waits for its own lock: two of its members change the same data",
@@ -77,7 +77,7 @@ fn deadlock(diagnosis: &Diagnosis, circle: &[String]) -> Diagnosis {
             format!(
                 "{}, and these transactions wait for each other: {}",
                 diagnosis.explanation,
-                circle.join(", ")
+                cycle.join(", ")
             ),
             format!("{abort}. Make all transactions acquire their locks in one order"),
         ),
@@ -92,12 +92,9 @@ mod tests {
     #[test]
     fn the_deadlock_victim_is_the_youngest() {
         let diagnosis = Diagnosis::new("lock_held", "bank waits for a lock that transaction b holds", "");
-        let circle = ["b", "c", "a"].map(str::to_owned);
-        for (circle, youngest, advice) in [
-            (&circle[..], "c", "one order"),
-            (&circle[..1], "b", "one service"),
-        ] {
-            let Diagnosis { cause, remedy, .. } = deadlock(&diagnosis, circle);
+        let cycle = ["b", "c", "a"].map(str::to_owned);
+        for (cycle, youngest, advice) in [(&cycle[..], "c", "one order"), (&cycle[..1], "b", "one service")] {
+            let Diagnosis { cause, remedy, .. } = deadlock(&diagnosis, cycle);
             assert_eq!(cause, "deadlock");
             assert!(
                 remedy.starts_with(&format!("abort {youngest} ")) && remedy.contains(advice),

@@ -85,7 +85,7 @@ impl ClusterOperator {
 
 impl ClusterStatus {
     /// Keeps at most this many participants, preferring those that need attention.
-    fn show_participants(&mut self, most: usize) {
+    fn show_participants(&mut self, limit: usize) {
         let mut participants = std::mem::take(&mut self.participants);
         participants.sort_by_cached_key(|known| {
             let is_fine = matches!(known.health(), Health::Unspecified | Health::Answering);
@@ -94,7 +94,7 @@ impl ClusterStatus {
                 known.participant.clone(),
             )
         });
-        participants.truncate(most);
+        participants.truncate(limit);
         self.participants = participants;
     }
 }

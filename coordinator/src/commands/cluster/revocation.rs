@@ -43,16 +43,16 @@ fn revoked_certificate(
     let folder = Path::new(certificate);
     if !folder.is_dir() {
         // The name of a client, such as `cafe`, may also be a hexadecimal number.
-        let meant = Path::new("certificates").join(certificate);
-        if meant.is_dir() {
+        let suggested = Path::new("certificates").join(certificate);
+        if suggested.is_dir() {
             return Err(failed(format!(
                 "there is no such folder; did you mean {}?",
-                meant.display()
+                suggested.display()
             )));
         }
-        let neither = "there is no such folder, and a serial number has hexadecimal digits only";
+        let problem = "there is no such folder, and a serial number has hexadecimal digits only";
         let serial = certificate.parse::<SerialNumber>();
-        let serial = serial.map_err(|_| failed(neither.to_owned()))?;
+        let serial = serial.map_err(|_| failed(problem.to_owned()))?;
         return Ok((serial, None));
     }
     let pem = std::fs::read(folder.join("tls.crt"));

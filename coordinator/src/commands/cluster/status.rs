@@ -6,16 +6,16 @@ use std::time::Duration;
 use unanimo_proto::v1::{self, participant_status::Health};
 
 use super::leadership::NoLeader;
-use super::transactions::{TransactionQuery, awaited, read, rounded};
+use super::transactions::{TransactionQuery, awaited, read, round_for_display};
 use super::view::{ClusterView, NodeView};
 use super::{ClusterOperator, OperatorError};
-use crate::commands::counts::counted;
+use crate::commands::counts::format_count;
 
-/// A transaction that waits longer needs attention. Participants report stuck branches after the same time.
+/// A transaction that waits longer than this needs attention. Participants report stuck branches after the same time.
 pub(super) const LONG_WAIT: Duration = Duration::from_secs(10);
 /// Waiting transactions are counted up to this number.
 const MAX_WAITING: usize = 1000;
-/// A node that lags behind by more entries needs attention. Under load a few hundred entries are in flight.
+/// A node that lags by more entries than this needs attention. Under load a few hundred entries are in flight.
 const FAR_BEHIND: u64 = 10_000;
 /// Tolerated clock skew. Skew matters because transaction ids and log lines contain wall-clock times.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(1);
@@ -140,7 +140,7 @@ impl ClusterOperator {
         Ok(Some(LongWaits {
             count: list.transactions.len(),
             is_complete: list.is_complete(),
-            oldest: rounded(oldest.unwrap_or_default()),
+            oldest: round_for_display(oldest.unwrap_or_default()),
             by_participant,
         }))
     }
@@ -241,7 +241,7 @@ impl ClusterStatus {
             let days = expires.saturating_sub(now) / DAY_MS;
             problems.push(format!(
                 "the certificate of node {id} expires in {}: renew it with `unanimo cert node {id} --replace`",
-                counted(days, "day", "days")
+                format_count(days, "day", "days")
             ));
         }
     }
@@ -256,16 +256,16 @@ impl ClusterStatus {
 
     /// How far the clock of a node is ahead of the median, in milliseconds.
     pub(super) fn clock_ahead_ms(&self, node: &NodeView) -> i64 {
-        let shown = |node: &NodeView| {
+        let clock_offset = |node: &NodeView| {
             let answer = node.answer.as_ref().ok()?;
             let arrived = i64::try_from(answer.arrived.as_millis()).ok()?;
             Some(i64::try_from(answer.status.wall_clock_unix_ms).ok()? - arrived)
         };
-        let mut all: Vec<i64> = self.view.nodes.iter().filter_map(shown).collect();
+        let mut all: Vec<i64> = self.view.nodes.iter().filter_map(clock_offset).collect();
         all.sort_unstable();
         let median = all.get(all.len().saturating_sub(1) / 2);
-        match (shown(node), median) {
-            (Some(shown), Some(median)) => shown - median,
+        match (clock_offset(node), median) {
+            (Some(clock_offset), Some(median)) => clock_offset - median,
             _ => 0,
         }
     }

@@ -8,7 +8,7 @@ use unanimo_proto::v1::{self, participant_status::Health};
 use super::status::{ClusterStatus, LONG_WAIT, gibibytes};
 use super::upgrade::describe_version;
 use super::view::NodeView;
-use crate::commands::counts::{answering, counted};
+use crate::commands::counts::{answering, format_count};
 use crate::commands::status_text::{describe_participant, describe_role, describe_settings};
 
 impl ClusterStatus {
@@ -40,16 +40,16 @@ impl ClusterStatus {
                 self.describe(node)
             );
         }
-        let open = |(node, status): (&NodeView, &v1::GetStatusReply)| {
+        let id_if_plain_text = |(node, status): (&NodeView, &v1::GetStatusReply)| {
             status.accepts_plain_text.then(|| node.id.to_string())
         };
-        let open: Vec<String> = self.view.answering().filter_map(open).collect();
-        if !open.is_empty() {
+        let plain_text_nodes: Vec<String> = self.view.answering().filter_map(id_if_plain_text).collect();
+        if !plain_text_nodes.is_empty() {
             let _ = writeln!(
                 text,
                 "plain text   accepted from other machines, without authentication, by node {}: see docs/operations/deploy.md, \
                  \"Certificates\"",
-                open.join(", ")
+                plain_text_nodes.join(", ")
             );
         }
         for known in &self.participants {
@@ -58,7 +58,7 @@ impl ClusterStatus {
                 0 => String::new(),
                 count => format!(
                     " ({} waited for it for over {LONG_WAIT:?})",
-                    counted(count as u64, "transaction has", "transactions have")
+                    format_count(count as u64, "transaction has", "transactions have")
                 ),
             };
             let _ = writeln!(text, "{}{waiting}", describe_participant(known));
@@ -84,8 +84,8 @@ impl ClusterStatus {
         };
         let leader = self.view.leader();
         let log = match leader {
-            Some(_) => counted(self.behind(status), "entry behind", "entries behind"),
-            None => counted(status.applied_index, "entry applied", "entries applied"),
+            Some(_) => format_count(self.behind(status), "entry behind", "entries behind"),
+            None => format_count(status.applied_index, "entry applied", "entries applied"),
         };
         // A deposed leader may still report that it leads.
         let leads = leader.is_some_and(|leader| leader.id == node.id);
@@ -97,7 +97,7 @@ impl ClusterStatus {
         )
     }
 
-    /// How many transactions have waited long for a participant.
+    /// How many transactions have waited for a participant for longer than `LONG_WAIT`.
     pub(super) fn waiting_for(&self, participant: &str) -> usize {
         let waiting = self.waiting.as_ref();
         waiting
@@ -221,7 +221,7 @@ mod tests {
         let line = text.lines().find(|line| line.starts_with("plain text   "));
         assert!(line.unwrap().contains("by node 1, 3:"), "{text}");
         let nodes = &status.object()["nodes"];
-        let accepts = [0, 1, 2].map(|place: usize| nodes[place]["accepts_plain_text"].clone());
+        let accepts = [0, 1, 2].map(|index: usize| nodes[index]["accepts_plain_text"].clone());
         assert_eq!(accepts, [json!(true), json!(false), json!(true)]);
         assert_eq!(status.condition(), ClusterCondition::Healthy);
     }

@@ -30,7 +30,7 @@ pub struct TransactionQuery {
 }
 
 impl TransactionQuery {
-    /// A transaction that waits longer is stuck: operators should look at it.
+    /// A transaction that waits longer than this is stuck: operators should look at it.
     pub const STUCK: Duration = Duration::from_secs(2);
 }
 
@@ -256,9 +256,12 @@ fn line(known: &v1::TransactionStatus) -> String {
 
 /// The state in words.
 pub(super) fn state(known: &v1::TransactionStatus) -> String {
-    let since = rounded(known.since_ms);
+    let since = round_for_display(known.since_ms);
     match known.state() {
-        State::Voting => format!("voting for {since:?}, {:?} left", rounded(known.remaining_ms)),
+        State::Voting => format!(
+            "voting for {since:?}, {:?} left",
+            round_for_display(known.remaining_ms)
+        ),
         State::Deciding => format!("deciding for {since:?}"),
         State::Completing => format!("{} {since:?} ago", decided(known)),
         State::Ended => format!("{} {since:?} ago, and ended", decided(known)),
@@ -347,7 +350,7 @@ pub(super) fn member_state(member: &v1::MemberStatus) -> String {
 }
 
 /// Rounds down for display: to tenths of a second (at least one) below ten seconds, and to seconds above.
-pub(super) fn rounded(ms: u64) -> Duration {
+pub(super) fn round_for_display(ms: u64) -> Duration {
     match ms {
         0..10_000 => Duration::from_millis(ms.max(100) / 100 * 100),
         _ => Duration::from_secs(ms / 1000),

@@ -28,7 +28,7 @@ fn describe(view: &ClusterView, participants: &[v1::ParticipantStatus]) -> Strin
         "cluster      {}, level {} of {highest}\n",
         known.cluster, known.level
     );
-    let (mut waits_for, mut programs) = (Vec::new(), BTreeSet::new());
+    let (mut waits_for, mut versions) = (Vec::new(), BTreeSet::new());
     for NodeView {
         id, address, answer, ..
     } in &view.nodes
@@ -43,7 +43,7 @@ fn describe(view: &ClusterView, participants: &[v1::ParticipantStatus]) -> Strin
                     "" => describe_version(&status.version),
                     commit => format!("{} ({commit})", describe_version(&status.version)),
                 };
-                programs.insert(version.clone());
+                versions.insert(version.clone());
                 let level = status.highest_level;
                 writeln!(
                     text,
@@ -60,7 +60,7 @@ fn describe(view: &ClusterView, participants: &[v1::ParticipantStatus]) -> Strin
         let version = describe_version(&known.version);
         let _ = writeln!(text, "participant  {}: {version}", known.participant);
     }
-    if known.level >= highest && programs.len() > 1 {
+    if known.level >= highest && versions.len() > 1 {
         waits_for.push("run one version on all nodes".to_owned());
     }
     let next = match waits_for.as_slice() {

@@ -11,11 +11,11 @@ use unanimo_proto::v1::{self, branch_status, member_status, transaction_status::
 use super::awaited_member::describe_holder;
 use super::diagnosis::Diagnosis;
 use super::status::warn_of_gap;
-use super::transactions::{abort_reason, member_state, merge, object, rounded, state};
+use super::transactions::{abort_reason, member_state, merge, object, round_for_display, state};
 use super::view::ClusterView;
 use super::waiting_transaction::diagnose;
 use super::{ClusterOperator, OperatorError};
-use crate::commands::counts::counted;
+use crate::commands::counts::format_count;
 
 /// Explains what a transaction waits for.
 pub struct Explanation {
@@ -58,7 +58,7 @@ impl ClusterOperator {
             transaction: transaction.to_string(),
             ..Default::default()
         };
-        // The leader first: followers do not know what the members wait for.
+        // Queries the leader first: followers do not know what the members wait for.
         let leader = view.leader();
         let others = view.answering().map(|(node, _)| node);
         let others = others.filter(|node| leader.is_none_or(|leader| leader.id != node.id));
@@ -164,7 +164,7 @@ impl Explanation {
 
 fn describe(known: &v1::TransactionStatus, member: &v1::MemberStatus) -> String {
     use member_status::State as Member;
-    let since = rounded(member.since_ms);
+    let since = round_for_display(member.since_ms);
     let state = match member.state() {
         Member::Unspecified if known.state() == State::InDoubt => "has not inquired".to_owned(),
         Member::Unspecified => member_state(member),
@@ -188,7 +188,7 @@ fn describe(known: &v1::TransactionStatus, member: &v1::MemberStatus) -> String 
         let _ = write!(
             text,
             ", {} failed: {}",
-            counted(member.failed_calls.into(), "call", "calls"),
+            format_count(member.failed_calls.into(), "call", "calls"),
             member.last_error
         );
     }
@@ -203,12 +203,15 @@ fn branch_state(branch: &v1::BranchStatus) -> String {
         Branch::Unknown => "has no active branch".to_owned(),
         Branch::Executing => format!(
             "has been executing its operation for {:?}",
-            rounded(branch.since_ms)
+            round_for_display(branch.since_ms)
         ),
         Branch::Joined => "has joined and awaits Prepare".to_owned(),
         Branch::Promised => "has promised".to_owned(),
         Branch::Applying => "applies the decision".to_owned(),
-        Branch::SetAside => format!("set its branch aside {:?} ago", rounded(branch.since_ms)),
+        Branch::SetAside => format!(
+            "set its branch aside {:?} ago",
+            round_for_display(branch.since_ms)
+        ),
         Branch::Finished => "has finished".to_owned(),
     }
 }

@@ -126,7 +126,7 @@ pub enum BackupError {
     /// The temporary table cannot be used.
     #[error(transparent)]
     Table(#[from] TableError),
-    /// The certificate of the remaining node cannot be used.
+    /// The certificate of the surviving node cannot be used.
     #[error("cannot probe the other nodes: {0}")]
     Certificate(String),
     /// Other nodes of the supposedly lost cluster are still running.

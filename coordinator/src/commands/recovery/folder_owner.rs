@@ -91,8 +91,8 @@ mod tests {
 
     #[test]
     fn chown_follows_a_symlinked_data_folder() {
-        let place = tempfile::tempdir().unwrap();
-        let (folder, link) = (place.path().join("disk"), place.path().join("data"));
+        let parent = tempfile::tempdir().unwrap();
+        let (folder, link) = (parent.path().join("disk"), parent.path().join("data"));
         fs::create_dir(&folder).unwrap();
         symlink(&folder, &link).unwrap();
         chown(&folder, Some(USER), None).expect("this test needs root, to change the owner of a folder");
@@ -105,15 +105,16 @@ mod tests {
 
     #[test]
     fn chown_includes_created_parents() {
-        let place = tempfile::tempdir().unwrap();
-        chown(place.path(), Some(USER), None).expect("this test needs root, to change the owner of a folder");
-        let folder = place.path().join("a/b/data");
+        let parent = tempfile::tempdir().unwrap();
+        chown(parent.path(), Some(USER), None)
+            .expect("this test needs root, to change the owner of a folder");
+        let folder = parent.path().join("a/b/data");
         let owner = FolderOwner::of(&folder);
         fs::create_dir_all(&folder).unwrap();
         drop(owner);
         for name in ["a", "a/b", "a/b/data"] {
             assert_eq!(
-                fs::metadata(place.path().join(name)).unwrap().uid(),
+                fs::metadata(parent.path().join(name)).unwrap().uid(),
                 USER,
                 "{name}"
             );

@@ -65,7 +65,7 @@ pub(super) async fn recover(from: &Path, config: &Path, accepts_loss: bool) -> R
         return Err(BackupError::NoData { folder });
     }
     let _owner = FolderOwner::of(&survivor.data);
-    // The lock keeps the remaining node from starting.
+    // The lock keeps the surviving node from starting.
     let _lock = open(&survivor.data)?;
     let folder = NewFolder::open(&config.data)?;
     let scratch = Scratch(folder.path.join(SCRATCH));
@@ -89,7 +89,7 @@ pub(super) async fn recover(from: &Path, config: &Path, accepts_loss: bool) -> R
     if !accepts_loss {
         return Err(BackupError::NotAccepted(statement));
     }
-    // With TLS, nodes answer only callers with a certificate. Uses the remaining node's certificate, or the new node's if the first is not
+    // With TLS, nodes answer only callers with a certificate. Uses the surviving node's certificate, or the new node's if the first is not
     // on this machine.
     let connected = connections(&survivor).or_else(|error| match connections(&config) {
         Ok((Some(credentials), connector)) => Ok((Some(credentials), connector)),
@@ -130,9 +130,9 @@ fn load_new(file: &Path) -> Result<Config, ConfigError> {
 /// The members of the lost cluster that answer. An error reply counts, because it proves that a process runs there.
 async fn running_members(contents: &BackupContents, connector: &dyn Connector) -> Vec<String> {
     let lost = contents.settings.map(|settings| settings.identity.to_string());
-    let asked = contents.nodes.iter().map(async |(node, address)| {
+    let probes = contents.nodes.iter().map(async |(node, address)| {
         let operator = Operator::over(connector, address).ok()?;
-        let asking = async {
+        let probing = async {
             for _ in 0..MAX_PROBE_ATTEMPTS {
                 if let Some(answer) = operator.probe().await {
                     return Some(answer);
@@ -141,12 +141,12 @@ async fn running_members(contents: &BackupContents, connector: &dyn Connector) -
             None
         };
         let member = format!("node {} at {address}", node.0);
-        match timeout(PROBE_TIMEOUT, asking).await.ok()?? {
+        match timeout(PROBE_TIMEOUT, probing).await.ok()?? {
             Ok(status) => (Some(&status.identity) == lost.as_ref()).then_some(member),
             Err(error) => Some(format!("{member} with the error {error:?}")),
         }
     });
-    join_all(asked).await.into_iter().flatten().collect()
+    join_all(probes).await.into_iter().flatten().collect()
 }
 
 /// Describes the first node of the new cluster. Fails if the configuration or the clock does not fit the backup.
@@ -287,7 +287,7 @@ fn remove(path: &Path) {
             tracing::warn!(path = %path.display(), %error, "cannot remove unfinished or temporary data; remove it by hand");
             return;
         }
-        // Threads of the closed table or log may write for a moment longer.
+        // Threads of the closed table or log may still be writing.
         sleep(REMOVAL_INTERVAL);
     }
 }

@@ -200,7 +200,7 @@ impl DriverState {
 
 /// The members that have yet to acknowledge a decision. The task records all acknowledgements together once the last one arrives; until
 /// then the record lacks them.
-fn unacknowledged(record: &DecisionRecord, progress: Option<&TransactionProgress>) -> Members {
+pub(super) fn unacknowledged(record: &DecisionRecord, progress: Option<&TransactionProgress>) -> Members {
     match progress.map(|progress| &progress.phase) {
         Some(TransactionPhase::Completing { unacknowledged, .. }) => unacknowledged.clone(),
         Some(TransactionPhase::Ended { .. }) => Members::new(),

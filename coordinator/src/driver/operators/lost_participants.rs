@@ -13,7 +13,7 @@ impl Driver {
         participant: ParticipantId,
     ) -> Result<(), SettingError> {
         let shared = &self.shared;
-        shared.leading()?;
+        shared.leader_term()?;
         if shared.replica.settings().is_none() {
             return Err(SettingError::NoSettings);
         }

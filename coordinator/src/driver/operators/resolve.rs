@@ -43,7 +43,7 @@ impl Driver {
         commits: bool,
     ) -> Result<Decision, ResolveError> {
         let shared = &self.shared;
-        let term = shared.leading()?;
+        let term = shared.leader_term()?;
         shared.barrier().await?;
         let decision = match commits {
             true => Decision::Commit,

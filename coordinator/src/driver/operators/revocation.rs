@@ -18,7 +18,7 @@ impl Driver {
         by: Option<SerialNumber>,
     ) -> Result<(), SettingError> {
         let shared = &self.shared;
-        shared.leading()?;
+        shared.leader_term()?;
         shared.check_audit_level()?;
         let revoked = shared.replica.revoked();
         if !revoked.contains_key(&serial) && !may_revoke(&revoked, by.as_ref()) {
@@ -39,7 +39,7 @@ impl Driver {
     /// Undoes a revocation, so that all nodes accept the certificate again.
     pub(crate) async fn undo_revocation(&self, serial: SerialNumber) -> Result<(), SettingError> {
         let shared = &self.shared;
-        shared.leading()?;
+        shared.leader_term()?;
         shared.check_audit_level()?;
         if !shared.replica.revoked().contains_key(&serial) {
             return Err(SettingError::NotRevoked(serial));

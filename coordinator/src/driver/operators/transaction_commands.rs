@@ -8,6 +8,7 @@ use unanimo_core::table::{Command, Witness};
 use unanimo_core::{Decision, Members, ParticipantId, TransactionId, TransactionInput};
 use unanimo_trace::Span;
 
+use super::known_transactions::unacknowledged;
 use crate::driver::participant_calls::{MemberCall, Messages, is_without_reply, one_line};
 use crate::driver::state::DriverState;
 use crate::driver::{Driver, DriverError};
@@ -21,7 +22,9 @@ pub(crate) enum SettleError {
         "no decision of transaction {0} is recorded, so no branch can be settled: `unanimo why {0}` shows its state; nothing was done"
     )]
     Undecided(TransactionId),
-    #[error("participant {participant} is not a member of transaction {transaction}; nothing was done")]
+    #[error(
+        "participant {participant} is not a member that transaction {transaction} waits for; nothing was done"
+    )]
     NotAMember {
         transaction: TransactionId,
         participant: ParticipantId,
@@ -51,10 +54,10 @@ impl Driver {
         let shared = &self.shared;
         let mut freshness = Freshness::Applied;
         loop {
-            shared.leading()?;
+            shared.leader_term()?;
             match coordinator::abort_voting(&**shared, transaction, freshness)? {
                 AbortVotingStep::Answer(decision) => return Ok(decision),
-                AbortVotingStep::ReadBarrier => freshness = shared.confirm().await?,
+                AbortVotingStep::ReadBarrier => freshness = shared.confirm_leadership().await?,
                 AbortVotingStep::AbortActive => {
                     if let Some(decision) = self.abort_active(transaction).await {
                         return decision;
@@ -73,16 +76,19 @@ impl Driver {
         participant: ParticipantId,
     ) -> Result<Decision, SettleError> {
         let shared = &self.shared;
-        let term = shared.leading()?;
+        let term = shared.leader_term()?;
         let record = shared.record(transaction)?;
         let record = record.ok_or(SettleError::Undecided(transaction))?;
         if !record.members.contains(&participant) {
-            return Err(SettleError::NotAMember {
-                transaction,
-                participant,
-            });
-        }
-        if !record.unacknowledged.contains(&participant) {
+            // An abort that overtook its request records only the members that its initiator knew, but the task delivers it to all.
+            let progress = shared.progress(transaction).await.map(|(_, progress)| progress);
+            if !unacknowledged(&record, progress.as_ref()).contains(&participant) {
+                return Err(SettleError::NotAMember {
+                    transaction,
+                    participant,
+                });
+            }
+        } else if !record.unacknowledged.contains(&participant) {
             // Notifies the task anyway: an earlier settle request may have ended before its log entry was applied, without notifying it.
             shared.end_delivery(transaction, participant, None);
             return Ok(record.decision);

@@ -105,8 +105,8 @@ impl DriverState {
         let running = self.running();
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let (mut undecided, mut last) = (Vec::new(), None);
-        for (place, (transaction, active)) in running.range((from, Bound::Unbounded)).enumerate() {
-            if place == PAGE {
+        for (index, (transaction, active)) in running.range((from, Bound::Unbounded)).enumerate() {
+            if index == PAGE {
                 end.may_continue_after(last);
                 break;
             }

@@ -260,7 +260,7 @@ impl Participants {
             if error.code() == Code::DeadlineExceeded {
                 self.replace(participant, connection);
             }
-            if let Some(why) = malformed(error) {
+            if let Some(why) = malformed_reply_reason(error) {
                 metrics::count_ignored_replies(reply, why, 1);
             }
         })?;
@@ -429,7 +429,7 @@ fn storage_failed(error: impl std::fmt::Display) -> Status {
 }
 
 /// The reason to ignore a reply, if the error reports a malformed reply.
-fn malformed(error: &Status) -> Option<IgnoredReply> {
+fn malformed_reply_reason(error: &Status) -> Option<IgnoredReply> {
     Some(match error.source()?.downcast_ref::<MalformedMessage>()? {
         MalformedMessage::WrongTransaction { .. } => IgnoredReply::WrongSender,
         _ => IgnoredReply::Malformed,

@@ -229,7 +229,7 @@ impl Permit {
 
     /// Records that the call got no reply, or an error that every call would get, such as `STORAGE_FAILED`. The participant counts as
     /// unreachable unless another call has [replied](Self::note_reply) since this one started.
-    pub(super) fn no_reply(self) {
+    pub(super) fn note_no_reply(self) {
         let mut state = self.window.state();
         if state.replies == self.replies_before && state.outage.is_none() {
             let mut backoff = call_backoff();
@@ -267,7 +267,7 @@ mod tests {
                 permit.note_reply();
                 return true;
             }
-            permit.no_reply();
+            permit.note_no_reply();
         }
     }
 
@@ -313,7 +313,7 @@ mod tests {
                 for _ in 0..20 {
                     let permit = window.acquire().await.unwrap();
                     sleep(Duration::from_secs(5)).await;
-                    permit.no_reply();
+                    permit.note_no_reply();
                 }
             }
         });

@@ -57,8 +57,8 @@ impl Participants {
         participant: &ParticipantId,
         transaction: TransactionId,
     ) -> bool {
-        let asked = addresses.iter().map(|address| async move {
-            let asking = async {
+        let probes = addresses.iter().map(|address| async move {
+            let probing = async {
                 loop {
                     let Ok(connection) = self.connect(participant, address, None) else {
                         return false;
@@ -72,9 +72,9 @@ impl Participants {
                     }
                 }
             };
-            timeout(STOPPED_AFTER, asking).await == Ok(true)
+            timeout(STOPPED_AFTER, probing).await == Ok(true)
         });
-        join_all(asked).await.contains(&true)
+        join_all(probes).await.contains(&true)
     }
 
     fn branch_request(

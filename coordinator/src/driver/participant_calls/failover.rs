@@ -1,7 +1,8 @@
 //! Calls to a participant whose journal is shared by several processes, each at its own address.
 //!
 //! All calls of a transaction go to the same process, so that a retry reaches the process that works on the transaction. If that process is
-//! out of service, its calls go to the next address without a backoff. The failing address is probed, and gets no calls until it answers.
+//! out of service, its calls go to the next address without a backoff. The failing address is probed; until it answers, it gets calls
+//! only if all addresses are failing.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -29,14 +30,14 @@ pub(super) fn choose<'a>(
         Addresses::Shared(addresses) => {
             let failing = connections.iter().filter(|connection| connection.is_failing());
             let failing: Vec<&str> = failing.map(|connection| connection.address()).collect();
-            preferred(addresses, transaction, &failing)
+            preferred_address(addresses, transaction, &failing)
         }
     }
 }
 
 /// Rendezvous hashing: when a process starts or stops, only its own transactions change their address. A failing address is the last
 /// resort.
-fn preferred<'a>(
+fn preferred_address<'a>(
     addresses: &'a BTreeSet<String>,
     transaction: TransactionId,
     failing: &[&str],
@@ -90,15 +91,15 @@ mod tests {
         two.remove("b:1");
         let mut shares: BTreeMap<&str, usize> = BTreeMap::new();
         for transaction in transactions() {
-            let chosen = preferred(&three, transaction, &[]).unwrap();
+            let chosen = preferred_address(&three, transaction, &[]).unwrap();
             *shares.entry(chosen).or_default() += 1;
             let (without, failing) = (
-                preferred(&two, transaction, &[]).unwrap(),
-                preferred(&three, transaction, &["b:1"]).unwrap(),
+                preferred_address(&two, transaction, &[]).unwrap(),
+                preferred_address(&three, transaction, &["b:1"]).unwrap(),
             );
             assert_eq!(without, failing);
             assert_eq!(without == chosen, chosen != "b:1");
-            let none_answers = preferred(&three, transaction, &["a:1", "b:1", "c:1"]);
+            let none_answers = preferred_address(&three, transaction, &["a:1", "b:1", "c:1"]);
             assert_eq!(none_answers, Some(chosen));
         }
         assert!(

@@ -291,8 +291,8 @@ impl ParticipantHealth {
         else {
             return;
         };
-        let is_missed = failure == Failure::NoVote || at - record.since < BRIEF_ERRORS;
-        if is_missed && at.elapsed() >= MISSED_VOTE_TTL && self.overdue_votes.load(Ordering::Relaxed) == 0 {
+        let can_expire = failure == Failure::NoVote || at - record.since < BRIEF_ERRORS;
+        if can_expire && at.elapsed() >= MISSED_VOTE_TTL && self.overdue_votes.load(Ordering::Relaxed) == 0 {
             self.mark_answering(&mut record);
         }
     }

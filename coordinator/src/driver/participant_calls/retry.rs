@@ -77,7 +77,7 @@ impl Retry {
             if rejects_only_this_call(&error) {
                 permit.note_reply();
             } else {
-                permit.no_reply();
+                permit.note_no_reply();
             }
             let window = self.participants.windows.of(&self.participant);
             if self.participants.transaction_usage.is_over_completing_limit() {

@@ -44,11 +44,11 @@ impl Driver {
         let shared = &self.shared;
         let mut freshness = Freshness::Applied;
         loop {
-            let term = shared.leading()?;
+            let term = shared.leader_term()?;
             let now = shared.time.wall_clock();
             match coordinator::abort(&**shared, transaction, &members, now, freshness)? {
                 AbortStep::Answer(decision) => return Ok(decision),
-                AbortStep::ReadBarrier => freshness = shared.confirm().await?,
+                AbortStep::ReadBarrier => freshness = shared.confirm_leadership().await?,
                 AbortStep::AbortActive => {
                     if let Some(decision) = self.abort_active(transaction).await {
                         return decision;
@@ -87,7 +87,7 @@ impl Driver {
         loop {
             match coordinator::outcome(&*self.shared, transaction, freshness)? {
                 OutcomeStep::Answer(decision) => return Ok(Some(decision)),
-                OutcomeStep::ReadBarrier => freshness = self.shared.confirm().await?,
+                OutcomeStep::ReadBarrier => freshness = self.shared.confirm_leadership().await?,
                 OutcomeStep::Undecided => return Ok(None),
             }
         }
@@ -111,11 +111,11 @@ impl Driver {
         };
         let mut freshness = Freshness::Applied;
         loop {
-            let term = self.shared.leading()?;
+            let term = self.shared.leader_term()?;
             match coordinator::commit(&*self.shared, &request, freshness)? {
                 CommitStep::Answer(decision) => return Ok(decision),
                 CommitStep::ReadBarrier => {
-                    freshness = self.shared.confirm().await?;
+                    freshness = self.shared.confirm_leadership().await?;
                     continue;
                 }
                 CommitStep::JoinOrStart => freshness = Freshness::Applied,

@@ -39,7 +39,7 @@ impl Driver {
         let shared = &self.shared;
         let mut freshness = Freshness::Applied;
         let (binding, starts) = loop {
-            shared.leading()?;
+            shared.leader_term()?;
             match bind_key(
                 &**shared,
                 (&key, client.as_ref()),
@@ -48,7 +48,7 @@ impl Driver {
                 freshness,
             )? {
                 KeyStep::Bound(binding) => return Ok((binding, None)),
-                KeyStep::ReadBarrier => freshness = shared.confirm().await?,
+                KeyStep::ReadBarrier => freshness = shared.confirm_leadership().await?,
                 KeyStep::Bind { binding, starts } => break (binding, starts),
             }
         };

@@ -25,7 +25,7 @@ impl Driver {
         inquirer: &ParticipantId,
         inquiries: Vec<Inquiry>,
     ) -> Result<Vec<Result<InquiryAnswer, DriverError>>, DriverError> {
-        let term = self.shared.leading()?;
+        let term = self.shared.leader_term()?;
         for inquiry in &inquiries {
             self.shared.note_doubt_about_lost(inquirer, inquiry)?;
         }
@@ -36,7 +36,7 @@ impl Driver {
             )
         };
         let freshness = if inquiries.iter().any(needs_barrier) {
-            self.shared.confirm().await?
+            self.shared.confirm_leadership().await?
         } else {
             Freshness::Applied
         };

@@ -76,7 +76,9 @@ async fn advance(shared: &DriverState) -> Result<(), DriverError> {
     let (known, window, settings) = (shared.horizon()?, shared.window(), shared.replica.settings());
     match shared.time.next_horizon(&clocks, known, (settings, window)) {
         Some(horizon) => {
+            let proposed_at = Instant::now();
             shared.propose(Command::Advance(horizon)).await?;
+            shared.replica.lag().note_own_commit(proposed_at);
             if settings.is_some_and(|settings| settings.is_unused_restore()) {
                 tracing::warn!(
                     since = %horizon.time.date(),

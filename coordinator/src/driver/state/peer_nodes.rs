@@ -112,16 +112,18 @@ impl PeerNodes {
     }
 }
 
-/// Collects the clocks of the other nodes. Once a majority is reached, counting this node, each further reply has the timeout `further`.
+/// Collects the clocks of the other nodes. Once a majority is reached, counting this node, waits `straggler_timeout` for each reply.
 async fn collect_clocks(
     mut others: FuturesUnordered<impl Future<Output = Option<Timestamp>>>,
     voters: usize,
-    further: Duration,
+    straggler_timeout: Duration,
 ) -> Vec<Timestamp> {
     let mut clocks = Vec::new();
     loop {
         let next = if (clocks.len() + 1) * 2 > voters {
-            timeout(further, others.next()).await.unwrap_or_default()
+            timeout(straggler_timeout, others.next())
+                .await
+                .unwrap_or_default()
         } else {
             others.next().await
         };

@@ -21,7 +21,7 @@ use crate::raft::{ProposeError, Replica};
 const COMMANDS_PER_ENTRY: usize = 256;
 /// Batch size that ends a linger, not counting acknowledgements. A batch of this size amortizes the cost of an entry, and waiting for more
 /// would raise tail latency.
-const ENOUGH_COMMANDS: usize = 32;
+const TARGET_BATCH_COMMANDS: usize = 32;
 /// Maximum number of entries in flight.
 const ENTRIES_IN_FLIGHT: usize = 4;
 /// Capacity of the queue. Callers wait while it is full; admission control bounds their number.
@@ -96,7 +96,7 @@ impl Proposer {
         self.enqueue(command, ACKNOWLEDGEMENT_LINGER).map(drop)
     }
 
-    /// Queues the command before it returns, unless the queue is full. So the returned future does not hold the command, and stays small.
+    /// Queues the command before returning, unless the queue is full, so that the returned future does not hold it and stays small.
     fn enqueue(
         &self,
         command: Command,
@@ -166,7 +166,7 @@ fn add(entry: &mut Vec<QueuedCommand>, next: QueuedCommand) {
 /// Collects commands until the earliest linger expires, or the batch is large enough. False once the queue is closed and no command is
 /// left.
 async fn collect(pending: &mut mpsc::Receiver<QueuedCommand>, entry: &mut Vec<QueuedCommand>) -> bool {
-    let (mut due, mut awaited): (Option<Instant>, usize) = (None, 0);
+    let (mut due, mut batch_size): (Option<Instant>, usize) = (None, 0);
     loop {
         // Both arms are cancel safe: `recv` takes nothing when it loses, and the sleep is created again.
         let next = tokio::select! {
@@ -177,9 +177,9 @@ async fn collect(pending: &mut mpsc::Receiver<QueuedCommand>, entry: &mut Vec<Qu
             return !entry.is_empty();
         };
         let linger = next.linger;
-        awaited += usize::from(!matches!(next.command, Command::Acknowledge { .. }));
+        batch_size += usize::from(!matches!(next.command, Command::Acknowledge { .. }));
         add(entry, next);
-        if linger.is_zero() || awaited == ENOUGH_COMMANDS || entry.len() == COMMANDS_PER_ENTRY {
+        if linger.is_zero() || batch_size == TARGET_BATCH_COMMANDS || entry.len() == COMMANDS_PER_ENTRY {
             return true;
         }
         let until = Instant::now() + linger;
@@ -265,7 +265,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn enough_commands_end_a_linger_and_acknowledgements_do_not() {
         let linger = Duration::from_secs(1);
-        for (commands, waited) in [(ENOUGH_COMMANDS - 1, linger), (ENOUGH_COMMANDS, Duration::ZERO)] {
+        for (commands, waited) in [
+            (TARGET_BATCH_COMMANDS - 1, linger),
+            (TARGET_BATCH_COMMANDS, Duration::ZERO),
+        ] {
             let (queue, mut pending) = mpsc::channel(QUEUE);
             let acknowledgements = (0..20).map(|number| acknowledge(number, &format!("p{number}")));
             let others = (0..commands).map(|_| Command::Forget {

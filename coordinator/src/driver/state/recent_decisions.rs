@@ -20,24 +20,24 @@ pub(in crate::driver) struct RecentDecisions {
 }
 
 struct DecisionSamples {
-    /// The current interval. Its latencies stay in `times` until it ends.
+    /// The current interval. Its latencies stay in `latencies` until it ends.
     sample: DecisionSample,
     /// In microseconds.
-    times: Histogram<u32>,
+    latencies: Histogram<u32>,
     /// Earlier intervals with decisions, the oldest first.
     ended: VecDeque<DecisionSample>,
 }
 
 impl RecentDecisions {
     pub(in crate::driver) fn new() -> Self {
-        let times = match Histogram::new_with_bounds(1, LONGEST_US, 2) {
-            Ok(times) => times,
+        let latencies = match Histogram::new_with_bounds(1, LONGEST_US, 2) {
+            Ok(latencies) => latencies,
             Err(error) => unreachable!("invalid histogram bounds: {error}"),
         };
         Self {
             state: Mutex::new(DecisionSamples {
                 sample: DecisionSample::default(),
-                times,
+                latencies,
                 ended: VecDeque::new(),
             }),
         }
@@ -52,7 +52,7 @@ impl RecentDecisions {
         };
         *count += 1;
         let microseconds = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        state.times.saturating_record(microseconds);
+        state.latencies.saturating_record(microseconds);
     }
 
     /// The completed samples of the last minutes.
@@ -80,16 +80,16 @@ impl RecentDecisions {
 
 impl DecisionSamples {
     fn begin_sample(&mut self, from_unix_ms: u64) {
-        if !self.times.is_empty() {
+        if !self.latencies.is_empty() {
             if self.ended.len() == SAMPLES {
                 self.ended.pop_front();
             }
             self.ended.push_back(DecisionSample {
-                median_us: self.times.value_at_quantile(0.5),
-                p99_us: self.times.value_at_quantile(0.99),
+                median_us: self.latencies.value_at_quantile(0.5),
+                p99_us: self.latencies.value_at_quantile(0.99),
                 ..self.sample
             });
-            self.times.reset();
+            self.latencies.reset();
         }
         self.sample = DecisionSample {
             from_unix_ms,

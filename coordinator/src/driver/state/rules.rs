@@ -42,8 +42,8 @@ impl Node for DriverState {
 
 impl DriverState {
     /// Confirms that this node leads, and waits until it has applied all earlier entries.
-    pub(in crate::driver) async fn confirm(&self) -> Result<Freshness, DriverError> {
-        self.leading()?;
+    pub(in crate::driver) async fn confirm_leadership(&self) -> Result<Freshness, DriverError> {
+        self.leader_term()?;
         // Boxed, because the future of every submit would otherwise reserve memory for it.
         Box::pin(self.barrier()).await?;
         Ok(Freshness::Confirmed)
@@ -112,7 +112,7 @@ impl From<Refusal> for DriverError {
                 ahead,
                 tolerance,
             },
-            // `NotLeader` makes the caller retry, and the leader will have read a majority's clocks within moments.
+            // `NotLeader` makes the caller retry, and the leader will soon have read a majority's clocks.
             Refusal::TimeUnknown => Self::NotLeader,
             Refusal::Mismatch {
                 transaction,

@@ -19,7 +19,7 @@ pub(in crate::driver) enum ProposalOutcome {
 
 impl DriverState {
     /// The term in which this node leads and is ready.
-    pub(in crate::driver) fn leading(&self) -> Result<u64, DriverError> {
+    pub(in crate::driver) fn leader_term(&self) -> Result<u64, DriverError> {
         (*self.ready.borrow()).ok_or(DriverError::NotLeader)
     }
 

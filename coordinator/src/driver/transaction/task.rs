@@ -31,7 +31,7 @@ use crate::metrics::{self, Alarm, IgnoredReply, Reply};
 const VOTE_OVERDUE: Duration = Duration::from_secs(2);
 
 /// Divisor of the linger: a decision lingers for the duration of its voting phase divided by this.
-const LINGER_SHARE: u32 = 8;
+const LINGER_DIVISOR: u32 = 8;
 /// Bounds of the linger. The minimum is the resolution of timers.
 const LINGER: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_millis(5);
 
@@ -209,7 +209,7 @@ impl TransactionTask {
                 break;
             }
         }
-        // The transaction stays active until its acknowledgements are in the table, or the sweep would redeliver its decision.
+        // The transaction stays active until its acknowledgements are in the table; otherwise the sweep would redeliver its decision.
         while self.recording.is_some() {
             tokio::select! {
                 Some(()) = OptionFuture::from(self.recording.as_mut()) => self.recording = None,
@@ -407,12 +407,12 @@ impl TransactionTask {
     }
 }
 
-/// How long a decision lingers to share an entry of Raft's log. It does not linger with fewer than `LINGER_SHARE` transactions in flight,
+/// How long a decision lingers to share an entry of Raft's log. It does not linger with fewer than `LINGER_DIVISOR` transactions in flight,
 /// because another decision would seldom arrive in that time. It does not linger either if no other transaction is voting: no further
 /// decision can arrive, so this one flushes the batch.
 fn linger(votes_took: Duration, in_flight: usize, voting: usize) -> Duration {
-    let linger = votes_took / LINGER_SHARE;
-    match in_flight >= LINGER_SHARE as usize && voting > 0 && linger >= *LINGER.start() {
+    let linger = votes_took / LINGER_DIVISOR;
+    match in_flight >= LINGER_DIVISOR as usize && voting > 0 && linger >= *LINGER.start() {
         true => linger.min(*LINGER.end()),
         false => Duration::ZERO,
     }

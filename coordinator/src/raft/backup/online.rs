@@ -28,8 +28,8 @@ impl Replica {
     ///
     /// See [`propose`](Self::propose).
     pub(crate) async fn backup(&self) -> Result<BackupPieces, ProposeError> {
-        // Proposes an entry without commands, because only a leader that has all earlier entries can commit one. A read barrier may succeed
-        // for a moment on a deposed leader: see docs/decisions/0009-undecided.md.
+        // Proposes an entry without commands, because only a leader that has all earlier entries can commit one. A read barrier may briefly
+        // succeed on a deposed leader: see docs/decisions/0009-undecided.md.
         self.propose(Vec::<Command>::new()).await?;
         let (replica, reached) = (self.clone(), self.shared.storage.applied().last_applied);
         let taken = async move { replica.snapshot_since(reached).await.map_err(io::Error::other) };
@@ -45,9 +45,9 @@ impl Replica {
     /// A snapshot that covers this entry.
     async fn snapshot_since(&self, reached: Option<LogId>) -> Result<SnapshotFile, ProposeError> {
         // `take_snapshot` relies on openraft's metrics, which lag behind the table.
-        let noticed = self.shared.raft.wait(Some(METRICS_TIMEOUT));
-        let noticed = noticed.metrics(move |metrics| metrics.last_applied >= reached, "entries applied");
-        noticed.await.map_err(|_| ProposeError::Busy)?;
+        let wait = self.shared.raft.wait(Some(METRICS_TIMEOUT));
+        let wait = wait.metrics(move |metrics| metrics.last_applied >= reached, "entries applied");
+        wait.await.map_err(|_| ProposeError::Busy)?;
         self.take_snapshot().await?;
         let newest = self.shared.storage.snapshots().newest();
         let newest = newest.filter(|snapshot| snapshot.state().last_applied >= reached);

@@ -1,4 +1,4 @@
-//! Recovery without a majority: makes a backup from the data of a remaining node.
+//! Recovery without a majority: makes a backup from the data of a surviving node.
 
 use std::io;
 use std::sync::Arc;

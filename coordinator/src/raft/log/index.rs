@@ -25,7 +25,7 @@ struct Slot {
     bytes: u32,
 }
 
-/// An entry from the cache, or its place in the journal.
+/// An entry from the cache, or its position in the journal.
 pub(super) enum EntrySource {
     Cache(Entry),
     Journal(LogId, Sequence),

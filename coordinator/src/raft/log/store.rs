@@ -138,12 +138,12 @@ impl LogStore {
         }
     }
 
-    /// Appends with a callback. If the journal refuses the record, the callback is handed back in `back`, uncalled.
+    /// Appends with a callback. If the journal refuses the record, the callback is returned in `uncalled`.
     fn append_with(
         &self,
         record: bytes::Bytes,
         callback: IOFlushed<TypeConfig>,
-        back: &mut Option<IOFlushed<TypeConfig>>,
+        uncalled: &mut Option<IOFlushed<TypeConfig>>,
     ) -> Result<Sequence, AppendError> {
         let slot = Arc::new(Mutex::new(Some(callback)));
         let taken = Arc::clone(&slot);
@@ -154,7 +154,7 @@ impl LogStore {
             }
         });
         if appended.is_err() {
-            *back = take(&slot);
+            *uncalled = take(&slot);
         }
         appended
     }

@@ -27,14 +27,14 @@ impl CountingDisk {
         (Arc::new(Self { disk, syncs }), counter)
     }
 
-    fn counted(&self, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
+    fn wrap_file(&self, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
         let syncs = Arc::clone(&self.syncs);
         Arc::new(CountingFile { file, syncs })
     }
 }
 
 impl CountingFile {
-    fn timed(&self, sync: impl FnOnce(&dyn DiskFile) -> io::Result<()>) -> io::Result<()> {
+    fn measure_sync(&self, sync: impl FnOnce(&dyn DiskFile) -> io::Result<()>) -> io::Result<()> {
         self.syncs.fetch_add(1, Ordering::Relaxed);
         let started = Instant::now();
         let synced = sync(&*self.file);
@@ -49,11 +49,11 @@ impl Disk for CountingDisk {
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(self.counted(self.disk.create(name)?))
+        Ok(self.wrap_file(self.disk.create(name)?))
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(self.counted(self.disk.open(name)?))
+        Ok(self.wrap_file(self.disk.open(name)?))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -83,10 +83,10 @@ impl DiskFile for CountingFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.timed(|file| file.sync_data())
+        self.measure_sync(|file| file.sync_data())
     }
 
     fn sync_all(&self) -> io::Result<()> {
-        self.timed(|file| file.sync_all())
+        self.measure_sync(|file| file.sync_all())
     }
 }

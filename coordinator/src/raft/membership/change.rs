@@ -1,7 +1,7 @@
 //! Forming a cluster, and adding and removing nodes.
 //!
 //! A change has two steps (joint consensus). Changes run one at a time, in tasks of their own, so that a cancelled call does not
-//! leave the cluster between the steps. If the leader dies there, the next change first finishes the interrupted one.
+//! leave the cluster between the steps. If the leader dies between them, the next change first finishes the interrupted one.
 //!
 //! Raising the level is serialised with membership changes, because every member has to support it.
 
@@ -98,7 +98,7 @@ impl Replica {
     }
 
     /// Removes a learner that acknowledges no heartbeats and whose process `is_dead`. Missing heartbeats alone prove nothing: the node may
-    /// be installing a snapshot. Returns whether it was removed. `is_dead` runs after earlier changes have ended.
+    /// be installing a snapshot. Returns whether the learner was removed. `is_dead` runs after earlier changes have ended.
     pub(crate) async fn remove_dead_learner(
         &self,
         node: NodeId,
@@ -243,12 +243,16 @@ impl Replica {
     }
 
     async fn until_caught_up(&self, node: NodeId) -> Result<(), MembershipError> {
-        let close = |metrics: &Metrics| {
+        let is_caught_up_or_deposed = |metrics: &Metrics| {
             !leads(metrics) || lag(metrics, node).is_some_and(|entries| entries <= MAX_LAG)
         };
         // Leaves half of the timeout for the promotion to voter.
         let wait = self.shared.raft.wait(Some(CHANGE_TIMEOUT / 2));
-        if wait.metrics(close, "new node caught up").await.is_err() {
+        if wait
+            .metrics(is_caught_up_or_deposed, "new node caught up")
+            .await
+            .is_err()
+        {
             return Err(MembershipError::CatchingUp { node });
         }
         self.leading().map(drop)
@@ -286,10 +290,11 @@ impl Replica {
         }
     }
 
-    /// The nodes that acknowledge a new heartbeat, including this one. Returns once they are `enough`, or after an election timeout.
+    /// Sends a heartbeat, and returns the nodes that acknowledge it, including this one. Waits until `is_sufficient` accepts these nodes,
+    /// or for an election timeout.
     pub(super) async fn answering(
         &self,
-        enough: impl Fn(&BTreeSet<u64>) -> bool + Send + Sync,
+        is_sufficient: impl Fn(&BTreeSet<u64>) -> bool + Send + Sync,
     ) -> Result<BTreeSet<u64>, MembershipError> {
         let since = TypeConfig::now();
         let heartbeat = self.shared.raft.trigger().heartbeat().await;
@@ -303,7 +308,7 @@ impl Replica {
                 .collect::<BTreeSet<u64>>()
         };
         let wait = self.shared.raft.wait(Some(self.election_timeout()));
-        let wanted = |metrics: &Metrics| !leads(metrics) || enough(&answered(metrics));
+        let wanted = |metrics: &Metrics| !leads(metrics) || is_sufficient(&answered(metrics));
         // After a timeout the missing nodes count as unreachable.
         drop(wait.metrics(wanted, "members answer").await);
         Ok(answered(&self.leading()?))

@@ -32,7 +32,7 @@ fn apply(mut voters: BTreeSet<u64>, change: &ChangeMembers<u64, BasicNode>) -> B
     voters
 }
 
-/// Fails unless a majority of the voters is `answering`.
+/// Fails unless `answering` contains a majority of the voters.
 pub(in crate::raft) fn check(voters: &BTreeSet<u64>, answering: &BTreeSet<u64>) -> Result<(), NoMajority> {
     let silent: Vec<NodeId> = voters.difference(answering).copied().map(NodeId).collect();
     if (voters.len() - silent.len()) * 2 > voters.len() {

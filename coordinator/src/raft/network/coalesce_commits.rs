@@ -1,8 +1,7 @@
 //! Coalesces AppendEntries requests that only advance the commit index.
 //!
 //! openraft sends such a request after every commit, and it costs both sides as much as a request with entries. Under load the next entries
-//! carry the same position a moment later, so a request without entries is delayed by up to 20 ms, and the position is piggybacked on those
-//! entries.
+//! follow soon. So a request without entries is delayed by up to 20 ms, and its commit index is piggybacked on those entries.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

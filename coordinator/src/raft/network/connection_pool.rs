@@ -28,8 +28,8 @@ pub(super) struct Connection {
 }
 
 pub(super) enum ConnectionState {
-    /// No reply so far. `is_dead` ignores this state, because connecting may take long on a busy machine, and a replacement would start
-    /// over.
+    /// No reply so far. `is_dead` ignores this state, because connecting may take long on a busy machine, and a replacement would have to
+    /// connect again.
     Connecting,
     Answering,
     /// The connection has worked before, but a later call has no reply yet.

@@ -69,8 +69,8 @@ struct Candidate {
 }
 
 impl Candidate {
-    /// Whether this voter starts its election before `other`. The voter with the longest log goes first. A voter with a shorter log cannot
-    /// get its vote, and by starting first would spend its own vote on itself, so the term could end without a winner.
+    /// Whether this voter starts its election before `other`. The voter with the longest log goes first. If a voter with a shorter log
+    /// went first, it would vote for itself and not get the other's vote, so the term could end without a winner.
     fn precedes(self, other: Self) -> bool {
         (self.last_log, Reverse(self.node)) > (other.last_log, Reverse(other.node))
     }
@@ -108,7 +108,7 @@ impl LeaderWatch {
     /// Waits until a stream from or to the leader breaks.
     async fn until_stream_breaks(&self) {
         loop {
-            let followed = self.followed();
+            let followed = self.followed_leader();
             let watched = async {
                 match &followed {
                     Some(followed) => self.watch_health(followed).await,
@@ -146,7 +146,7 @@ impl LeaderWatch {
 
     async fn until_leader_changes(&self, followed: Option<&WatchedLeader>) {
         let mut metrics = self.raft.server_metrics();
-        while self.followed().as_ref() == followed {
+        while self.followed_leader().as_ref() == followed {
             if metrics.changed().await.is_err() {
                 // The replica has stopped, and cancels this task.
                 return std::future::pending().await;
@@ -155,7 +155,9 @@ impl LeaderWatch {
     }
 
     async fn replace_dead_leader(&self) {
-        let Some(followed) = self.followed() else { return };
+        let Some(followed) = self.followed_leader() else {
+            return;
+        };
         // A leader that has moved may still be listed at its old address.
         for address in self.addresses.all(followed.node, &followed.address) {
             if !self.is_dead(followed.node, &address).await {
@@ -163,7 +165,7 @@ impl LeaderWatch {
             }
         }
         sleep(STAGGER * self.voters_ahead(followed.node).await).await;
-        if self.followed().as_ref() != Some(&followed) {
+        if self.followed_leader().as_ref() != Some(&followed) {
             return;
         }
         let node = self.raft.server_metrics().borrow_watched().id;
@@ -237,8 +239,8 @@ impl LeaderWatch {
         timeout(limit, AdminClient::new(node).get_status(request)).await
     }
 
-    /// None if there is no leader, or if this node leads or is not a voter.
-    fn followed(&self) -> Option<WatchedLeader> {
+    /// The leader to watch. None if there is no leader, or if this node leads or is not a voter.
+    fn followed_leader(&self) -> Option<WatchedLeader> {
         // Uses the server metrics because, unlike the full metrics, they do not change with every entry.
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();

@@ -28,6 +28,7 @@ use super::stale_copy::Listing;
 use crate::raft::adapter::convert::{append, election, required_vote, snapshot_meta_from_wire, vote_to_wire};
 use crate::raft::adapter::type_config::{SnapshotMeta, TypeConfig, Vote};
 use crate::raft::handle;
+use crate::raft::lag::LagMeter;
 use crate::raft::snapshot::store::Snapshot;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::types::{NodeId, ReplicaOptions};
@@ -47,6 +48,7 @@ pub(crate) struct RaftService {
     snapshots: SnapshotIntake,
     rejoin_guard: Arc<RejoinGuard>,
     leader_contact: Arc<LeaderContact>,
+    lag: Arc<LagMeter>,
     /// Ends the request streams at shutdown. Otherwise the open stream of an idle leader would keep the server running.
     stopping: CancellationToken,
 }
@@ -61,6 +63,7 @@ impl RaftService {
         snapshots: SnapshotIntake,
         rejoin_guard: Arc<RejoinGuard>,
         leader_contact: Arc<LeaderContact>,
+        lag: Arc<LagMeter>,
         stopping: CancellationToken,
     ) -> Self {
         Self {
@@ -72,6 +75,7 @@ impl RaftService {
             snapshots,
             rejoin_guard,
             leader_contact,
+            lag,
             stopping,
         }
     }
@@ -98,10 +102,10 @@ impl RaftService {
         let Some(sent) = Listing::from_metadata(metadata)? else {
             return Ok(());
         };
-        // Read from the state, because the metrics lack the membership for a moment after the start.
+        // Read from the state, because the metrics briefly lack the membership after the start.
         let node = self.node.0;
         let own = move |state: &RaftState| Listing::of(node, state.membership_state.effective());
-        let own = self.raft.with_raft_state(own).await.map_err(stopped)?;
+        let own = self.raft.with_raft_state(own).await.map_err(stopped_status)?;
         own.map_or(Ok(()), |own| own.check(&self.address, &sent))
     }
 
@@ -124,8 +128,7 @@ impl RaftService {
             return Err(refusal(ErrorReason::Malformed, message));
         }
         if let Some(committed) = request.leader_commit {
-            let applied = self.machine.applied_index();
-            self.leader_contact.note_commit_index(committed.index, applied);
+            self.lag.note_commit_index(committed.index);
         }
         Ok(request)
     }
@@ -184,7 +187,7 @@ impl RaftService {
     }
 }
 
-fn stopped(error: impl std::fmt::Display) -> Status {
+fn stopped_status(error: impl std::fmt::Display) -> Status {
     refusal(
         ErrorReason::ShuttingDown,
         format!("this node has stopped: {error}"),
@@ -208,7 +211,7 @@ impl Raft for RaftService {
             let guard = Arc::clone(&guard);
             async move {
                 guard.ensure_marked().await?;
-                answer.map(append::answer_to_wire).map_err(stopped)
+                answer.map(append::answer_to_wire).map_err(stopped_status)
             }
         });
         // The error of a refused request follows the replies to the earlier ones.
@@ -216,7 +219,7 @@ impl Raft for RaftService {
         let last = futures::stream::once(async move {
             let refused = refusal.lock().unwrap_or_else(PoisonError::into_inner).take();
             refused
-                .or_else(|| stopping.is_cancelled().then(|| stopped("shutdown")))
+                .or_else(|| stopping.is_cancelled().then(|| stopped_status("shutdown")))
                 .map(Err)
         });
         Ok(Response::new(
@@ -230,7 +233,7 @@ impl Raft for RaftService {
         self.check_target(&request.cluster, request.target)?;
         let request = election::vote_request_from_wire(request)?;
         let asked = request.vote;
-        let mut response = self.raft.vote(request).await.map_err(stopped)?;
+        let mut response = self.raft.vote(request).await.map_err(stopped_status)?;
         if mutants::is_on(Mutant::M10) {
             (response.vote, response.vote_granted) = (asked, true);
         }
@@ -246,7 +249,7 @@ impl Raft for RaftService {
         let request = request.into_inner();
         self.check_target(&request.cluster, request.target)?;
         let request = election::vote_request_from_wire(request)?;
-        let mut response = self.raft.pre_vote(request).await.map_err(stopped)?;
+        let mut response = self.raft.pre_vote(request).await.map_err(stopped_status)?;
         if mutants::is_on(Mutant::M10) {
             response.vote_granted = true;
         }
@@ -268,7 +271,7 @@ impl Raft for RaftService {
             .raft
             .install_full_snapshot(vote, snapshot)
             .await
-            .map_err(stopped)?;
+            .map_err(stopped_status)?;
         self.rejoin_guard.ensure_marked().await?;
         let vote = Some(vote_to_wire(&response.vote));
         Ok(Response::new(wire::SnapshotReply { vote }))
@@ -282,7 +285,11 @@ impl Raft for RaftService {
         let request = request.into_inner();
         self.check_target(&request.cluster, request.target)?;
         let request = election::transfer_from_wire(request)?;
-        let response = self.raft.handle_transfer_leader(request).await.map_err(stopped)?;
+        let response = self
+            .raft
+            .handle_transfer_leader(request)
+            .await
+            .map_err(stopped_status)?;
         Ok(Response::new(election::transfer_reply_to_wire(response)))
     }
 }

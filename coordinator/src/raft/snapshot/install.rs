@@ -24,17 +24,17 @@ const PAGE: usize = 512;
 pub(in crate::raft) fn install(table: &dyn Table, snapshot: &SnapshotFile) -> io::Result<()> {
     let mut changes = Changes::begin(table)?;
     let mut reader = snapshot.read()?;
-    let mut done: Vec<u8> = RECORDS.0.to_vec();
+    let mut from: Vec<u8> = RECORDS.0.to_vec();
     while let Some(pairs) = reader.next_pairs()? {
         let Some((last, _)) = pairs.last() else { continue };
         let until = [last, [0].as_slice()].concat();
-        changes.remove_missing(&done, &until, &pairs)?;
+        changes.remove_missing(&from, &until, &pairs)?;
         for (key, value) in pairs {
             changes.put(key, value)?;
         }
-        done = until;
+        from = until;
     }
-    changes.remove_missing(&done, AUDIT.1, &[])?;
+    changes.remove_missing(&from, AUDIT.1, &[])?;
     changes.batch.put(APPLIED, snapshot.state().encode());
     changes.end()
 }

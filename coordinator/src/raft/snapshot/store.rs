@@ -181,7 +181,7 @@ impl SnapshotStore {
         state: &AppliedState,
         fill: impl FnOnce(&mut SnapshotWriter) -> io::Result<()>,
     ) -> io::Result<SnapshotFile> {
-        let (temporary, file) = self.temporary()?;
+        let (temporary, file) = self.create_temporary()?;
         let write = || {
             let mut writer = SnapshotWriter::begin(Arc::clone(&file), &self.cluster, state)?;
             fill(&mut writer)?;
@@ -197,7 +197,7 @@ impl SnapshotStore {
 
     /// Starts to receive a snapshot from another node.
     pub(in crate::raft) fn receive(self: &Arc<Self>) -> io::Result<SnapshotReceiver> {
-        let (temporary, file) = self.temporary()?;
+        let (temporary, file) = self.create_temporary()?;
         Ok(SnapshotReceiver {
             store: Arc::clone(self),
             temporary,
@@ -255,7 +255,7 @@ impl SnapshotStore {
     }
 
     fn copy(&self, from: &dyn DiskFile) -> io::Result<(TemporaryFile, Arc<dyn DiskFile>)> {
-        let (temporary, file) = self.temporary()?;
+        let (temporary, file) = self.create_temporary()?;
         let length = from.length()?;
         let mut piece = vec![0; 64 * 1024];
         let mut offset = 0;
@@ -271,7 +271,7 @@ impl SnapshotStore {
         Ok((temporary, file))
     }
 
-    fn temporary(&self) -> io::Result<(TemporaryFile, Arc<dyn DiskFile>)> {
+    fn create_temporary(&self) -> io::Result<(TemporaryFile, Arc<dyn DiskFile>)> {
         self.check_not_failed()?;
         let name = format!("{}{TEMPORARY}", self.temporaries.fetch_add(1, Ordering::Relaxed));
         let file = self.latch(self.disk.create(&name))?;

@@ -11,7 +11,7 @@
 //! | `s` + outcome, time, number | entry of the audit trail |
 //! | `t` + transaction + slot | empty; index of the `k` keys by transaction |
 //! | `m/applied` | applied position of the log, written in one batch with the changes of the entries |
-//! | `m/installing` | exists while a snapshot replaces the contents; if it exists at the start, the installation is repeated |
+//! | `m/installing` | exists while a snapshot replaces the contents; a node that starts with it repeats the installation |
 //!
 //! A slot is normally just the idempotency key. If another client used the same key first, the later client's slot is the key, a zero byte
 //! and that later client's name.

@@ -32,12 +32,12 @@ impl BeforeImages {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Applies a batch and runs `then` under one lock, so that no view opens between the two.
+    /// Applies a batch and runs `after_apply` under one lock, so that no view opens between the two.
     pub(in crate::raft) fn apply(
         &self,
         table: &dyn Table,
         batch: Batch,
-        then: impl FnOnce(),
+        after_apply: impl FnOnce(),
     ) -> Result<(), TableError> {
         let mut open = self.lock();
         if let Some(images) = &mut *open {
@@ -48,7 +48,7 @@ impl BeforeImages {
             }
         }
         table.apply(batch)?;
-        then();
+        after_apply();
         Ok(())
     }
 

@@ -12,7 +12,7 @@ use crate::raft::log::identity::LogIdentity;
 use crate::raft::log::store::LogStore;
 use crate::raft::{NodeId, StartError};
 
-async fn used_log(disk: &SimulatedDisk, purged: bool) {
+async fn write_log(disk: &SimulatedDisk, purged: bool) {
     let (mut log, writer) =
         LogStore::open(Arc::new(disk.clone()), small_journal(), identity(), 0, None).unwrap();
     let writer = RunningWriter::start(writer, DiskExecutor::Tasks).unwrap();
@@ -35,7 +35,7 @@ async fn used_log(disk: &SimulatedDisk, purged: bool) {
 async fn the_log_of_another_node_or_cluster_is_refused_with_both_names() {
     for purged in [false, true] {
         let disk = SimulatedDisk::new();
-        used_log(&disk, purged).await;
+        write_log(&disk, purged).await;
         let strangers = [
             LogIdentity {
                 node: NodeId(2),
@@ -65,7 +65,7 @@ async fn the_log_of_another_node_or_cluster_is_refused_with_both_names() {
 #[tokio::test]
 async fn a_foreign_log_is_reported_as_its_own_error_variant() {
     let disk = SimulatedDisk::new();
-    used_log(&disk, false).await;
+    write_log(&disk, false).await;
     let stranger = LogIdentity {
         node: NodeId(9),
         ..identity()

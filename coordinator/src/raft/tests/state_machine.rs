@@ -257,7 +257,7 @@ async fn the_largest_accepted_entries_fit_into_one_batch_each() {
         })
     };
     let acknowledge = |number: u64| Command::Acknowledge {
-        transactions: (0..32).map(|place| transaction(32 * number + place)).collect(),
+        transactions: (0..32).map(|offset| transaction(32 * number + offset)).collect(),
         participants: members.iter().take(1).cloned().collect(),
         witnesses: BTreeMap::new(),
     };

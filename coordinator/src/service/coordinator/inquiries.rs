@@ -30,13 +30,13 @@ impl CoordinatorService {
             );
             return Err(refusal(ErrorReason::Malformed, message));
         }
-        let (mut answers, mut places, mut open) = (Vec::with_capacity(found), Vec::new(), Vec::new());
-        for (place, inquiry) in message.inquiries.into_iter().enumerate() {
+        let (mut answers, mut indexes, mut open) = (Vec::with_capacity(found), Vec::new(), Vec::new());
+        for (index, inquiry) in message.inquiries.into_iter().enumerate() {
             let transaction = inquiry.transaction.clone();
             let answer = match parse(inquiry, &inquirer) {
                 Err(error) => InquiryAnswer::refused(&error),
                 Ok(inquiry) => self.known_answer(&inquiry)?.unwrap_or_else(|| {
-                    places.push(place);
+                    indexes.push(index);
                     open.push(inquiry);
                     InquiryAnswer::Undecided
                 }),
@@ -46,11 +46,11 @@ impl CoordinatorService {
         if !open.is_empty() {
             let request = Request::from_parts(metadata, extensions, open.clone());
             // Matched by position, because two inquiries in a call may have the same transaction id but refer to different requests.
-            for (place, answer) in places.iter().zip(self.ask_leader(&inquirer, request).await?) {
-                answers[*place].1 = answer;
+            for (index, answer) in indexes.iter().zip(self.ask_leader(&inquirer, request).await?) {
+                answers[*index].1 = answer;
             }
-            for (place, inquiry) in places.into_iter().zip(&open) {
-                if answers[place].1 == InquiryAnswer::Undecided {
+            for (index, inquiry) in indexes.into_iter().zip(&open) {
+                if answers[index].1 == InquiryAnswer::Undecided {
                     self.driver.note_doubt(&inquirer, inquiry);
                 }
             }

@@ -18,7 +18,7 @@ pub(crate) async fn refused(config: Config) -> String {
         let error = refused_without_retry(config.clone()).await;
         let is_in_use = ["Address already in use", "is in use by another process"]
             .iter()
-            .any(|says| error.contains(says));
+            .any(|expected_text| error.contains(expected_text));
         (!is_in_use).then_some(error)
     })
     .await

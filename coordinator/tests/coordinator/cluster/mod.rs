@@ -119,11 +119,11 @@ pub(crate) fn free_port() -> u16 {
     static BLOCKS: Mutex<Vec<PortBlock>> = Mutex::new(Vec::new());
     static GIVEN: AtomicU16 = AtomicU16::new(0);
     let mut blocks = BLOCKS.lock().unwrap();
-    let place = GIVEN.fetch_add(1, Ordering::Relaxed) % PortBlock::PORTS;
-    if place == 0 {
+    let index = GIVEN.fetch_add(1, Ordering::Relaxed) % PortBlock::PORTS;
+    if index == 0 {
         blocks.push(PortBlock::claim().unwrap());
     }
-    blocks.last().unwrap().port(place)
+    blocks.last().unwrap().port(index)
 }
 
 /// A new transaction id. The clock's milliseconds and a counter are enough to be unique in a test.
@@ -200,7 +200,7 @@ impl TestCluster {
 
     /// As [`start`](Self::start), with more lines of configuration.
     pub(crate) async fn start_with(size: usize, extra: &str) -> Self {
-        Self::stopped(size, extra).started().await
+        Self::stopped(size, extra).start_all_nodes().await
     }
 
     /// Three nodes for a test that leaves them without a majority.
@@ -209,7 +209,7 @@ impl TestCluster {
             election_ms: SHORT_ELECTION_MS,
             ..Self::stopped(3, "")
         };
-        cluster.started().await
+        cluster.start_all_nodes().await
     }
 
     /// Three nodes for a test in which the leader must not change.
@@ -218,13 +218,13 @@ impl TestCluster {
             election_ms: RARE_ELECTION_MS,
             ..Self::stopped(3, "")
         };
-        cluster.started().await
+        cluster.start_all_nodes().await
     }
 
-    async fn started(mut self) -> Self {
+    async fn start_all_nodes(mut self) -> Self {
         unanimo_coordinator::mutants::plant_selected().unwrap();
-        for place in 0..self.nodes.len() {
-            self.start_node(place);
+        for index in 0..self.nodes.len() {
+            self.start_node(index);
         }
         // Usually the first leader proposes the settings before it accepts transactions. It proposes them later if a member
         // replies slowly.
@@ -233,9 +233,9 @@ impl TestCluster {
             (status.level > 0).then_some(())
         })
         .await;
-        for place in 0..self.nodes.len() {
+        for index in 0..self.nodes.len() {
             eventually("a leader that all nodes know", async || {
-                self.poll_status(place).await.filter(|status| status.leader > 0)
+                self.poll_status(index).await.filter(|status| status.leader > 0)
             })
             .await;
         }
@@ -274,7 +274,7 @@ impl TestCluster {
             tls: Some(tls),
             ..Self::stopped(3, "")
         };
-        cluster.started().await
+        cluster.start_all_nodes().await
     }
 
     /// Renews the certificates of all nodes, and returns the serial numbers of the new ones.
@@ -298,8 +298,8 @@ impl TestCluster {
         }
     }
 
-    pub(crate) fn clock(&self, place: usize) -> &ShiftedClock {
-        &self.clocks[place]
+    pub(crate) fn clock(&self, index: usize) -> &ShiftedClock {
+        &self.clocks[index]
     }
 
     /// Replaces the additional lines in the configuration of nodes that start later.
@@ -312,26 +312,26 @@ impl TestCluster {
         change(&mut self.ports);
     }
 
-    pub(crate) fn data(&self, place: usize) -> PathBuf {
-        self.folder.path().join(format!("node{}", place + 1))
+    pub(crate) fn data(&self, index: usize) -> PathBuf {
+        self.folder.path().join(format!("node{}", index + 1))
     }
 
-    pub(crate) fn address(&self, place: usize) -> String {
-        format!("127.0.0.1:{}", self.ports[place])
+    pub(crate) fn address(&self, index: usize) -> String {
+        format!("127.0.0.1:{}", self.ports[index])
     }
 
-    pub(crate) fn config(&self, place: usize) -> Config {
-        self.config_with(place, place + 1, &self.data(place), "test")
+    pub(crate) fn config(&self, index: usize) -> Config {
+        self.config_with(index, index + 1, &self.data(index), "test")
     }
 
-    pub(crate) fn config_with(&self, place: usize, node: usize, data: &Path, cluster: &str) -> Config {
+    pub(crate) fn config_with(&self, index: usize, node: usize, data: &Path, cluster: &str) -> Config {
         let mut text = format!(
             "cluster = \"{cluster}\"\nnode = {node}\nlisten = \"{}\"\ndata = \"{}\"\n",
-            self.address(place),
+            self.address(index),
             data.display()
         );
         if let Some(tls) = &self.tls {
-            let folder = tls.nodes[place].display();
+            let folder = tls.nodes[index].display();
             text += &format!("certificates = \"{folder}\"\n{}", tls.setting);
         }
         for peer in 0..self.ports.len() {
@@ -350,49 +350,49 @@ impl TestCluster {
         Config::parse(&text, Path::new("test.toml")).unwrap()
     }
 
-    pub(crate) fn start_node(&mut self, place: usize) {
-        self.start_node_with(place, None);
+    pub(crate) fn start_node(&mut self, index: usize) {
+        self.start_node_with(index, None);
     }
 
     /// As [`start_node`](Self::start_node). If `connector` is given, the node uses it instead of the configured one.
-    pub(crate) fn start_node_with(&mut self, place: usize, connector: Option<Arc<dyn Connector>>) {
-        assert!(self.nodes[place].is_none(), "node {place} is already running");
+    pub(crate) fn start_node_with(&mut self, index: usize, connector: Option<Arc<dyn Connector>>) {
+        assert!(self.nodes[index].is_none(), "node {index} is already running");
         let (stop, stopped) = oneshot::channel();
-        let (config, clock) = (self.config(place), Arc::clone(&self.clocks[place]));
+        let (config, clock) = (self.config(index), Arc::clone(&self.clocks[index]));
         let task = tokio::spawn(async move {
             let result = run_with_parts(config, clock, connector, async move { drop(stopped.await) }).await;
             if let Err(error) = &result {
                 // Printed, because a test that waits for this node only reports a timeout.
-                eprintln!("node {}: {error}", place + 1);
+                eprintln!("node {}: {error}", index + 1);
             }
             result
         });
-        self.nodes[place] = Some(RunningNode { stop, task });
+        self.nodes[index] = Some(RunningNode { stop, task });
     }
 
     /// Stops a node as SIGTERM would.
-    pub(crate) async fn stop_node(&mut self, place: usize) {
-        self.begin_to_stop_node(place).await.unwrap();
+    pub(crate) async fn stop_node(&mut self, index: usize) {
+        self.begin_to_stop_node(index).await.unwrap();
     }
 
     /// Begins to stop a node. The future completes when it has stopped.
     pub(crate) fn begin_to_stop_node(
         &mut self,
-        place: usize,
+        index: usize,
     ) -> impl Future<Output = Result<(), RunError>> + use<> {
-        let node = self.nodes[place].take().unwrap();
+        let node = self.nodes[index].take().unwrap();
         drop(node.stop);
         async { tokio::time::timeout(TIMEOUT, node.task).await.unwrap().unwrap() }
     }
 
     /// The status of a node, as soon as it answers.
-    pub(crate) async fn status(&self, place: usize) -> v1::GetStatusReply {
-        eventually("a status", async || self.poll_status(place).await).await
+    pub(crate) async fn status(&self, index: usize) -> v1::GetStatusReply {
+        eventually("a status", async || self.poll_status(index).await).await
     }
 
     /// The status of a node, if it answers. For conditions that are polled.
-    pub(crate) async fn poll_status(&self, place: usize) -> Option<v1::GetStatusReply> {
-        let address = self.address(place);
+    pub(crate) async fn poll_status(&self, index: usize) -> Option<v1::GetStatusReply> {
+        let address = self.address(index);
         let mut admin = match &self.tls {
             Some(tls) => AdminClient::new(tls.operator.channel(&address).ok()?),
             None => AdminClient::connect(format!("http://{address}")).await.ok()?,
@@ -410,10 +410,10 @@ impl TestCluster {
     /// The index of the ready leader.
     pub(crate) async fn leader(&self) -> usize {
         eventually("an election", async || {
-            for place in 0..self.ports.len() {
-                let is_running = self.nodes[place].is_some();
-                if is_running && self.poll_status(place).await.is_some_and(|status| status.ready) {
-                    return Some(place);
+            for index in 0..self.ports.len() {
+                let is_running = self.nodes[index].is_some();
+                if is_running && self.poll_status(index).await.is_some_and(|status| status.ready) {
+                    return Some(index);
                 }
             }
             None
@@ -421,12 +421,12 @@ impl TestCluster {
         .await
     }
 
-    pub(crate) async fn admin(&self, place: usize) -> AdminClient<Channel> {
-        admin(&self.address(place)).await
+    pub(crate) async fn admin(&self, index: usize) -> AdminClient<Channel> {
+        admin(&self.address(index)).await
     }
 
-    pub(crate) async fn coordinator(&self, place: usize) -> CoordinatorClient<Channel> {
-        let address = format!("http://{}", self.address(place));
+    pub(crate) async fn coordinator(&self, index: usize) -> CoordinatorClient<Channel> {
+        let address = format!("http://{}", self.address(index));
         eventually("a connection", async || {
             CoordinatorClient::connect(address.clone()).await.ok()
         })
@@ -445,12 +445,12 @@ impl TestCluster {
     ) -> (usize, JoinHandle<SubmitAnswer>) {
         let deadline = tokio::time::Instant::now() + TIMEOUT;
         loop {
-            let place = self.leader().await;
-            let mut client = self.coordinator(place).await;
+            let index = self.leader().await;
+            let mut client = self.coordinator(index).await;
             let again = request.clone();
             let mut answer = tokio::spawn(async move { client.submit(again).await });
             tokio::select! {
-                () = participant.until_received(message) => return (place, answer),
+                () = participant.until_received(message) => return (index, answer),
                 early = &mut answer => {
                     let early = early.unwrap();
                     assert!(
@@ -467,12 +467,12 @@ impl TestCluster {
     /// Submits to one node until the outcome is known.
     pub(crate) async fn submit_at(
         &self,
-        place: usize,
+        index: usize,
         transaction: TransactionId,
         branches: &[(&TestParticipant, &str)],
     ) -> Result<Decision, tonic::Status> {
         let request = submit_request(transaction, branches);
-        let mut client = self.coordinator(place).await;
+        let mut client = self.coordinator(index).await;
         let reply = until_known(async || client.submit(request.clone()).await).await?;
         let reply = reply.into_inner();
         assert_eq!(reply.transaction, transaction.to_string());

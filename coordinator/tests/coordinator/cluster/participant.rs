@@ -246,8 +246,8 @@ impl TestParticipant {
 }
 
 async fn register(cluster: &TestCluster, request: v1::RegisterRequest) -> Result<(), Status> {
-    let place = cluster.leader().await;
-    let mut client = cluster.coordinator(place).await;
+    let index = cluster.leader().await;
+    let mut client = cluster.coordinator(index).await;
     eventually("a registration", async || {
         match client.register(request.clone()).await {
             Ok(_) => Some(Ok(())),

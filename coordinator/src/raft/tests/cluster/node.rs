@@ -79,7 +79,7 @@ impl Site {
         let deadline = Instant::now() + DEADLINE;
         let opened = loop {
             match SledTable::open(self.path("table"), SledOptions::new("decision")) {
-                // A thread of the stopped node may keep the table locked for a moment.
+                // A thread of the stopped node may briefly keep the table locked.
                 Err(TableError::Locked { .. }) if Instant::now() < deadline => {
                     tokio::time::sleep(Duration::from_millis(5)).await
                 }

@@ -173,7 +173,7 @@ async fn a_new_node_answers_no_messages_before_it_is_admitted() {
     cluster.stop_all().await;
 }
 
-/// The marker that reveals a lost log is durable before the first vote.
+/// The `Formed` marker must be durable before the first vote, because a restart uses it to detect a lost log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_node_without_a_durable_marker_answers_no_messages() {
     let mut site = Site::new(2).await;

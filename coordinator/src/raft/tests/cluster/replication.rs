@@ -195,7 +195,7 @@ async fn a_follower_that_lacks_purged_entries_gets_a_snapshot() {
         .await
         .unwrap();
     cluster.settle().await;
-    let had = cluster.nodes[&away].replica.status().last_log.unwrap();
+    let last_before_stop = cluster.nodes[&away].replica.status().last_log.unwrap();
     cluster.stop(away).await;
     for number in 0..150 {
         cluster.nodes[&leader]
@@ -203,13 +203,15 @@ async fn a_follower_that_lacks_purged_entries_gets_a_snapshot() {
             .await
             .unwrap();
     }
-    let purged = |status: &ReplicaStatus| status.purged > Some(had);
+    let purged = |status: &ReplicaStatus| status.purged > Some(last_before_stop);
     cluster.nodes[&leader]
         .until("purged beyond the follower's log", purged)
         .await;
     let back = cluster.start(away).await;
-    back.until("installed a snapshot", |status| status.snapshot > Some(had))
-        .await;
+    back.until("installed a snapshot", |status| {
+        status.snapshot > Some(last_before_stop)
+    })
+    .await;
     cluster.assert_same().await;
     assert_eq!(
         std::fs::read_dir(cluster.sites[&away].path("snapshots"))
@@ -357,7 +359,7 @@ async fn calls_to_a_dead_node_back_off() {
     let listener = bind_again(&cluster.sites[&away].address).await;
     let calls = Arc::new(AtomicU64::new(0));
     let counter = Arc::clone(&calls);
-    let standing_in = tokio::spawn(async move {
+    let stub_server = tokio::spawn(async move {
         while let Ok((connection, _)) = listener.accept().await {
             counter.fetch_add(1, Ordering::Relaxed);
             drop(connection);
@@ -374,6 +376,6 @@ async fn calls_to_a_dead_node_back_off() {
     let calls = calls.load(Ordering::Relaxed) as f64;
     // Ten heartbeats a second, and replication with backoff. A hot loop would make tens of thousands.
     assert!(calls < 60.0 + 60.0 * seconds, "{calls} calls in {seconds} s");
-    standing_in.abort();
+    stub_server.abort();
     cluster.stop_all().await;
 }

@@ -92,7 +92,7 @@ async fn a_stale_copy_confirms_no_entries_and_grants_no_votes() {
     let mut moved = MovedMember::new().await;
     let copy = moved.start_stale_copy().await;
     let leader = &moved.cluster.nodes[&moved.leader];
-    let had = copy
+    let last_log_at_start = copy
         .until("started", |status| status.last_log.is_some())
         .await
         .last_log;
@@ -102,7 +102,7 @@ async fn a_stale_copy_confirms_no_entries_and_grants_no_votes() {
         "decided with a copy: {proposed:?}"
     );
     assert!(leader.replica.record(transaction(1)).unwrap().is_none());
-    assert_eq!(copy.replica.status().last_log, had);
+    assert_eq!(copy.replica.status().last_log, last_log_at_start);
 
     let listed = BasicNode::new(&moved.cluster.sites[&moved.moved].address);
     let mut network = leader.replica.shared.network.clone();
