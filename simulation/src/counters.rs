@@ -8,7 +8,7 @@ use std::marker::PhantomData;
 pub(crate) trait CounterName: Copy {
     const NAMES: &'static [&'static str];
 
-    fn place(self) -> usize;
+    fn index(self) -> usize;
 }
 
 /// Defines the counters: their variants and their names in reports.
@@ -23,7 +23,7 @@ macro_rules! counted {
         impl CounterName for $kind {
             const NAMES: &'static [&'static str] = &[$($name),*];
 
-            fn place(self) -> usize {
+            fn index(self) -> usize {
                 self as usize
             }
         }
@@ -142,7 +142,7 @@ impl<T: CounterName> Default for Counters<T> {
 
 impl<T: CounterName> Counters<T> {
     pub(crate) fn count(&mut self, what: T) {
-        self.counts[what.place()] += 1;
+        self.counts[what.index()] += 1;
     }
 
     pub(crate) fn add(&mut self, others: &Self) {

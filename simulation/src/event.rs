@@ -43,7 +43,7 @@ pub(crate) enum Event<'a> {
     FaultsStopped,
     Crashed {
         node: Node,
-        left: Option<CrashResult>,
+        journal_tail: Option<CrashResult>,
         /// Number of lost log entries.
         lost: u64,
     },
@@ -148,7 +148,7 @@ pub(crate) enum Event<'a> {
         /// Interval before an unanswered call is retried.
         attempt: Time,
     },
-    /// A vote reaches a run that is collecting votes.
+    /// A vote reaches a coordinator that is collecting the transaction's votes.
     VoteReached {
         node: Node,
         /// The member that voted.

@@ -7,11 +7,11 @@ use unanimo_core::{
     RequestHash, Timestamp, TransactionId,
 };
 
-use crate::chance::Rng;
 use crate::counters::Sometimes;
 use crate::event::{Conclusion, Event};
 use crate::message::{CoordinatorReply, CoordinatorRequest, Message, RefusalReason, Reply};
 use crate::node::Node;
+use crate::rng::Rng;
 use crate::schedule::{MS, Move, RequestKind, Time, Work};
 use crate::state::{Initiator, Stage};
 use crate::world::{Timer, World};
@@ -21,40 +21,40 @@ const MAX_BACKOFF: Time = 500 * MS;
 const LAST_TIMEOUT: Time = 60_000 * MS;
 
 impl World {
-    fn work(&self, place: usize) -> Work {
-        self.schedule.works[place].clone()
+    fn work(&self, node_index: usize) -> Work {
+        self.schedule.works[node_index].clone()
     }
 
-    pub(crate) fn begin_work(&mut self, place: usize) {
-        let work = self.work(place);
+    pub(crate) fn begin_work(&mut self, node_index: usize) {
+        let work = self.work(node_index);
         let id = self.watch.names.id(work.transaction);
         let earlier = self.earlier_call(&work.want, id);
-        let initiator = &mut self.initiators[place];
+        let initiator = &mut self.initiators[node_index];
         initiator.deadline = self.now + work.timeout_ms * MS;
         initiator.since = self.now;
         initiator.node = work.node % self.coordinators.len() as u8;
         initiator.id = id;
         initiator.earlier = earlier;
         let number = self.knobs.participants as u8;
-        let there = |moves: &[(u8, Move)]| -> Vec<(u8, Move)> {
+        let existing = |moves: &[(u8, Move)]| -> Vec<(u8, Move)> {
             moves.iter().copied().filter(|(who, _)| *who < number).collect()
         };
         match &work.want {
             RequestKind::Submit { moves, .. } => {
-                let moves = there(moves);
+                let moves = existing(moves);
                 if moves.is_empty() {
                     return;
                 }
                 let request = self.request_of(&moves);
-                if let Some(id) = self.initiators[place].id {
+                if let Some(id) = self.initiators[node_index].id {
                     self.expect(id, request.hash(), &moves);
                 }
                 // A request with a key may run under the id of another transaction.
                 for id in self.ids_under_the_same_key(&work) {
                     self.expect(id, request.hash(), &moves);
                 }
-                self.initiators[place].request = Some(request);
-                self.initiators[place].stage = Stage::Requesting;
+                self.initiators[node_index].request = Some(request);
+                self.initiators[node_index].stage = Stage::Requesting;
             }
             RequestKind::Interactive { moves, .. } => {
                 // Skips the call if shrinking has removed one of its participants, because the later stages would still call that
@@ -62,16 +62,16 @@ impl World {
                 if moves.is_empty() || moves.iter().any(|(who, _)| *who >= number) {
                     return;
                 }
-                self.initiators[place].stage = Stage::Beginning;
+                self.initiators[node_index].stage = Stage::Beginning;
             }
             RequestKind::Abort { .. } | RequestKind::Query => {
-                if self.initiators[place].id.is_none() {
+                if self.initiators[node_index].id.is_none() {
                     return;
                 }
-                self.initiators[place].stage = Stage::Requesting;
+                self.initiators[node_index].stage = Stage::Requesting;
             }
         }
-        self.attempt(place);
+        self.attempt(node_index);
     }
 
     /// Which earlier call may have started the transaction, as far as the client library can tell. The library knows whether the
@@ -111,18 +111,18 @@ impl World {
         }
     }
 
-    fn attempt(&mut self, place: usize) {
-        let work = self.work(place);
+    fn attempt(&mut self, node_index: usize) {
+        let work = self.work(node_index);
         self.calls += 1;
         let call = self.calls;
-        let initiator = &mut self.initiators[place];
+        let initiator = &mut self.initiators[node_index];
         initiator.call = call;
-        let me = Node::Initiator(place as u16);
+        let me = Node::Initiator(node_index as u16);
         let (stage, node, id) = (initiator.stage, initiator.node, initiator.id);
         let ask = match (stage, &work.want, id) {
             (Stage::Beginning, ..) => CoordinatorRequest::Begin,
             (Stage::Joining(which), RequestKind::Interactive { moves, .. }, Some(id)) => {
-                return self.call_participant(place, call, id, moves[which]);
+                return self.call_participant(node_index, call, id, moves[which]);
             }
             (Stage::Requesting, RequestKind::Submit { key, .. }, Some(transaction)) => {
                 let Some(request) = initiator.request.clone() else {
@@ -144,8 +144,8 @@ impl World {
             }
             (Stage::Requesting, RequestKind::Abort { members }, Some(transaction)) => {
                 let count = self.knobs.participants as u8;
-                let there = members.iter().copied().filter(|who| *who < count);
-                let members = Rc::new(self.members_of(there));
+                let existing = members.iter().copied().filter(|who| *who < count);
+                let members = Rc::new(self.members_of(existing));
                 CoordinatorRequest::Abort { transaction, members }
             }
             (Stage::Requesting, RequestKind::Query, Some(transaction)) => {
@@ -160,13 +160,13 @@ impl World {
     /// The application's own call to a service.
     fn call_participant(
         &mut self,
-        place: usize,
+        node_index: usize,
         call: u64,
         transaction: TransactionId,
         (who, what): (u8, Move),
     ) {
-        let me = Node::Initiator(place as u16);
-        let left = self.initiators[place].deadline.saturating_sub(self.now);
+        let me = Node::Initiator(node_index as u16);
+        let left = self.initiators[node_index].deadline.saturating_sub(self.now);
         let request = JoinRequest {
             cluster: self.cluster.clone(),
             operation: Operation::new(what.to_string().into_bytes()),
@@ -184,37 +184,37 @@ impl World {
         self.wait(me, self.knobs.call_ms * MS, Timer::CallTimedOut { call });
     }
 
-    pub(crate) fn initiator_timer(&mut self, place: usize, timer: Timer) {
+    pub(crate) fn initiator_timer(&mut self, node_index: usize, timer: Timer) {
         match timer {
-            Timer::CallTimedOut { call } if self.initiators[place].call == call => {
-                if let Stage::Joining(_) = self.initiators[place].stage {
-                    return self.abort_joining(place);
+            Timer::CallTimedOut { call } if self.initiators[node_index].call == call => {
+                if let Stage::Joining(_) = self.initiators[node_index].stage {
+                    return self.abort_joining(node_index);
                 }
-                self.handle_failed_attempt(place, None);
+                self.handle_failed_attempt(node_index, None);
             }
-            Timer::CallNext { call } if self.initiators[place].call == call => self.attempt(place),
+            Timer::CallNext { call } if self.initiators[node_index].call == call => self.attempt(node_index),
             Timer::CallTimedOut { .. } | Timer::CallNext { .. } => {}
             _ => unreachable!("unexpected timer at an initiator: {timer:?}"),
         }
     }
 
-    pub(crate) fn initiator_receives(&mut self, place: usize, _from: Node, message: Message) {
+    pub(crate) fn initiator_receives(&mut self, node_index: usize, _from: Node, message: Message) {
         match message {
-            Message::Answered { call, answer } if self.initiators[place].call == call => {
-                self.reply_received(place, answer)
+            Message::Answered { call, answer } if self.initiators[node_index].call == call => {
+                self.handle_coordinator_reply(node_index, answer)
             }
             Message::Replied {
                 call,
                 reply: Reply::Joined(answer),
                 ..
-            } if self.initiators[place].call == call => self.handle_join_reply(place, answer),
+            } if self.initiators[node_index].call == call => self.handle_join_reply(node_index, answer),
             Message::Answered { .. } | Message::Replied { .. } => {}
             other => unreachable!("unexpected message to an initiator: {other:?}"),
         }
     }
 
-    fn reply_received(&mut self, place: usize, answer: CoordinatorReply) {
-        if self.initiators[place].is_idle() {
+    fn handle_coordinator_reply(&mut self, node_index: usize, answer: CoordinatorReply) {
+        if self.initiators[node_index].is_idle() {
             return;
         }
         match answer {
@@ -227,17 +227,17 @@ impl World {
                 } else {
                     Conclusion::Aborted
                 };
-                self.conclude(place, transaction, conclusion);
+                self.conclude(node_index, transaction, conclusion);
             }
-            CoordinatorReply::Begun(at) => self.handle_begin_reply(place, at),
-            CoordinatorReply::Undecided => self.conclude_own(place, Conclusion::Undecided),
-            CoordinatorReply::Refused(why) => self.handle_failed_attempt(place, Some(why)),
+            CoordinatorReply::Begun(at) => self.handle_begin_reply(node_index, at),
+            CoordinatorReply::Undecided => self.conclude_own(node_index, Conclusion::Undecided),
+            CoordinatorReply::Refused(why) => self.handle_failed_attempt(node_index, Some(why)),
         }
     }
 
-    fn handle_begin_reply(&mut self, place: usize, at: unanimo_core::Timestamp) {
-        let work = self.work(place);
-        if self.initiators[place].stage != Stage::Beginning {
+    fn handle_begin_reply(&mut self, node_index: usize, at: unanimo_core::Timestamp) {
+        let work = self.work(node_index);
+        if self.initiators[node_index].stage != Stage::Beginning {
             return;
         }
         let id = self.name_transaction(work.transaction, at);
@@ -246,46 +246,46 @@ impl World {
         };
         let members: Members = self.members_of(moves.iter().map(|(who, _)| *who));
         self.expect(id, RequestHash::of_members(&members), moves);
-        self.initiators[place].id = Some(id);
-        self.initiators[place].stage = Stage::Joining(0);
-        self.attempt(place);
+        self.initiators[node_index].id = Some(id);
+        self.initiators[node_index].stage = Stage::Joining(0);
+        self.attempt(node_index);
     }
 
-    fn handle_join_reply(&mut self, place: usize, answer: Option<(Generation, JoinAnswer)>) {
-        let work = self.work(place);
+    fn handle_join_reply(&mut self, node_index: usize, answer: Option<(Generation, JoinAnswer)>) {
+        let work = self.work(node_index);
         let RequestKind::Interactive { moves, aborts } = &work.want else {
             return;
         };
-        let Stage::Joining(which) = self.initiators[place].stage else {
+        let Stage::Joining(which) = self.initiators[node_index].stage else {
             return;
         };
         let Some((generation, JoinAnswer::Joined)) = answer else {
-            return self.abort_joining(place);
+            return self.abort_joining(node_index);
         };
         let (who, _) = moves[which];
-        let before = self.initiators[place].joined.insert(who, generation);
+        let before = self.initiators[node_index].joined.insert(who, generation);
         // A participant that has restarted has lost the holds of earlier operations.
         if before.is_some_and(|before| before != generation) {
-            return self.abort_joining(place);
+            return self.abort_joining(node_index);
         }
         let next = which + 1;
-        self.initiators[place].stage = match (next < moves.len(), *aborts) {
+        self.initiators[node_index].stage = match (next < moves.len(), *aborts) {
             (true, _) => Stage::Joining(next),
             (false, false) => Stage::Requesting,
             (false, true) => Stage::Aborting,
         };
-        self.attempt(place);
+        self.attempt(node_index);
     }
 
     /// An operation has failed, may have failed, or was lost in a restart: the transaction can only be aborted.
-    fn abort_joining(&mut self, place: usize) {
-        self.initiators[place].stage = Stage::Aborting;
-        self.attempt(place);
+    fn abort_joining(&mut self, node_index: usize) {
+        self.initiators[node_index].stage = Stage::Aborting;
+        self.attempt(node_index);
     }
 
     /// Handles a failed attempt. `why` is None if there was no reply.
-    fn handle_failed_attempt(&mut self, place: usize, why: Option<RefusalReason>) {
-        let initiator = &mut self.initiators[place];
+    fn handle_failed_attempt(&mut self, node_index: usize, why: Option<RefusalReason>) {
+        let initiator = &mut self.initiators[node_index];
         if initiator.is_idle() {
             return;
         }
@@ -294,37 +294,41 @@ impl World {
         let conclusion = conclusion_from(initiator.earlier, initiator.may_have_started, why);
         // A final refusal ends the call. Only mutant M21 concludes Aborted without an answer.
         if is_final || conclusion == Conclusion::Aborted {
-            return self.conclude_own(place, conclusion);
+            return self.conclude_own(node_index, conclusion);
         }
         if why != Some(RefusalReason::Overloaded) {
             initiator.node = (initiator.node + 1) % self.coordinators.len() as u8;
         }
-        let initiator = &mut self.initiators[place];
+        let initiator = &mut self.initiators[node_index];
         let pause = initiator.pause;
         initiator.pause = (pause * 2).min(MAX_BACKOFF);
         if self.now + pause >= initiator.deadline {
-            return self.conclude_own(place, conclusion);
+            return self.conclude_own(node_index, conclusion);
         }
         self.calls += 1;
         let call = self.calls;
-        self.initiators[place].call = call;
-        self.wait(Node::Initiator(place as u16), pause, Timer::CallNext { call });
+        self.initiators[node_index].call = call;
+        self.wait(
+            Node::Initiator(node_index as u16),
+            pause,
+            Timer::CallNext { call },
+        );
     }
 
-    fn conclude_own(&mut self, place: usize, conclusion: Conclusion) {
-        match self.initiators[place].id {
-            Some(id) => self.conclude(place, id, conclusion),
+    fn conclude_own(&mut self, node_index: usize, conclusion: Conclusion) {
+        match self.initiators[node_index].id {
+            Some(id) => self.conclude(node_index, id, conclusion),
             // The call has no transaction id yet.
-            None => self.initiators[place].stage = Stage::Done,
+            None => self.initiators[node_index].stage = Stage::Done,
         }
     }
 
-    fn conclude(&mut self, place: usize, transaction: TransactionId, conclusion: Conclusion) {
-        let work = self.work(place);
-        let stage = std::mem::replace(&mut self.initiators[place].stage, Stage::Done);
+    fn conclude(&mut self, node_index: usize, transaction: TransactionId, conclusion: Conclusion) {
+        let work = self.work(node_index);
+        let stage = std::mem::replace(&mut self.initiators[node_index].stage, Stage::Done);
         let (request_hash, key) = match &work.want {
             RequestKind::Submit { key, .. } => {
-                let request = self.initiators[place].request.as_ref();
+                let request = self.initiators[node_index].request.as_ref();
                 (request.map(|request| request.hash()), *key)
             }
             RequestKind::Interactive { moves, .. } if stage == Stage::Requesting => {
@@ -333,7 +337,7 @@ impl World {
             }
             RequestKind::Interactive { .. } | RequestKind::Abort { .. } | RequestKind::Query => (None, None),
         };
-        let asked_again = self.initiators[place].lacks_outcome();
+        let asked_again = self.initiators[node_index].lacks_outcome();
         match conclusion {
             Conclusion::Unknown => self.watch.sometimes(Sometimes::OutcomeUnknownToItsInitiator),
             Conclusion::NotStarted => self.watch.sometimes(Sometimes::NotStartedReported),
@@ -343,29 +347,29 @@ impl World {
         if matches!(work.want, RequestKind::Interactive { .. }) && conclusion == Conclusion::Committed {
             self.watch.sometimes(Sometimes::InteractiveCommitted);
         }
-        let since = self.initiators[place].since;
+        let since = self.initiators[node_index].since;
         self.watch.record_event(&Event::Concluded {
-            initiator: Node::Initiator(place as u16),
+            initiator: Node::Initiator(node_index as u16),
             since,
             transaction,
             request_hash,
             key,
             conclusion: &conclusion,
         });
-        self.initiators[place].conclusion = Some(conclusion);
+        self.initiators[node_index].conclusion = Some(conclusion);
         // The application retries each call at most once, which bounds the number of calls.
-        let is_first = self.initiators[place].earlier != EarlierCall::SameId;
-        let mut chance = Rng::of(self.schedule.seed, "lost result", u64::from(work.transaction));
-        if self.is_faulty && is_first && chance.permille(self.knobs.lost_results) {
-            self.restart_application(place);
+        let is_first = self.initiators[node_index].earlier != EarlierCall::SameId;
+        let mut rng = Rng::of(self.schedule.seed, "lost result", u64::from(work.transaction));
+        if self.is_faulty && is_first && rng.permille(self.knobs.lost_results) {
+            self.restart_application(node_index);
         }
     }
 
     /// The application restarts before it has stored the result, and retries the call with the same id and key.
-    fn restart_application(&mut self, place: usize) {
+    fn restart_application(&mut self, node_index: usize) {
         self.watch.sometimes(Sometimes::ResultLostAndCallRepeated);
-        let work = self.work(place);
-        let (ended, timeout) = (&self.initiators[place], work.timeout_ms * MS);
+        let work = self.work(node_index);
+        let (ended, timeout) = (&self.initiators[node_index], work.timeout_ms * MS);
         let repeated = Initiator {
             node: ended.node,
             id: ended.id,
@@ -380,21 +384,23 @@ impl World {
     }
 
     /// Retries a call without an outcome.
-    pub(crate) fn retry_call(&mut self, place: usize) {
-        if self.initiators[place].lacks_outcome() {
-            self.call_again(place, LAST_TIMEOUT);
+    pub(crate) fn retry_call(&mut self, node_index: usize) {
+        if self.initiators[node_index].lacks_outcome() {
+            self.call_again(node_index, LAST_TIMEOUT);
         }
     }
 
     /// Makes a call that reuses the id of an earlier call.
-    fn call_again(&mut self, place: usize, timeout: Time) {
-        let initiator = &mut self.initiators[place];
-        initiator.stage = match self.schedule.works[place].want {
+    fn call_again(&mut self, node_index: usize, timeout: Time) {
+        let initiator = &mut self.initiators[node_index];
+        initiator.stage = match self.schedule.works[node_index].want {
             RequestKind::Interactive { aborts: true, .. } => Stage::Aborting,
             _ => Stage::Requesting,
         };
-        if matches!(self.schedule.works[place].want, RequestKind::Interactive { .. })
-            && initiator.joined.len() < self.schedule.works[place].members()
+        if matches!(
+            self.schedule.works[node_index].want,
+            RequestKind::Interactive { .. }
+        ) && initiator.joined.len() < self.schedule.works[node_index].members()
         {
             initiator.stage = Stage::Aborting;
         }
@@ -403,7 +409,7 @@ impl World {
         initiator.may_have_started = false;
         initiator.pause = Initiator::INITIAL_BACKOFF;
         initiator.deadline = self.now + timeout;
-        self.attempt(place);
+        self.attempt(node_index);
     }
 }
 

@@ -45,12 +45,12 @@ impl Journal {
     pub(crate) fn records(&self) -> impl Iterator<Item = (Position, &Record)> {
         let first = self.released + 1;
         let numbered = self.records.iter().enumerate();
-        numbered.map(move |(place, record)| (Position(first + place as u64), record))
+        numbered.map(move |(offset, record)| (Position(first + offset as u64), record))
     }
 
     pub(crate) fn record_at(&self, position: u64) -> Option<&Record> {
-        let place = position.checked_sub(self.released + 1)?;
-        self.records.get(place as usize)
+        let offset = position.checked_sub(self.released + 1)?;
+        self.records.get(offset as usize)
     }
 
     /// Drops unsynced records, except `keep` thousandths of them.

@@ -20,7 +20,6 @@
 //! `simulation/README.md` explains the output, and what is not covered.
 
 mod bank;
-mod chance;
 mod coordinator;
 mod counters;
 mod event;
@@ -34,6 +33,7 @@ mod message;
 mod names;
 mod node;
 mod participant;
+mod rng;
 mod run;
 mod runner;
 mod schedule;

@@ -210,7 +210,7 @@ pub(crate) fn kind_named(name: &str) -> Option<u8> {
     KINDS
         .iter()
         .position(|kind| *kind == name)
-        .map(|place| place as u8)
+        .map(|index| index as u8)
 }
 
 impl Message {

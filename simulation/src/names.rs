@@ -36,8 +36,8 @@ impl Names {
 
     pub(crate) fn request(&self, id: TransactionId, hash: RequestHash) -> String {
         let known = self.requests.get(&id);
-        let place = known.and_then(|known| known.iter().position(|one| *one == hash));
-        let ticks = "'".repeat(place.unwrap_or(0));
+        let index = known.and_then(|known| known.iter().position(|one| *one == hash));
+        let ticks = "'".repeat(index.unwrap_or(0));
         format!("t{}{ticks}", self.number(id))
     }
 }

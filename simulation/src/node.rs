@@ -26,9 +26,9 @@ pub(crate) struct Sender {
 impl fmt::Display for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Coordinator(place) => write!(f, "c{}", u32::from(*place) + 1),
-            Self::Participant(place) => write!(f, "p{}", u32::from(*place) + 1),
-            Self::Initiator(place) => write!(f, "i{}", u32::from(*place) + 1),
+            Self::Coordinator(index) => write!(f, "c{}", u32::from(*index) + 1),
+            Self::Participant(index) => write!(f, "p{}", u32::from(*index) + 1),
+            Self::Initiator(index) => write!(f, "i{}", u32::from(*index) + 1),
         }
     }
 }
@@ -40,27 +40,27 @@ impl FromStr for Node {
         let bad = || format!("invalid node {text:?}: use c1, p1 or i1");
         let (kind, number) = text.split_at_checked(1).ok_or_else(bad)?;
         let number: u16 = number.parse().map_err(|_| bad())?;
-        let place = number.checked_sub(1).ok_or_else(bad)?;
-        let small = || u8::try_from(place).map_err(|_| bad());
+        let index = number.checked_sub(1).ok_or_else(bad)?;
+        let small = || u8::try_from(index).map_err(|_| bad());
         match kind {
             "c" => small().map(Self::Coordinator),
             "p" => small().map(Self::Participant),
-            "i" => Ok(Self::Initiator(place)),
+            "i" => Ok(Self::Initiator(index)),
             _ => Err(bad()),
         }
     }
 }
 
 /// The participant's name in the protocol.
-pub(crate) fn participant_id(place: usize) -> ParticipantId {
-    match ParticipantId::new(&format!("p{}", place + 1)) {
+pub(crate) fn participant_id(index: usize) -> ParticipantId {
+    match ParticipantId::new(&format!("p{}", index + 1)) {
         Ok(id) => id,
         Err(error) => unreachable!("generated participant name is invalid: {error}"),
     }
 }
 
 /// The index of the participant with this name.
-pub(crate) fn participant_place(id: &ParticipantId) -> usize {
+pub(crate) fn participant_index(id: &ParticipantId) -> usize {
     usize::from(id.as_str().as_bytes()[1] - b'1')
 }
 

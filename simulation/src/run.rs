@@ -30,8 +30,8 @@ pub(crate) enum TranscriptFormat {
     Text,
 }
 
-pub(crate) fn run(schedule: &Rc<Schedule>, keep: TranscriptFormat) -> Outcome {
-    let transcript = match keep {
+pub(crate) fn run(schedule: &Rc<Schedule>, format: TranscriptFormat) -> Outcome {
+    let transcript = match format {
         TranscriptFormat::Nothing => Transcript::Nothing,
         TranscriptFormat::Hash => Transcript::Hash(Hash::default()),
         TranscriptFormat::Text => Transcript::Text(String::new()),

@@ -87,7 +87,7 @@ impl Observer {
         if let Some(shown) = self.history.coverage_of(event) {
             self.counters.count(shown);
         }
-        if matches!(event, Event::Crashed { left: Some(left), .. } if left.lost > 0) {
+        if matches!(event, Event::Crashed { journal_tail: Some(journal_tail), .. } if journal_tail.lost > 0) {
             self.faults.count(FaultCounter::CrashesThatLostRecords);
         }
         self.history.add(event, self.now);

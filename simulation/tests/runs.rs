@@ -31,13 +31,13 @@ fn the_rules_hold_and_transactions_commit_and_abort() {
     let report = simulate(1..61, 2, false, false);
     assert_eq!(report.violations, []);
     let counters = report.counters();
-    for often in [
+    for counter in [
         "committed",
         "aborted",
         "adopted_by_a_new_leader",
         "tombstone_refused_a_prepare",
     ] {
-        assert!(counters[often] > 0, "{often}: {counters:?}");
+        assert!(counters[counter] > 0, "{counter}: {counters:?}");
     }
     assert!(report.transactions > 60 * 50);
     assert!(report.is_valid());

@@ -14,59 +14,59 @@ const SWEEP: Time = 2_000 * MS;
 
 impl World {
     /// Updates a leader's readiness. It becomes ready once it has applied all earlier decisions, and stays ready while a quorum answers.
-    pub(crate) fn check_leadership(&mut self, place: usize) {
-        if !self.leads(place) {
+    pub(crate) fn check_leadership(&mut self, node_index: usize) {
+        if !self.leads(node_index) {
             return;
         }
-        let has_quorum = self.has_quorum(place);
-        let node = &mut self.coordinators[place];
+        let has_quorum = self.has_quorum(node_index);
+        let node = &mut self.coordinators[node_index];
         if !has_quorum {
-            self.clear_readiness(place, "quorum lost");
-        } else if node.driver.ready.is_none() && !node.driver.becomes_ready {
-            node.driver.becomes_ready = true;
+            self.clear_readiness(node_index, "quorum lost");
+        } else if node.driver.ready.is_none() && !node.driver.is_checking_readiness {
+            node.driver.is_checking_readiness = true;
             let term = node.replica.term;
-            self.barrier(place, Continuation::Ready { term });
+            self.barrier(node_index, Continuation::Ready { term });
         }
-        self.wait(Node::Coordinator(place as u8), CHECK, Timer::Check);
+        self.wait(Node::Coordinator(node_index as u8), CHECK, Timer::Check);
     }
 
-    pub(super) fn ready(&mut self, place: usize, term: u64) {
-        let monotonic = self.monotonic(place);
-        let driver = &mut self.coordinators[place].driver;
-        driver.becomes_ready = false;
+    pub(super) fn ready(&mut self, node_index: usize, term: u64) {
+        let monotonic = self.monotonic(node_index);
+        let driver = &mut self.coordinators[node_index].driver;
+        driver.is_checking_readiness = false;
         if driver.ready.replace(term) == Some(term) {
             return;
         }
         driver.time.lead(term, monotonic);
-        let node = Node::Coordinator(place as u8);
+        let node = Node::Coordinator(node_index as u8);
         self.watch.record_event(&Event::Ready { node, term });
         self.wait(node, 1, Timer::Tick { term });
-        self.sweep(place, term);
+        self.sweep(node_index, term);
     }
 
     /// Drops all active transactions, which the next leader takes over.
-    pub(crate) fn clear_readiness(&mut self, place: usize, why: &'static str) {
-        let driver = &mut self.coordinators[place].driver;
-        driver.becomes_ready = false;
+    pub(crate) fn clear_readiness(&mut self, node_index: usize, why: &'static str) {
+        let driver = &mut self.coordinators[node_index].driver;
+        driver.is_checking_readiness = false;
         if driver.ready.take().is_none() {
             return;
         }
         let runs = std::mem::take(&mut driver.runs);
-        let node = Node::Coordinator(place as u8);
+        let node = Node::Coordinator(node_index as u8);
         self.watch.record_event(&Event::Unready { node, why });
         for (caller, _) in runs.into_values().flat_map(|run| run.waiting) {
-            self.refuse(place, &caller, RefusalReason::Unknown);
+            self.refuse(node_index, &caller, RefusalReason::Unknown);
         }
     }
 
     /// Resumes decisions that members have yet to acknowledge: those of earlier leaders, and those whose delivery was parked.
-    pub(super) fn sweep(&mut self, place: usize, term: u64) {
+    pub(super) fn sweep(&mut self, node_index: usize, term: u64) {
         let mut pause = SWEEP;
-        let records = self.coordinators[place].replica.table.records().iter();
+        let records = self.coordinators[node_index].replica.table.records().iter();
         let open = records.filter(|(_, record)| !record.is_ended());
         let open: Vec<_> = open.map(|(id, record)| (*id, record.clone())).collect();
         for (id, record) in open {
-            let driver = &self.coordinators[place].driver;
+            let driver = &self.coordinators[node_index].driver;
             if driver.ready != Some(term) {
                 return;
             }
@@ -74,10 +74,10 @@ impl World {
                 pause = CHECK;
                 break;
             }
-            self.resume(place, id, record);
+            self.resume(node_index, id, record);
         }
-        if self.coordinators[place].driver.ready == Some(term) {
-            self.wait(Node::Coordinator(place as u8), pause, Timer::Sweep { term });
+        if self.coordinators[node_index].driver.ready == Some(term) {
+            self.wait(Node::Coordinator(node_index as u8), pause, Timer::Sweep { term });
         }
     }
 }

@@ -22,8 +22,8 @@ use crate::state::{Caller, Continuation, Coordinator, Role};
 use crate::world::{Timer, World};
 
 impl World {
-    pub(crate) fn crash_coordinator(&mut self, place: usize, keep: u64) {
-        let Coordinator { replica, driver } = &mut self.coordinators[place];
+    pub(crate) fn crash_coordinator(&mut self, node_index: usize, keep: u64) {
+        let Coordinator { replica, driver } = &mut self.coordinators[node_index];
         for run in std::mem::take(driver).runs.values() {
             self.watch.sometimes(match run.transaction.phase() {
                 TransactionPhase::Preparing { .. } => Sometimes::LeaderCrashedWhileVoting,
@@ -35,36 +35,40 @@ impl World {
         if replica.applied > replica.snapshot.index {
             self.watch.sometimes(Sometimes::EntriesAppliedAgain);
         }
-        let (node, left, lost) = (Node::Coordinator(place as u8), None, replica.crash(keep));
-        self.watch.record_event(&Event::Crashed { node, left, lost });
+        let (node, journal_tail, lost) = (Node::Coordinator(node_index as u8), None, replica.crash(keep));
+        self.watch.record_event(&Event::Crashed {
+            node,
+            journal_tail,
+            lost,
+        });
     }
 
     /// The monotonic clock of a node.
-    pub(crate) fn monotonic(&self, place: usize) -> Duration {
-        let host = &self.hosts[&Node::Coordinator(place as u8)];
+    pub(crate) fn monotonic(&self, node_index: usize) -> Duration {
+        let host = &self.hosts[&Node::Coordinator(node_index as u8)];
         Duration::from_micros(host.clock.monotonic(self.now))
     }
 
-    pub(crate) fn coordinator_timer(&mut self, place: usize, timer: Timer) {
+    pub(crate) fn coordinator_timer(&mut self, node_index: usize, timer: Timer) {
         match timer {
-            Timer::Election => self.election_due(place),
-            Timer::Heartbeat { term } => self.heartbeat(place, term),
-            Timer::LogSynced { upto } => self.log_synced(place, upto),
-            Timer::ProposalDue { term, index } => self.proposal_due(place, term, index),
-            Timer::Apply => self.apply_committed(place),
-            Timer::Check => self.check_leadership(place),
-            Timer::Sweep { term } => self.sweep(place, term),
-            Timer::Tick { term } => self.tick(place, term),
-            Timer::Deadline { run } => self.deadline_passed(place, run),
-            Timer::Retry { run } => self.make_calls(place, run),
+            Timer::Election => self.handle_election_timer(node_index),
+            Timer::Heartbeat { term } => self.heartbeat(node_index, term),
+            Timer::LogSynced { upto } => self.finish_log_sync(node_index, upto),
+            Timer::ProposalDue { term, index } => self.handle_proposal_timeout(node_index, term, index),
+            Timer::Apply => self.apply_committed(node_index),
+            Timer::Check => self.check_leadership(node_index),
+            Timer::Sweep { term } => self.sweep(node_index, term),
+            Timer::Tick { term } => self.tick(node_index, term),
+            Timer::Deadline { run } => self.handle_voting_deadline(node_index, run),
+            Timer::Retry { run } => self.make_calls(node_index, run),
             _ => unreachable!("unexpected timer at a coordinator: {timer:?}"),
         }
     }
 
-    pub(crate) fn coordinator_receives(&mut self, place: usize, sender: Sender, message: Message) {
+    pub(crate) fn coordinator_receives(&mut self, node_index: usize, sender: Sender, message: Message) {
         match message {
             Message::Call { call, ask } => {
-                self.handle_request(place, Caller { sender, call, ask }, Freshness::Applied);
+                self.handle_request(node_index, Caller { sender, call, ask }, Freshness::Applied);
             }
             Message::Replied {
                 transaction,
@@ -73,10 +77,10 @@ impl World {
                 ..
             } => {
                 if let Node::Participant(member) = sender.node {
-                    self.handle_member_reply(place, member, (transaction, request_hash), reply);
+                    self.handle_member_reply(node_index, member, (transaction, request_hash), reply);
                 }
             }
-            Message::Log(message) => self.receive_log_message(place, sender, message),
+            Message::Log(message) => self.receive_log_message(node_index, sender, message),
             Message::Answered { .. } | Message::Input { .. } => {
                 unreachable!("unexpected message to a coordinator: {message:?}")
             }
@@ -84,31 +88,40 @@ impl World {
     }
 
     /// Continues after a proposal or a read barrier.
-    pub(crate) fn run_continuation(&mut self, place: usize, then: Continuation, passed: LogResult) {
-        match (then, passed) {
-            (Continuation::Ready { term }, LogResult::Confirmed) => self.ready(place, term),
-            (Continuation::Ready { .. }, _) => self.coordinators[place].driver.becomes_ready = false,
+    pub(crate) fn run_continuation(&mut self, node_index: usize, then: Continuation, result: LogResult) {
+        match (then, result) {
+            (Continuation::Ready { term }, LogResult::Confirmed) => self.ready(node_index, term),
+            (Continuation::Ready { .. }, _) => {
+                self.coordinators[node_index].driver.is_checking_readiness = false
+            }
             (Continuation::RequestBarrier(caller), LogResult::Confirmed) => {
-                self.handle_request(place, caller, Freshness::Confirmed);
+                self.handle_request(node_index, caller, Freshness::Confirmed);
             }
-            (Continuation::RequestBarrier(caller), _) => self.refuse(place, &caller, RefusalReason::NoLeader),
-            (Continuation::Proposal(caller) | Continuation::StartProposal(caller), passed) => {
-                self.finish_proposal(place, caller, passed);
+            (Continuation::RequestBarrier(caller), _) => {
+                self.refuse(node_index, &caller, RefusalReason::NoLeader)
             }
-            (Continuation::Run(run), passed) => self.run_recorded(place, run, passed),
+            (Continuation::Proposal(caller) | Continuation::StartProposal(caller), result) => {
+                self.finish_proposal(node_index, caller, result);
+            }
+            (Continuation::Run(run), result) => self.finish_run_proposal(node_index, run, result),
+            (Continuation::Advance { proposed_at }, LogResult::Applied(_)) => {
+                self.coordinators[node_index].driver.lag.lead(proposed_at);
+            }
+            // The next tick proposes again.
+            (Continuation::Advance { .. }, _) => {}
         }
     }
 
-    fn answer_caller(&mut self, place: usize, caller: &Caller, answer: CoordinatorReply) {
-        let (me, call) = (Node::Coordinator(place as u8), caller.call);
+    fn answer_caller(&mut self, node_index: usize, caller: &Caller, answer: CoordinatorReply) {
+        let (me, call) = (Node::Coordinator(node_index as u8), caller.call);
         self.reply(me, caller.sender, Message::Answered { call, answer });
     }
 
-    fn refuse(&mut self, place: usize, caller: &Caller, why: RefusalReason) {
-        self.answer_caller(place, caller, CoordinatorReply::Refused(why));
+    fn refuse(&mut self, node_index: usize, caller: &Caller, why: RefusalReason) {
+        self.answer_caller(node_index, caller, CoordinatorReply::Refused(why));
     }
 
-    pub(crate) fn leads(&self, place: usize) -> bool {
-        matches!(self.coordinators[place].replica.role, Role::Leader(_))
+    pub(crate) fn leads(&self, node_index: usize) -> bool {
+        matches!(self.coordinators[node_index].replica.role, Role::Leader(_))
     }
 }

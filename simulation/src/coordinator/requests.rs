@@ -33,48 +33,52 @@ impl RequestStep {
 }
 
 impl World {
-    pub(super) fn handle_request(&mut self, place: usize, caller: Caller, freshness: Freshness) {
-        let next = self.plan_request(place, &caller, freshness);
-        self.proceed(place, caller, next);
+    pub(super) fn handle_request(&mut self, node_index: usize, caller: Caller, freshness: Freshness) {
+        let next = self.plan_request(node_index, &caller, freshness);
+        self.proceed(node_index, caller, next);
     }
 
-    fn proceed(&mut self, place: usize, caller: Caller, next: Result<RequestStep, RefusalReason>) {
+    fn proceed(&mut self, node_index: usize, caller: Caller, next: Result<RequestStep, RefusalReason>) {
         match next {
-            Err(why) => self.refuse(place, &caller, why),
-            Ok(RequestStep::Answer(answer)) => self.answer_caller(place, &caller, answer),
-            Ok(RequestStep::ReadBarrier) => self.barrier(place, Continuation::RequestBarrier(caller)),
-            Ok(RequestStep::Join(transaction, hash)) => self.join_run(place, caller, transaction, hash),
+            Err(why) => self.refuse(node_index, &caller, why),
+            Ok(RequestStep::Answer(answer)) => self.answer_caller(node_index, &caller, answer),
+            Ok(RequestStep::ReadBarrier) => self.barrier(node_index, Continuation::RequestBarrier(caller)),
+            Ok(RequestStep::Join(transaction, hash)) => self.join_run(node_index, caller, transaction, hash),
             Ok(RequestStep::Propose(command)) => {
-                self.propose(place, Some(command), Some(Continuation::Proposal(caller)));
+                self.propose(node_index, Some(command), Some(Continuation::Proposal(caller)));
             }
             Ok(RequestStep::Start(command)) => {
-                self.propose(place, Some(command), Some(Continuation::StartProposal(caller)));
-                self.report_load(place);
+                self.propose(
+                    node_index,
+                    Some(command),
+                    Some(Continuation::StartProposal(caller)),
+                );
+                self.report_load(node_index);
             }
         }
     }
 
     fn plan_request(
         &mut self,
-        place: usize,
+        node_index: usize,
         caller: &Caller,
         freshness: Freshness,
     ) -> Result<RequestStep, RefusalReason> {
-        let is_ready = self.coordinators[place].driver.ready.is_some();
+        let is_ready = self.coordinators[node_index].driver.ready.is_some();
         Ok(match &caller.ask {
             CoordinatorRequest::Begin => {
-                let time = self.id_clocks(place).begin(is_ready);
+                let time = self.id_clocks(node_index).begin(is_ready);
                 RequestStep::Answer(CoordinatorReply::Begun(time.ok_or(RefusalReason::NoLeader)?))
             }
             CoordinatorRequest::Outcome { transaction } => {
-                match coordinator::outcome(&self.rules(place), *transaction, freshness)? {
+                match coordinator::outcome(&self.rules(node_index), *transaction, freshness)? {
                     OutcomeStep::Answer(decision) => RequestStep::decided(*transaction, decision),
                     OutcomeStep::ReadBarrier if !is_ready => return Err(RefusalReason::NoLeader),
                     OutcomeStep::ReadBarrier => RequestStep::ReadBarrier,
                     OutcomeStep::Undecided => RequestStep::Answer(CoordinatorReply::Undecided),
                 }
             }
-            CoordinatorRequest::Inquire(questions) => self.answer_inquiries(place, questions, freshness),
+            CoordinatorRequest::Inquire(inquiries) => self.answer_inquiries(node_index, inquiries, freshness),
             _ if !is_ready => return Err(RefusalReason::NoLeader),
             CoordinatorRequest::Submit {
                 transaction,
@@ -83,20 +87,20 @@ impl World {
             } => {
                 let Some(key) = key else {
                     let request = CommitRequest::one_shot(*transaction, request);
-                    return self.join_or_start(place, &request, freshness);
+                    return self.join_or_start(node_index, &request, freshness);
                 };
                 let (key, client) = key.to_core();
                 let named = (&key, client.as_ref());
-                match bind_key(&self.rules(place), named, *transaction, request, freshness)? {
+                match bind_key(&self.rules(node_index), named, *transaction, request, freshness)? {
                     KeyStep::Bound(binding) => {
-                        self.run_bound_transaction(place, &binding, (*transaction, request), freshness)?
+                        self.run_bound_transaction(node_index, &binding, (*transaction, request), freshness)?
                     }
                     KeyStep::ReadBarrier => RequestStep::ReadBarrier,
-                    KeyStep::Bind { starts: true, .. } if !self.has_capacity(place) => {
+                    KeyStep::Bind { starts: true, .. } if !self.has_capacity(node_index) => {
                         return Err(RefusalReason::Overloaded);
                     }
                     KeyStep::Bind { binding, starts } => {
-                        if self.belongs_to_another(place, &key, client.as_ref()) {
+                        if self.belongs_to_another(node_index, &key, client.as_ref()) {
                             self.watch.sometimes(Sometimes::EqualKeyOfAnotherClient);
                         }
                         let command = Command::Bind { key, binding };
@@ -109,11 +113,11 @@ impl World {
             }
             CoordinatorRequest::Commit { transaction, members } => {
                 let request = CommitRequest::interactive(*transaction, members);
-                self.join_or_start(place, &request, freshness)?
+                self.join_or_start(node_index, &request, freshness)?
             }
             CoordinatorRequest::Abort { transaction, members } => {
-                let now = self.wall_clock(Node::Coordinator(place as u8));
-                match coordinator::abort(&self.rules(place), *transaction, members, now, freshness)? {
+                let now = self.wall_clock(Node::Coordinator(node_index as u8));
+                match coordinator::abort(&self.rules(node_index), *transaction, members, now, freshness)? {
                     AbortStep::Answer(decision) => RequestStep::decided(*transaction, decision),
                     AbortStep::ReadBarrier => RequestStep::ReadBarrier,
                     AbortStep::AbortActive => RequestStep::Join(*transaction, RequestHash::NONE),
@@ -125,9 +129,9 @@ impl World {
     }
 
     /// Answers a request with the result of its proposal.
-    pub(super) fn finish_proposal(&mut self, place: usize, caller: Caller, passed: LogResult) {
-        let LogResult::Applied(applied) = passed else {
-            return self.refuse(place, &caller, RefusalReason::Unknown);
+    pub(super) fn finish_proposal(&mut self, node_index: usize, caller: Caller, result: LogResult) {
+        let LogResult::Applied(applied) = result else {
+            return self.refuse(node_index, &caller, RefusalReason::Unknown);
         };
         let next = match (&caller.ask, applied) {
             (
@@ -135,10 +139,12 @@ impl World {
                     transaction, request, ..
                 },
                 CommandResult::Bound(binding),
-            ) => self.run_bound_transaction(place, &binding, (*transaction, request), Freshness::Applied),
+            ) => {
+                self.run_bound_transaction(node_index, &binding, (*transaction, request), Freshness::Applied)
+            }
             (CoordinatorRequest::Abort { transaction, .. }, CommandResult::Decided(record)) => {
                 let decision = record.decision.clone();
-                self.resume(place, *transaction, record);
+                self.resume(node_index, *transaction, record);
                 Ok(RequestStep::decided(*transaction, decision))
             }
             (CoordinatorRequest::Register(_), applied) => Ok(RequestStep::Answer(
@@ -146,12 +152,12 @@ impl World {
             )),
             (_, _) => Err(RefusalReason::Expired),
         };
-        self.proceed(place, caller, next);
+        self.proceed(node_index, caller, next);
     }
 
     /// Whether another client has used the key first.
-    fn belongs_to_another(&self, place: usize, key: &IdempotencyKey, client: Option<&ClientId>) -> bool {
-        let table = &self.coordinators[place].replica.table;
+    fn belongs_to_another(&self, node_index: usize, key: &IdempotencyKey, client: Option<&ClientId>) -> bool {
+        let table = &self.coordinators[node_index].replica.table;
         let first = table.bindings().get(&KeySlot::from(key.clone()));
         first.is_some_and(|first| first.owner.is_some() && first.owner.as_ref() != client)
     }
@@ -159,7 +165,7 @@ impl World {
     /// Runs the transaction that the key is bound to.
     fn run_bound_transaction(
         &mut self,
-        place: usize,
+        node_index: usize,
         binding: &Binding,
         (transaction, request): (TransactionId, &Request),
         freshness: Freshness,
@@ -167,11 +173,11 @@ impl World {
         if transaction != binding.transaction {
             self.watch.sometimes(Sometimes::KeyFoundItsTransaction);
         }
-        match resolve_key(&self.rules(place), binding, transaction, request)? {
+        match resolve_key(&self.rules(node_index), binding, transaction, request)? {
             Some(decision) => Ok(RequestStep::decided(transaction, decision)),
             None => {
                 let request = CommitRequest::one_shot(binding.transaction, request);
-                self.join_or_start(place, &request, freshness)
+                self.join_or_start(node_index, &request, freshness)
             }
         }
     }
@@ -179,12 +185,12 @@ impl World {
     /// Answers from the table, joins the active transaction, or starts one.
     fn join_or_start(
         &mut self,
-        place: usize,
+        node_index: usize,
         request: &CommitRequest<'_>,
         freshness: Freshness,
     ) -> Result<RequestStep, RefusalReason> {
         let (transaction, hash) = (request.transaction, request.request_hash);
-        match coordinator::commit(&self.rules(place), request, freshness)? {
+        match coordinator::commit(&self.rules(node_index), request, freshness)? {
             CommitStep::Answer(decision) => {
                 self.watch.sometimes(Sometimes::DuplicateAnsweredFromTheTable);
                 return Ok(RequestStep::decided(transaction, decision));
@@ -192,21 +198,21 @@ impl World {
             CommitStep::ReadBarrier => return Ok(RequestStep::ReadBarrier),
             CommitStep::JoinOrStart => {}
         }
-        if self.coordinators[place].driver.ready.is_none() {
+        if self.coordinators[node_index].driver.ready.is_none() {
             return Err(RefusalReason::NoLeader);
         }
         if freshness == Freshness::Confirmed {
             self.watch.sometimes(Sometimes::UnknownMemberFoundRegistered);
         }
-        if let Some(run) = self.coordinators[place].driver.runs.get(&transaction) {
+        if let Some(run) = self.coordinators[node_index].driver.runs.get(&transaction) {
             self.watch
                 .sometimes(match run.transaction.request_hash() == hash {
                     true => Sometimes::DuplicateJoinedARun,
                     false => Sometimes::RivalRequestWaited,
                 });
-        } else if self.has_capacity(place) {
-            let begun = request.start(self.voting_deadline(place));
-            self.start_run(place, begun);
+        } else if self.has_capacity(node_index) {
+            let begun = request.start(self.voting_deadline(node_index));
+            self.start_run(node_index, begun);
         } else {
             return Err(RefusalReason::Overloaded);
         }
@@ -214,13 +220,13 @@ impl World {
     }
 
     /// Whether another transaction may start (R14).
-    pub(super) fn has_capacity(&self, place: usize) -> bool {
-        self.coordinators[place].in_flight() < self.knobs.in_flight
+    pub(super) fn has_capacity(&self, node_index: usize) -> bool {
+        self.coordinators[node_index].in_flight() < self.knobs.in_flight
     }
 
-    pub(super) fn report_load(&mut self, place: usize) {
-        let (count, limit) = (self.coordinators[place].in_flight(), self.knobs.in_flight);
-        let node = Node::Coordinator(place as u8);
+    pub(super) fn report_load(&mut self, node_index: usize) {
+        let (count, limit) = (self.coordinators[node_index].in_flight(), self.knobs.in_flight);
+        let node = Node::Coordinator(node_index as u8);
         self.watch.record_event(&Event::Load { node, count, limit });
     }
 }

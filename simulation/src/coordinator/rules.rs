@@ -42,12 +42,12 @@ impl Node for Rules<'_> {
 }
 
 impl World {
-    pub(super) fn rules(&self, place: usize) -> Rules<'_> {
-        let node = &self.coordinators[place];
+    pub(super) fn rules(&self, node_index: usize) -> Rules<'_> {
+        let node = &self.coordinators[node_index];
         Rules {
             node,
             future_tolerance: Duration::from_millis(self.knobs.tolerance_ms),
-            majority_time: node.driver.time.majority_time(self.monotonic(place)),
+            majority_time: node.driver.time.majority_time(self.monotonic(node_index)),
         }
     }
 }

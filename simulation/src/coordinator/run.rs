@@ -14,7 +14,7 @@ use crate::counters::Sometimes;
 use crate::event::Event;
 use crate::log::LogResult;
 use crate::message::{CoordinatorReply, CoordinatorRequest, Message, RefusalReason, Reply};
-use crate::node::{Node, participant_place};
+use crate::node::{Node, participant_index};
 use crate::schedule::MS;
 use crate::state::{Call, Caller, Continuation, Run, RunId};
 use crate::world::{Timer, World};
@@ -24,17 +24,17 @@ const INITIAL_BACKOFF_MS: u64 = 20;
 
 impl World {
     /// The voting deadline of a transaction that starts now, by this node's clock.
-    pub(super) fn voting_deadline(&self, place: usize) -> Timestamp {
+    pub(super) fn voting_deadline(&self, node_index: usize) -> Timestamp {
         let voting = Duration::from_millis(self.knobs.voting_ms);
-        self.wall_clock(Node::Coordinator(place as u8)).after(voting)
+        self.wall_clock(Node::Coordinator(node_index as u8)).after(voting)
     }
 
     pub(super) fn start_run(
         &mut self,
-        place: usize,
+        node_index: usize,
         (transaction, effects): (Transaction, Vec<TransactionEffect>),
     ) {
-        let (node, id) = (Node::Coordinator(place as u8), transaction.id());
+        let (node, id) = (Node::Coordinator(node_index as u8), transaction.id());
         self.watch.record_event(&Event::TransactionMoved {
             node,
             transaction: id,
@@ -43,7 +43,7 @@ impl World {
             to: transaction.phase(),
         });
         let voting = self.knobs.voting_ms * MS;
-        let driver = &mut self.coordinators[place].driver;
+        let driver = &mut self.coordinators[node_index].driver;
         driver.run_count += 1;
         let number = driver.run_count;
         let decided = |decision| CoordinatorReply::Decided(id, decision);
@@ -57,35 +57,41 @@ impl World {
             transaction,
         };
         driver.runs.insert(id, run);
-        self.report_load(place);
+        self.report_load(node_index);
         self.wait(node, voting, Timer::Deadline { run: (id, number) });
-        self.carry_out_transaction(place, (id, number), effects);
+        self.carry_out_transaction(node_index, (id, number), effects);
     }
 
     /// Delivers a recorded decision, unless a delivery is active.
-    pub(super) fn resume(&mut self, place: usize, id: TransactionId, record: DecisionRecord) {
-        let driver = &self.coordinators[place].driver;
+    pub(super) fn resume(&mut self, node_index: usize, id: TransactionId, record: DecisionRecord) {
+        let driver = &self.coordinators[node_index].driver;
         if driver.ready.is_some() && !record.is_ended() && !driver.runs.contains_key(&id) {
-            self.start_run(place, Transaction::resumed(id, record));
+            self.start_run(node_index, Transaction::resumed(id, record));
         }
     }
 
     /// Adds a waiting caller to the run. A caller with the run's request gets the run's answer. An `Abort` call also asks the run to abort.
-    pub(super) fn join_run(&mut self, place: usize, caller: Caller, id: TransactionId, hash: RequestHash) {
-        let Some(run) = self.coordinators[place].driver.runs.get_mut(&id) else {
-            return self.refuse(place, &caller, RefusalReason::Unknown);
+    pub(super) fn join_run(
+        &mut self,
+        node_index: usize,
+        caller: Caller,
+        id: TransactionId,
+        hash: RequestHash,
+    ) {
+        let Some(run) = self.coordinators[node_index].driver.runs.get_mut(&id) else {
+            return self.refuse(node_index, &caller, RefusalReason::Unknown);
         };
         let (number, aborts) = (run.number, matches!(caller.ask, CoordinatorRequest::Abort { .. }));
         run.waiting.push((caller, hash));
-        self.answer_run(place, id, None);
+        self.answer_run(node_index, id, None);
         if aborts {
-            self.step_run(place, (id, number), TransactionInput::AbortRequested);
+            self.step_run(node_index, (id, number), TransactionInput::AbortRequested);
         }
     }
 
     /// Answers the callers of a run once it has an answer. A caller whose request differs from the run's is answered from the table.
-    fn answer_run(&mut self, place: usize, id: TransactionId, answer: Option<CoordinatorReply>) {
-        let node = &mut self.coordinators[place];
+    fn answer_run(&mut self, node_index: usize, id: TransactionId, answer: Option<CoordinatorReply>) {
+        let node = &mut self.coordinators[node_index];
         let record = node.replica.table.records().get(&id).cloned();
         let run = node.driver.runs.get_mut(&id);
         let Some(run) = run else { return };
@@ -100,43 +106,43 @@ impl World {
                 (_, Some(Err(refusal))) => CoordinatorReply::Refused(refusal.into()),
                 (_, None) => CoordinatorReply::Refused(RefusalReason::Unknown),
             };
-            self.answer_caller(place, &caller, answer);
+            self.answer_caller(node_index, &caller, answer);
         }
     }
 
     /// Ends a run, and refuses its waiting callers with this reason.
-    fn drop_run(&mut self, place: usize, id: TransactionId, why: RefusalReason) {
-        let run = self.coordinators[place].driver.runs.remove(&id);
+    fn drop_run(&mut self, node_index: usize, id: TransactionId, why: RefusalReason) {
+        let run = self.coordinators[node_index].driver.runs.remove(&id);
         for (caller, _) in run.into_iter().flat_map(|run| run.waiting) {
-            self.refuse(place, &caller, why);
+            self.refuse(node_index, &caller, why);
         }
     }
 
     /// Gives the transaction an input, unless this run has ended or a later run has replaced it.
-    fn step_run(&mut self, place: usize, run: RunId, input: TransactionInput) {
-        let now = self.wall_clock(Node::Coordinator(place as u8));
-        let found = self.coordinators[place].driver.run(run);
+    fn step_run(&mut self, node_index: usize, run: RunId, input: TransactionInput) {
+        let now = self.wall_clock(Node::Coordinator(node_index as u8));
+        let found = self.coordinators[node_index].driver.run(run);
         let Some(found) = found else { return };
         let from = found.transaction.phase().clone();
         let effects = found.transaction.step(input, now);
         let to = found.transaction.phase();
         if std::mem::discriminant(&from) != std::mem::discriminant(to) {
             self.watch.record_event(&Event::TransactionMoved {
-                node: Node::Coordinator(place as u8),
+                node: Node::Coordinator(node_index as u8),
                 transaction: run.0,
                 request_hash: found.transaction.request_hash(),
                 from: Some(&from),
                 to,
             });
         }
-        self.carry_out_transaction(place, run, effects);
+        self.carry_out_transaction(node_index, run, effects);
     }
 
     /// Carries out the effects in order. The node may crash after each.
-    fn carry_out_transaction(&mut self, place: usize, run: RunId, effects: Vec<TransactionEffect>) {
-        let (node, id) = (Node::Coordinator(place as u8), run.0);
+    fn carry_out_transaction(&mut self, node_index: usize, run: RunId, effects: Vec<TransactionEffect>) {
+        let (node, id) = (Node::Coordinator(node_index as u8), run.0);
         for effect in effects {
-            let found = self.coordinators[place].driver.run(run);
+            let found = self.coordinators[node_index].driver.run(run);
             let Some(found) = found else { return };
             match effect {
                 TransactionEffect::Prepare { ref participant, .. }
@@ -146,7 +152,7 @@ impl World {
                         due: self.now,
                         effect: effect.clone(),
                     };
-                    found.calls.insert(participant_place(participant) as u8, call);
+                    found.calls.insert(participant_index(participant) as u8, call);
                     // Skips the crash point below: `make_calls` sends the call, and has a crash point after it.
                     continue;
                 }
@@ -154,18 +160,18 @@ impl World {
                     // The decision does not depend on the missing votes.
                     found.calls.clear();
                     let then = Some(Continuation::Run(run));
-                    self.propose(place, Some(Command::Decide(proposal)), then);
+                    self.propose(node_index, Some(Command::Decide(proposal)), then);
                 }
                 TransactionEffect::Answer(decision) => {
-                    self.answer_run(place, id, Some(CoordinatorReply::Decided(id, decision)));
+                    self.answer_run(node_index, id, Some(CoordinatorReply::Decided(id, decision)));
                 }
                 TransactionEffect::AnswerMismatch { .. } => {
                     let refused = CoordinatorReply::Refused(RefusalReason::Mismatch);
-                    self.answer_run(place, id, Some(refused));
+                    self.answer_run(node_index, id, Some(refused));
                 }
                 TransactionEffect::RecordAcknowledged(command) => {
                     found.is_recording = true;
-                    self.propose(place, Some(command), Some(Continuation::Run(run)));
+                    self.propose(node_index, Some(command), Some(Continuation::Run(run)));
                 }
                 TransactionEffect::Ignored(_) => {}
                 TransactionEffect::Alarm(violation) => self.watch.alarm(node, id, &violation),
@@ -174,14 +180,18 @@ impl World {
                 return;
             }
         }
-        self.make_calls(place, run);
+        self.make_calls(node_index, run);
     }
 
     /// Makes the calls that are due. A decided run with no calls left records its acknowledgements and ends. If too many runs are
     /// delivering decisions, a delivery that needs a retry is parked: the run drops it, and the sweep resumes it from the table.
-    pub(super) fn make_calls(&mut self, place: usize, run: RunId) {
-        let (me, now, cluster) = (Node::Coordinator(place as u8), self.now, self.cluster.clone());
-        let node = &mut self.coordinators[place];
+    pub(super) fn make_calls(&mut self, node_index: usize, run: RunId) {
+        let (me, now, cluster) = (
+            Node::Coordinator(node_index as u8),
+            self.now,
+            self.cluster.clone(),
+        );
+        let node = &mut self.coordinators[node_index];
         let Ok(horizon) = node.replica.table.horizon();
         let is_full = node.driver.completing() > self.knobs.completing;
         let Some(found) = node.driver.run(run) else { return };
@@ -226,9 +236,9 @@ impl World {
             return match found.transaction.acknowledged_so_far() {
                 Some(command) => {
                     found.is_recording = true;
-                    self.propose(place, Some(command), Some(Continuation::Run(run)));
+                    self.propose(node_index, Some(command), Some(Continuation::Run(run)));
                 }
-                None => self.drop_run(place, run.0, RefusalReason::Unknown),
+                None => self.drop_run(node_index, run.0, RefusalReason::Unknown),
             };
         }
         if !messages.is_empty() {
@@ -244,48 +254,52 @@ impl World {
 
     /// Continues with the result of a proposed decision or acknowledgement. If the result is unknown, the run is dropped, although the next
     /// leader may have the decision in its log.
-    pub(super) fn run_recorded(&mut self, place: usize, run: RunId, passed: LogResult) {
-        let found = self.coordinators[place].driver.run(run);
+    pub(super) fn finish_run_proposal(&mut self, node_index: usize, run: RunId, result: LogResult) {
+        let found = self.coordinators[node_index].driver.run(run);
         let Some(found) = found else { return };
-        match passed {
+        match result {
             LogResult::Applied(CommandResult::Decided(record)) => {
-                self.step_run(place, run, TransactionInput::DecisionRecorded(record));
+                self.step_run(node_index, run, TransactionInput::DecisionRecorded(record));
             }
             LogResult::Applied(CommandResult::Superseded { participants }) => {
                 // Sets the deadline timer again, because it may have fired without effect while the decision was being proposed.
                 let left = found.deadline.saturating_sub(self.now);
-                self.step_run(place, run, TransactionInput::PromisesSuperseded { participants });
-                self.wait(Node::Coordinator(place as u8), left, Timer::Deadline { run });
+                self.step_run(
+                    node_index,
+                    run,
+                    TransactionInput::PromisesSuperseded { participants },
+                );
+                self.wait(Node::Coordinator(node_index as u8), left, Timer::Deadline { run });
             }
             LogResult::Applied(CommandResult::Expired { .. }) => {
-                self.drop_run(place, run.0, RefusalReason::Expired)
+                self.drop_run(node_index, run.0, RefusalReason::Expired)
             }
-            _ => self.drop_run(place, run.0, RefusalReason::Unknown),
+            _ => self.drop_run(node_index, run.0, RefusalReason::Unknown),
         }
     }
 
-    pub(super) fn deadline_passed(&mut self, place: usize, run: RunId) {
-        let found = self.coordinators[place].driver.run(run);
+    pub(super) fn handle_voting_deadline(&mut self, node_index: usize, run: RunId) {
+        let found = self.coordinators[node_index].driver.run(run);
         if found.is_some_and(|run| run.is_preparing()) {
             self.watch.record_event(&Event::DeadlineFired {
-                node: Node::Coordinator(place as u8),
+                node: Node::Coordinator(node_index as u8),
                 transaction: run.0,
                 voting: self.knobs.voting_ms * MS,
                 attempt: self.knobs.attempt_ms * MS,
             });
-            self.step_run(place, run, TransactionInput::TimerFired);
+            self.step_run(node_index, run, TransactionInput::TimerFired);
         }
     }
 
     /// A member has replied to a call.
     pub(super) fn handle_member_reply(
         &mut self,
-        place: usize,
+        node_index: usize,
         member: u8,
         (id, hash): (TransactionId, RequestHash),
         reply: Reply,
     ) {
-        let node = &mut self.coordinators[place];
+        let node = &mut self.coordinators[node_index];
         let run = node.driver.runs.get_mut(&id);
         let run = run.filter(|run| run.transaction.request_hash() == hash);
         let Some(run) = run else { return };
@@ -299,7 +313,7 @@ impl World {
                     && other_generation(&node.replica.table, &participant, witness) == Ok(None) =>
             {
                 self.watch.record_event(&Event::VoteReached {
-                    node: Node::Coordinator(place as u8),
+                    node: Node::Coordinator(node_index as u8),
                     at: member,
                     transaction: id,
                     request_hash: hash,
@@ -320,12 +334,16 @@ impl World {
                 let pause = (INITIAL_BACKOFF_MS << call.attempts.min(10)).min(self.knobs.pause_max_ms);
                 call.due = call.due.min(self.now + pause * MS);
                 let run = (id, run.number);
-                return self.wait(Node::Coordinator(place as u8), pause * MS, Timer::Retry { run });
+                return self.wait(
+                    Node::Coordinator(node_index as u8),
+                    pause * MS,
+                    Timer::Retry { run },
+                );
             }
             _ => return,
         };
         run.calls.remove(&member);
         let run = (id, run.number);
-        self.step_run(place, run, input);
+        self.step_run(node_index, run, input);
     }
 }

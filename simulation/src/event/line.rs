@@ -35,12 +35,16 @@ impl fmt::Display for Line<'_> {
             Event::FaultEnded(node) => write!(f, "*** fault ended: {node}"),
             Event::FaultsStopped => f.write_str("*** the faults stop"),
             Event::Quiescent => f.write_str("*** the system is quiescent"),
-            Event::Crashed { node, left, lost } => match left {
-                Some(left) => {
+            Event::Crashed {
+                node,
+                journal_tail,
+                lost,
+            } => match journal_tail {
+                Some(journal_tail) => {
                     write!(
                         f,
                         "{node} crashes, {} records kept, {} lost",
-                        left.kept, left.lost
+                        journal_tail.kept, journal_tail.lost
                     )
                 }
                 None => write!(f, "{node} crashes, {lost} entries lost"),

@@ -48,9 +48,9 @@ impl fmt::Display for MessageLine<'_> {
                     let command = Some(command);
                     write!(f, "{}", CommandLine { command, names })
                 }
-                CoordinatorRequest::Inquire(questions) => {
+                CoordinatorRequest::Inquire(inquiries) => {
                     f.write_str("Inquire")?;
-                    questions
+                    inquiries
                         .iter()
                         .try_for_each(|one| write!(f, " {}", r(&one.transaction, &one.request_hash)))
                 }

@@ -14,7 +14,7 @@ use unanimo_core::{Timestamp, TransactionId};
 use super::time::{CATCH_UP_DIVISOR, DRIFT, SLACK_MS};
 use super::{History, Invariant, Verdict};
 use crate::event::{Event, ResourceCall};
-use crate::node::{Node, participant_place};
+use crate::node::{Node, participant_index};
 use crate::schedule::Time;
 
 #[derive(Debug, Default)]
@@ -52,7 +52,7 @@ impl Invariant for RetentionWindow {
                     return Ok(());
                 }
                 for member in &record.members {
-                    let at = participant_place(member) as u8;
+                    let at = participant_index(member) as u8;
                     let promised = history
                         .voted_yes
                         .contains(&(at, *transaction, record.request_hash));
@@ -116,7 +116,7 @@ impl RetentionWindow {
         let window_ms = window.as_millis() as u64;
         let closed = |(time, _): &(Timestamp, Time)| *time < horizon.watermark.timestamp();
         let newest_closed = self.times.partition_point(closed).checked_sub(1);
-        if let Some((time, read)) = newest_closed.map(|place| self.times[place]) {
+        if let Some((time, read)) = newest_closed.map(|index| self.times[index]) {
             let passed_ms = (now - read) / 1000;
             if passed_ms + window_ms / DRIFT + SLACK_MS < window_ms {
                 return Err(format!(

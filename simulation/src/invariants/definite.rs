@@ -202,16 +202,16 @@ impl DefiniteAnswers {
         if !decided.record.decision.is_commit() {
             return Ok(());
         }
-        let askers: Vec<_> = self
+        let submitters: Vec<_> = self
             .submitters_of(transaction, decided.record.request_hash)
             .collect();
-        let not_started = askers.iter().filter_map(|one| match one.state {
+        let not_started = submitters.iter().filter_map(|one| match one.state {
             RequestState::NotStarted { since } => Some(since),
             RequestState::Open | RequestState::Uncertain | RequestState::Refused => None,
         });
         let ruled_out_before = not_started.max().unwrap_or_default();
-        let mut possible = askers.iter().filter(|one| one.asked_at >= ruled_out_before);
-        if askers.is_empty() || possible.any(|one| one.state.may_have_started()) {
+        let mut possible = submitters.iter().filter(|one| one.asked_at >= ruled_out_before);
+        if submitters.is_empty() || possible.any(|one| one.state.may_have_started()) {
             return Ok(());
         }
         Err("the request is committed, although definite answers rule out every call for it".to_owned())
@@ -312,8 +312,8 @@ impl DefiniteAnswers {
             .submitted
             .get(&initiator)
             .and_then(|submission| submission.key.as_ref());
-        let stands_for =
+        let is_closed_under_key =
             |one: &SubmittedRequest| one.key.as_ref() == key && history.is_closed(one.transaction);
-        key.is_some() && self.submitted.values().any(stands_for)
+        key.is_some() && self.submitted.values().any(is_closed_under_key)
     }
 }

@@ -268,7 +268,10 @@ impl History {
                     },
                 ..
             } if self.aborted.contains(&(*at, *transaction)) => Some(Sometimes::TombstoneRefusedAPrepare),
-            Event::Crashed { left: Some(left), .. } if left.kept > 0 => Some(match left.lost {
+            Event::Crashed {
+                journal_tail: Some(journal_tail),
+                ..
+            } if journal_tail.kept > 0 => Some(match journal_tail.lost {
                 0 => Sometimes::UnforcedRecordSurvived,
                 _ => Sometimes::PartOfTheTailSurvived,
             }),

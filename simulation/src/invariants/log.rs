@@ -48,11 +48,11 @@ impl Invariant for Log {
 
 impl Log {
     fn check_applied_entry(&mut self, index: u64, entry: &Entry, first: bool, safe: bool) -> Verdict {
-        let place = std::ptr::from_ref(entry).addr();
+        let address = std::ptr::from_ref(entry).addr();
         if !first {
             let known = self.committed.get(index as usize - 1);
             return match known {
-                Some(known) if *known == place => Ok(()),
+                Some(known) if *known == address => Ok(()),
                 _ => Err("different entries applied at the same log index".to_owned()),
             };
         }
@@ -61,7 +61,7 @@ impl Log {
             self.committed.len() + 1,
             "entries are applied in order"
         );
-        self.committed.push(place);
+        self.committed.push(address);
         if safe {
             Ok(())
         } else {

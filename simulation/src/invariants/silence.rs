@@ -10,7 +10,7 @@ use unanimo_core::{BranchInput, Generation, Record, RequestHash, TransactionId, 
 use super::{History, Verdict};
 use crate::event::Event;
 use crate::message::{Message, RefusalReason, Reply};
-use crate::node::{Node, participant_place};
+use crate::node::{Node, participant_index};
 
 /// The state of one participant. Its pending calls and work end with its process; its Prepared records survive.
 #[derive(Debug, Default)]
@@ -100,7 +100,7 @@ impl Silence {
                     Some(CommandResult::Registered),
                 ) = (first, &entry.command, applied)
                 {
-                    let at = participant_place(participant) as u8;
+                    let at = participant_index(participant) as u8;
                     let generation = registration.witness.generation;
                     self.member(at).registered.insert(*index, generation);
                 }

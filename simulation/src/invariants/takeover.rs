@@ -14,7 +14,7 @@ use super::silence::Silence;
 use super::{History, Invariant, Verdict};
 use crate::event::Event;
 use crate::message::{CoordinatorRequest, Message, Reply};
-use crate::node::{Node, participant_place};
+use crate::node::{Node, participant_index};
 use crate::schedule::Time;
 
 /// The voting phase of a transaction at a coordinator.
@@ -123,14 +123,14 @@ impl Invariant for Takeover {
                 voting,
                 attempt,
             } => {
-                let place = (*node, *transaction);
-                if let Some(run) = self.runs.get(&place) {
+                let key = (*node, *transaction);
+                if let Some(run) = self.runs.get(&key) {
                     let late = ExpiredDeadline {
                         request_hash: run.request_hash,
                         has_lasted: now >= run.since + voting,
-                        excused: run.excused(place, now, *attempt, &self.silence),
+                        excused: run.excused(key, now, *attempt, &self.silence),
                     };
-                    self.late.entry(place).or_default().push(late);
+                    self.late.entry(key).or_default().push(late);
                 }
             }
             Event::Delivered {
@@ -157,12 +157,12 @@ impl Invariant for Takeover {
                 let caused = match &record.decision {
                     Decision::Commit => true,
                     Decision::Abort(AbortReason::VotedNo { participant, .. }) => {
-                        let at = participant_place(participant) as u8;
+                        let at = participant_index(participant) as u8;
                         self.voted_no.contains(&(at, id, record.request_hash))
                     }
                     Decision::Abort(AbortReason::DeadlinePassed { missing }) => {
-                        let place = (Node::Coordinator(entry.by), id);
-                        let late = self.late.get(&place).into_iter().flatten();
+                        let key = (Node::Coordinator(entry.by), id);
+                        let late = self.late.get(&key).into_iter().flatten();
                         let ours = |late: &&ExpiredDeadline| late.request_hash == record.request_hash;
                         late.filter(ours).any(|late| late.justifies_abort(missing))
                     }
@@ -182,12 +182,12 @@ impl Invariant for Takeover {
 impl Takeover {
     fn record_voting_start(
         &mut self,
-        place: (Node, TransactionId),
+        key: (Node, TransactionId),
         request_hash: RequestHash,
         is_new: bool,
         now: Time,
     ) {
-        let since = match self.runs.get(&place) {
+        let since = match self.runs.get(&key) {
             Some(run) if !is_new => run.since,
             _ => now,
         };
@@ -199,7 +199,7 @@ impl Takeover {
             counted: BTreeSet::new(),
             ignored: BTreeSet::new(),
         };
-        self.runs.insert(place, run);
+        self.runs.insert(key, run);
     }
 }
 
@@ -225,7 +225,7 @@ impl VotingRun {
 impl ExpiredDeadline {
     /// Whether the voting phase had its full time, and all these members are excused.
     fn justifies_abort(&self, missing: &Members) -> bool {
-        let excused = |member| self.excused.contains(&(participant_place(member) as u8));
+        let excused = |member| self.excused.contains(&(participant_index(member) as u8));
         self.has_lasted && !missing.is_empty() && missing.iter().all(excused)
     }
 }

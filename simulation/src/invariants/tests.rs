@@ -159,7 +159,7 @@ impl Feed {
     }
 
     /// Records a durable promise of this participant.
-    fn promises(&mut self, at: u8) {
+    fn store_promise(&mut self, at: u8) {
         self.history.members.insert((t(5), HASH), members());
         self.history.promised.insert((at, t(5)), prepared());
     }
@@ -167,7 +167,7 @@ impl Feed {
     /// `p1` sends this vote. If `has_promised`, its promise is put on disk first.
     fn sees_vote(&mut self, vote: &Vote, has_promised: bool) -> Option<&'static str> {
         if has_promised {
-            self.promises(0);
+            self.store_promise(0);
         }
         self.sees_reply(Reply::Voted(vote.clone(), None))
     }
@@ -699,7 +699,7 @@ fn definite() {
 }
 
 /// An initiator's commit request.
-fn asks(initiator: u16, call: u64, transaction: TransactionId) -> (Node, Message) {
+fn commit_call(initiator: u16, call: u64, transaction: TransactionId) -> (Node, Message) {
     let members = Rc::new(members());
     let ask = CoordinatorRequest::Commit { transaction, members };
     (Node::Initiator(initiator), Message::Call { call, ask })
@@ -743,25 +743,25 @@ impl Feed {
 fn definite_refusals() {
     let rule = Some("R13 definite answers");
     let mut feed = Feed::default();
-    feed.sees_call(&asks(1, 1, t(5)));
+    feed.sees_call(&commit_call(1, 1, t(5)));
     assert_eq!(feed.is_refused(1), None);
     assert_eq!(feed.commits_members(), rule);
 
     let mut feed = Feed::default();
-    feed.sees_call(&asks(1, 1, t(5)));
+    feed.sees_call(&commit_call(1, 1, t(5)));
     assert_eq!(feed.commits_members(), None);
     assert_eq!(feed.is_refused(1), rule, "already committed");
 
     let mut feed = Feed::default();
-    feed.sees_call(&asks(1, 1, t(5)));
-    feed.sees_call(&asks(2, 2, t(5)));
+    feed.sees_call(&commit_call(1, 1, t(5)));
+    feed.sees_call(&commit_call(2, 2, t(5)));
     assert_eq!(feed.is_refused(1), None);
     assert_eq!(feed.commits_members(), None, "another initiator sent the request");
     assert_eq!(feed.is_refused(2), rule);
 
     let mut feed = Feed::default();
-    feed.sees_call(&asks(1, 1, t(5)));
-    feed.sees_call(&asks(1, 1, t(5)));
+    feed.sees_call(&commit_call(1, 1, t(5)));
+    feed.sees_call(&commit_call(1, 1, t(5)));
     assert_eq!(feed.is_refused(1), None);
     assert_eq!(feed.commits_members(), None, "the call was duplicated");
 }
@@ -770,19 +770,19 @@ fn definite_refusals() {
 fn a_call_that_started_nothing() {
     let rule = Some("R13 definite answers");
     let mut feed = Feed::default();
-    feed.sees_call(&asks(1, 1, t(5)));
+    feed.sees_call(&commit_call(1, 1, t(5)));
     assert_eq!(feed.ends_call(1, &Conclusion::NotStarted), None);
     assert_eq!(feed.commits_members(), rule);
 
     let mut feed = Feed::default();
-    feed.sees_call(&asks(1, 1, t(5)));
+    feed.sees_call(&commit_call(1, 1, t(5)));
     assert_eq!(feed.commits_members(), None);
     assert_eq!(feed.ends_call(1, &Conclusion::NotStarted), rule);
 
     let mut feed = Feed::default();
-    feed.sees_call(&asks(1, 1, t(5)));
+    feed.sees_call(&commit_call(1, 1, t(5)));
     assert_eq!(feed.ends_call(1, &Conclusion::NotStarted), None);
-    feed.sees_call(&asks(1, 2, t(5)));
+    feed.sees_call(&commit_call(1, 2, t(5)));
     assert_eq!(feed.commits_members(), None, "the next call started the request");
 }
 
@@ -791,8 +791,8 @@ fn a_retry_that_started_nothing_rules_out_the_earlier_call() {
     let rule = Some("R13 definite answers");
     let repeated = || {
         let mut feed = Feed::default();
-        feed.sees_call(&asks(1, 1, t(5)));
-        feed.sees_call(&asks(2, 2, t(5)));
+        feed.sees_call(&commit_call(1, 1, t(5)));
+        feed.sees_call(&commit_call(2, 2, t(5)));
         feed
     };
     let mut feed = repeated();
@@ -804,9 +804,9 @@ fn a_retry_that_started_nothing_rules_out_the_earlier_call() {
     assert_eq!(feed.commits_members(), rule, "the first call started the request");
 
     let mut feed = Feed::default();
-    feed.sees_call(&asks(1, 1, t(5)));
+    feed.sees_call(&commit_call(1, 1, t(5)));
     assert_eq!(feed.ends_call(1, &Conclusion::NotStarted), None);
-    let (from, message) = &asks(2, 2, t(5));
+    let (from, message) = &commit_call(2, 2, t(5));
     let (from, to) = (*from, C1);
     assert_eq!(feed.see_at(&Event::Sent { from, to, message }, 3_000_000), None);
     assert_eq!(feed.commits_members(), None, "a later call started the request");
@@ -815,7 +815,7 @@ fn a_retry_that_started_nothing_rules_out_the_earlier_call() {
 #[test]
 fn registered() {
     let rule = Some("R13 registered participants are known");
-    let register = |feed: &mut Feed, place| {
+    let register = |feed: &mut Feed, node_index| {
         let witness = Witness {
             generation: Generation::of_start(1, 0),
             position: unanimo_core::Position(0),
@@ -824,7 +824,7 @@ fn registered() {
             addresses: Addresses::None,
             witness,
         };
-        let participant = participant_id(place);
+        let participant = participant_id(node_index);
         let command = Command::Register {
             participant,
             registration,
@@ -837,9 +837,9 @@ fn registered() {
     };
     let mut feed = Feed::default();
     register(&mut feed, 0);
-    feed.sees_call(&asks(1, 1, t(5)));
+    feed.sees_call(&commit_call(1, 1, t(5)));
     register(&mut feed, 1);
-    feed.sees_call(&asks(1, 2, t(5)));
+    feed.sees_call(&commit_call(1, 2, t(5)));
     assert_eq!(
         feed.see(&sent(&refused(1))),
         None,
@@ -860,7 +860,7 @@ fn definite_expiry() {
     }
 
     let mut feed = Feed::default();
-    feed.sees_call(&asks(1, 1, t(5)));
+    feed.sees_call(&commit_call(1, 1, t(5)));
     assert_eq!(feed.commits_members(), None);
     feed.close_below(t(6));
     assert_eq!(feed.ends_call(1, &Conclusion::Expired), None);

@@ -11,75 +11,81 @@ use crate::state::{LeaderState, Role};
 use crate::world::{Timer, World};
 
 impl World {
-    fn node(place: usize) -> Node {
-        Node::Coordinator(place as u8)
+    fn node(node_index: usize) -> Node {
+        Node::Coordinator(node_index as u8)
     }
 
-    pub(crate) fn others(&self, place: usize) -> impl Iterator<Item = Node> + use<> {
+    pub(crate) fn others(&self, node_index: usize) -> impl Iterator<Item = Node> + use<> {
         let count = self.coordinators.len();
-        (0..count).filter(move |other| *other != place).map(Self::node)
+        (0..count)
+            .filter(move |other| *other != node_index)
+            .map(Self::node)
     }
 
     /// Randomised election timeout per term and incarnation, so that split votes do not repeat.
-    fn election_timeout(&self, place: usize) -> Time {
-        let (incarnation, _) = self.incarnation(Self::node(place));
-        let least = self.knobs.election_ms * MS;
-        let count = self.coordinators[place].replica.term << 24 ^ u64::from(incarnation) << 8 ^ place as u64;
-        self.duration("election", count, least, 2 * least)
+    fn election_timeout(&self, node_index: usize) -> Time {
+        let (incarnation, _) = self.incarnation(Self::node(node_index));
+        let min_timeout = self.knobs.election_ms * MS;
+        let count = self.coordinators[node_index].replica.term << 24
+            ^ u64::from(incarnation) << 8
+            ^ node_index as u64;
+        self.duration("election", count, min_timeout, 2 * min_timeout)
     }
 
-    pub(crate) fn note_leader_contact(&mut self, place: usize) {
-        self.coordinators[place].replica.election_at = self.now + self.election_timeout(place);
+    pub(crate) fn note_leader_contact(&mut self, node_index: usize) {
+        self.coordinators[node_index].replica.election_at = self.now + self.election_timeout(node_index);
     }
 
-    pub(crate) fn watch_for_leader(&mut self, place: usize) {
-        self.note_leader_contact(place);
-        let wait = self.coordinators[place].replica.election_at - self.now;
-        self.wait(Self::node(place), wait, Timer::Election);
+    pub(crate) fn watch_for_leader(&mut self, node_index: usize) {
+        self.note_leader_contact(node_index);
+        let wait = self.coordinators[node_index].replica.election_at - self.now;
+        self.wait(Self::node(node_index), wait, Timer::Election);
     }
 
-    pub(crate) fn election_due(&mut self, place: usize) {
-        let replica = &self.coordinators[place].replica;
+    pub(crate) fn handle_election_timer(&mut self, node_index: usize) {
+        let replica = &self.coordinators[node_index].replica;
         let leads = matches!(replica.role, Role::Leader(_));
         if !leads && self.now >= replica.election_at {
-            self.stand_for_election(place);
+            self.stand_for_election(node_index);
         }
-        if self.incarnation(Self::node(place)).1 {
-            let due = self.coordinators[place].replica.election_at;
+        if self.incarnation(Self::node(node_index)).1 {
+            let due = self.coordinators[node_index].replica.election_at;
             let wait = due.saturating_sub(self.now).max(self.knobs.heartbeat_ms * MS);
-            self.wait(Self::node(place), wait, Timer::Election);
+            self.wait(Self::node(node_index), wait, Timer::Election);
         }
     }
 
-    pub(crate) fn stand_for_election(&mut self, place: usize) {
-        if !self.incarnation(Self::node(place)).1 || self.leads(place) {
+    pub(crate) fn stand_for_election(&mut self, node_index: usize) {
+        if !self.incarnation(Self::node(node_index)).1 || self.leads(node_index) {
             return;
         }
-        let replica = &mut self.coordinators[place].replica;
+        let replica = &mut self.coordinators[node_index].replica;
         replica.term += 1;
-        replica.voted_for = Some(place as u8);
-        replica.role = Role::Candidate { votes: 1 << place };
+        replica.voted_for = Some(node_index as u8);
+        replica.role = Role::Candidate {
+            votes: 1 << node_index,
+        };
         replica.leader = None;
         replica.verified = 0;
         replica.save_vote();
         let (term, last) = (replica.term, (replica.last_term(), replica.last_index()));
-        self.note_leader_contact(place);
-        if self.crash_point(Self::node(place)) {
+        self.note_leader_contact(node_index);
+        if self.crash_point(Self::node(node_index)) {
             return;
         }
-        for other in self.others(place) {
+        for other in self.others(node_index) {
             let message = LogMessage::VoteAsked { term, last };
-            self.send(Self::node(place), other, Message::Log(message));
+            self.send(Self::node(node_index), other, Message::Log(message));
         }
     }
 
     /// Adopts a higher term, which ends any leadership or candidacy.
-    pub(crate) fn adopt_term(&mut self, place: usize, term: u64) {
-        if term <= self.coordinators[place].replica.term {
+    pub(crate) fn adopt_term(&mut self, node_index: usize, term: u64) {
+        if term <= self.coordinators[node_index].replica.term {
             return;
         }
-        self.resign(place, "higher term seen");
-        let replica = &mut self.coordinators[place].replica;
+        self.resign(node_index, "higher term seen");
+        let replica = &mut self.coordinators[node_index].replica;
         replica.term = term;
         replica.voted_for = None;
         replica.leader = None;
@@ -88,29 +94,35 @@ impl World {
     }
 
     /// Ends leadership or candidacy.
-    fn resign(&mut self, place: usize, why: &'static str) {
-        let replica = &mut self.coordinators[place].replica;
+    fn resign(&mut self, node_index: usize, why: &'static str) {
+        let replica = &mut self.coordinators[node_index].replica;
         let role = std::mem::replace(&mut replica.role, Role::Follower);
         let term = replica.term;
         let Role::Leader(leading) = role else { return };
-        let node = Self::node(place);
+        let node = Self::node(node_index);
         self.watch.record_event(&Event::Resigned { node, term });
-        self.clear_readiness(place, why);
+        self.clear_readiness(node_index, why);
         for then in leading.waiting.into_values() {
-            self.run_continuation(place, then, LogResult::Unknown);
+            self.run_continuation(node_index, then, LogResult::Unknown);
         }
         for barrier in leading.barriers {
             self.watch.sometimes(Sometimes::StaleLeaderFoundOut);
-            self.run_continuation(place, barrier.then, LogResult::Unknown);
+            self.run_continuation(node_index, barrier.then, LogResult::Unknown);
         }
     }
 
-    pub(super) fn handle_vote_request(&mut self, place: usize, sender: Sender, term: u64, last: (u64, u64)) {
-        self.adopt_term(place, term);
+    pub(super) fn handle_vote_request(
+        &mut self,
+        node_index: usize,
+        sender: Sender,
+        term: u64,
+        last: (u64, u64),
+    ) {
+        self.adopt_term(node_index, term);
         let Node::Coordinator(candidate) = sender.node else {
             return;
         };
-        let replica = &mut self.coordinators[place].replica;
+        let replica = &mut self.coordinators[node_index].replica;
         let up_to_date = last >= (replica.last_term(), replica.last_index());
         let free = replica.voted_for.is_none_or(|voted| voted == candidate);
         let granted = term == replica.term && up_to_date && free;
@@ -120,20 +132,20 @@ impl World {
         }
         let term = replica.term;
         if granted {
-            self.note_leader_contact(place);
-            if self.crash_point(Self::node(place)) {
+            self.note_leader_contact(node_index);
+            if self.crash_point(Self::node(node_index)) {
                 return;
             }
         }
         let vote = Message::Log(LogMessage::VoteGiven { term, granted });
-        self.reply(Self::node(place), sender, vote);
+        self.reply(Self::node(node_index), sender, vote);
     }
 
-    pub(super) fn handle_vote_reply(&mut self, place: usize, from: Node, term: u64, granted: bool) {
-        self.adopt_term(place, term);
+    pub(super) fn handle_vote_reply(&mut self, node_index: usize, from: Node, term: u64, granted: bool) {
+        self.adopt_term(node_index, term);
         let Node::Coordinator(voter) = from else { return };
         let count = self.coordinators.len();
-        let replica = &mut self.coordinators[place].replica;
+        let replica = &mut self.coordinators[node_index].replica;
         let Role::Candidate { votes } = &mut replica.role else {
             return;
         };
@@ -142,17 +154,17 @@ impl World {
         }
         *votes |= 1 << voter;
         if votes.count_ones() as usize > count / 2 {
-            self.lead(place);
+            self.lead(node_index);
         }
     }
 
-    fn lead(&mut self, place: usize) {
+    fn lead(&mut self, node_index: usize) {
         let (count, now) = (self.coordinators.len(), self.now);
         let commits = &self.watch.history.committed_entries;
-        let replica = &mut self.coordinators[place].replica;
+        let replica = &mut self.coordinators[node_index].replica;
         let last_index = replica.last_index();
         let mut matched = vec![0; count];
-        matched[place] = replica.durable;
+        matched[node_index] = replica.durable;
         replica.role = Role::Leader(LeaderState {
             next: vec![last_index + 1; count],
             matched,
@@ -164,7 +176,7 @@ impl World {
             timed_out: std::collections::BTreeSet::new(),
             barriers: Vec::new(),
         });
-        replica.leader = Some(place as u8);
+        replica.leader = Some(node_index as u8);
         let term = replica.term;
         // Checks only commits of earlier terms: the deciding vote may arrive after another node has led a later term, and this node may
         // lack the entries committed in that term.
@@ -174,7 +186,7 @@ impl World {
                 index <= replica.snapshot.index || replica.term_at(index) == Some(of_term)
             }
         };
-        let node = Self::node(place);
+        let node = Self::node(node_index);
         self.watch.record_event(&Event::Elected {
             node,
             term,
@@ -183,11 +195,11 @@ impl World {
         });
         // A node that has crashed does not count as a leader.
         let count = self.coordinators.len();
-        if (0..count).filter(|place| self.leads(*place)).count() > 1 {
+        if (0..count).filter(|node_index| self.leads(*node_index)).count() > 1 {
             self.watch.sometimes(Sometimes::TwoLeadersAtOnce);
         }
-        self.propose(place, None, None);
+        self.propose(node_index, None, None);
         self.wait(node, self.knobs.heartbeat_ms * MS, Timer::Heartbeat { term });
-        self.check_leadership(place);
+        self.check_leadership(node_index);
     }
 }

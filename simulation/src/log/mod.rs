@@ -25,20 +25,22 @@ pub(crate) enum LogResult {
 }
 
 impl World {
-    pub(crate) fn receive_log_message(&mut self, place: usize, sender: Sender, message: LogMessage) {
+    pub(crate) fn receive_log_message(&mut self, node_index: usize, sender: Sender, message: LogMessage) {
         let from = sender.node;
         match message {
-            LogMessage::VoteAsked { term, last } => self.handle_vote_request(place, sender, term, last),
-            LogMessage::VoteGiven { term, granted } => self.handle_vote_reply(place, from, term, granted),
-            LogMessage::Append(append) => self.receive_append(place, from, append),
+            LogMessage::VoteAsked { term, last } => self.handle_vote_request(node_index, sender, term, last),
+            LogMessage::VoteGiven { term, granted } => {
+                self.handle_vote_reply(node_index, from, term, granted)
+            }
+            LogMessage::Append(append) => self.receive_append(node_index, from, append),
             LogMessage::Appended { term, round, matched } => {
-                self.receive_appended(place, from, term, round, matched);
+                self.receive_appended(node_index, from, term, round, matched);
             }
             LogMessage::Snapshot {
                 term,
                 round,
                 snapshot,
-            } => self.receive_snapshot(place, from, (term, round), snapshot),
+            } => self.receive_snapshot(node_index, from, (term, round), snapshot),
         }
     }
 }

@@ -19,8 +19,13 @@ const BATCH: usize = 64;
 
 impl World {
     /// Appends a command to the leader's log, replicates it, and continues with the result. Does nothing on other nodes.
-    pub(crate) fn propose(&mut self, place: usize, command: Option<Command>, then: Option<Continuation>) {
-        let replica = &mut self.coordinators[place].replica;
+    pub(crate) fn propose(
+        &mut self,
+        node_index: usize,
+        command: Option<Command>,
+        then: Option<Continuation>,
+    ) {
+        let replica = &mut self.coordinators[node_index].replica;
         let term = replica.term;
         let index = replica.last_index() + 1;
         let Role::Leader(leading) = &mut replica.role else {
@@ -31,10 +36,10 @@ impl World {
         replica.append(Rc::new(Entry {
             term,
             command,
-            by: place as u8,
+            by: node_index as u8,
         }));
-        self.sync_log(place);
-        let node = Node::Coordinator(place as u8);
+        self.sync_log(node_index);
+        let node = Node::Coordinator(node_index as u8);
         if is_awaited {
             let timeout = self.knobs.propose_timeout_ms * MS;
             self.wait(node, timeout, Timer::ProposalDue { term, index });
@@ -42,14 +47,14 @@ impl World {
         if self.crash_point(node) {
             return;
         }
-        for other in self.others(place) {
-            self.send_entries(place, other);
+        for other in self.others(node_index) {
+            self.send_entries(node_index, other);
         }
     }
 
     /// The caller's timeout has expired. The proposal stays in the log, and may still be applied.
-    pub(crate) fn proposal_due(&mut self, place: usize, term: u64, index: u64) {
-        let replica = &mut self.coordinators[place].replica;
+    pub(crate) fn handle_proposal_timeout(&mut self, node_index: usize, term: u64, index: u64) {
+        let replica = &mut self.coordinators[node_index].replica;
         let Role::Leader(leading) = &mut replica.role else {
             return;
         };
@@ -57,32 +62,35 @@ impl World {
             return;
         }
         if let Some(then) = leading.waiting.remove(&index) {
-            leading.timed_out.insert(index);
-            self.watch.sometimes(Sometimes::ProposalTimedOut);
-            self.run_continuation(place, then, LogResult::Unknown);
+            // Steps of cluster time are so frequent that they would hide a lack of other timeouts.
+            if !matches!(then, Continuation::Advance { .. }) {
+                leading.timed_out.insert(index);
+                self.watch.sometimes(Sometimes::ProposalTimedOut);
+            }
+            self.run_continuation(node_index, then, LogResult::Unknown);
         }
     }
 
     /// Starts a sync of the log, unless one is running.
-    fn sync_log(&mut self, place: usize) {
-        let replica = &mut self.coordinators[place].replica;
+    fn sync_log(&mut self, node_index: usize) {
+        let replica = &mut self.coordinators[node_index].replica;
         let upto = replica.last_index();
         if replica.syncing.is_some() || upto <= replica.durable {
             return;
         }
         replica.syncing = Some(upto);
-        let node = Node::Coordinator(place as u8);
+        let node = Node::Coordinator(node_index as u8);
         let range = (self.knobs.sync_min_us, self.knobs.sync_max_us);
         let duration = self.duration_at(node, "log sync", upto, range);
         self.wait(node, duration, Timer::LogSynced { upto });
     }
 
-    pub(crate) fn log_synced(&mut self, place: usize, _: u64) {
-        let node = Node::Coordinator(place as u8);
+    pub(crate) fn finish_log_sync(&mut self, node_index: usize, _: u64) {
+        let node = Node::Coordinator(node_index as u8);
         if self.sync_fails(node) {
             return;
         }
-        let replica = &mut self.coordinators[place].replica;
+        let replica = &mut self.coordinators[node_index].replica;
         // The log may have been truncated meanwhile.
         if let Some(upto) = replica.syncing.take() {
             replica.durable = replica.durable.max(upto);
@@ -90,21 +98,21 @@ impl World {
         if self.crash_point(node) {
             return;
         }
-        self.sync_log(place);
-        let replica = &mut self.coordinators[place].replica;
+        self.sync_log(node_index);
+        let replica = &mut self.coordinators[node_index].replica;
         match &mut replica.role {
             Role::Leader(leading) => {
-                leading.matched[place] = replica.durable;
-                self.count_matches(place);
+                leading.matched[node_index] = replica.durable;
+                self.advance_commit_index(node_index);
             }
-            Role::Follower | Role::Candidate { .. } => self.confirm_entries(place, 0),
+            Role::Follower | Role::Candidate { .. } => self.confirm_entries(node_index, 0),
         }
     }
 
     /// Acknowledges to the leader the last index that is synced and matches the leader's log.
-    fn confirm_entries(&mut self, place: usize, round: u64) {
-        let replica = &self.coordinators[place].replica;
-        let Some(leader) = replica.leader.filter(|leader| usize::from(*leader) != place) else {
+    fn confirm_entries(&mut self, node_index: usize, round: u64) {
+        let replica = &self.coordinators[node_index].replica;
+        let Some(leader) = replica.leader.filter(|leader| usize::from(*leader) != node_index) else {
             return;
         };
         let message = LogMessage::Appended {
@@ -112,14 +120,14 @@ impl World {
             round,
             matched: Ok(replica.verified.min(replica.durable)),
         };
-        let (me, leader) = (Node::Coordinator(place as u8), Node::Coordinator(leader));
+        let (me, leader) = (Node::Coordinator(node_index as u8), Node::Coordinator(leader));
         self.send(me, leader, Message::Log(message));
     }
 
-    fn send_entries(&mut self, place: usize, to: Node) {
+    fn send_entries(&mut self, node_index: usize, to: Node) {
         let Node::Coordinator(other) = to else { return };
         let other = usize::from(other);
-        let replica = &mut self.coordinators[place].replica;
+        let replica = &mut self.coordinators[node_index].replica;
         let (term, commit, last) = (replica.term, replica.commit, replica.last_index());
         let Role::Leader(leading) = &mut replica.role else {
             return;
@@ -146,12 +154,12 @@ impl World {
                 }
             }
         };
-        self.send(Node::Coordinator(place as u8), to, Message::Log(message));
+        self.send(Node::Coordinator(node_index as u8), to, Message::Log(message));
     }
 
     /// Sends heartbeats, which resend the entries that each follower has not acknowledged.
-    pub(crate) fn heartbeat(&mut self, place: usize, term: u64) {
-        let replica = &mut self.coordinators[place].replica;
+    pub(crate) fn heartbeat(&mut self, node_index: usize, term: u64) {
+        let replica = &mut self.coordinators[node_index].replica;
         if replica.term != term {
             return;
         }
@@ -161,56 +169,60 @@ impl World {
         for (next, matched) in leading.next.iter_mut().zip(&leading.matched) {
             *next = (*next).min(matched + 1);
         }
-        for other in self.others(place) {
-            self.send_entries(place, other);
+        for other in self.others(node_index) {
+            self.send_entries(node_index, other);
         }
         let wait = self.knobs.heartbeat_ms * MS;
-        self.wait(Node::Coordinator(place as u8), wait, Timer::Heartbeat { term });
+        self.wait(
+            Node::Coordinator(node_index as u8),
+            wait,
+            Timer::Heartbeat { term },
+        );
     }
 
     /// Continues with `then` after this node has confirmed that it still leads.
-    pub(crate) fn barrier(&mut self, place: usize, then: Continuation) {
-        let replica = &mut self.coordinators[place].replica;
+    pub(crate) fn barrier(&mut self, node_index: usize, then: Continuation) {
+        let replica = &mut self.coordinators[node_index].replica;
         let commit = replica.commit;
         let Role::Leader(leading) = &mut replica.role else {
-            return self.run_continuation(place, then, LogResult::Unknown);
+            return self.run_continuation(node_index, then, LogResult::Unknown);
         };
         leading.round += 1;
         let (round, index) = (leading.round, commit.max(leading.first));
         leading.barriers.push(Barrier { round, index, then });
-        for other in self.others(place) {
-            self.send_entries(place, other);
+        for other in self.others(node_index) {
+            self.send_entries(node_index, other);
         }
     }
 
-    fn pass_barriers(&mut self, place: usize) {
+    fn pass_barriers(&mut self, node_index: usize) {
         loop {
             let count = self.coordinators.len();
-            let replica = &mut self.coordinators[place].replica;
+            let replica = &mut self.coordinators[node_index].replica;
             let applied = replica.applied;
             let Role::Leader(leading) = &mut replica.role else {
                 return;
             };
             let mut echoed = leading.echoed.clone();
-            echoed[place] = leading.round;
+            echoed[node_index] = leading.round;
             echoed.sort_unstable();
-            let sure = echoed[(count - 1) / 2];
-            let passed = |barrier: &Barrier| barrier.round <= sure && barrier.index <= applied;
+            let quorum_round = echoed[(count - 1) / 2];
+            let passed = |barrier: &Barrier| barrier.round <= quorum_round && barrier.index <= applied;
             let Some(first) = leading.barriers.iter().position(passed) else {
                 return;
             };
             let barrier = leading.barriers.remove(first);
-            self.run_continuation(place, barrier.then, LogResult::Confirmed);
+            self.run_continuation(node_index, barrier.then, LogResult::Confirmed);
         }
     }
 
     /// Whether a majority has replied recently.
-    pub(crate) fn has_quorum(&self, place: usize) -> bool {
-        let Role::Leader(leading) = &self.coordinators[place].replica.role else {
+    pub(crate) fn has_quorum(&self, node_index: usize) -> bool {
+        let Role::Leader(leading) = &self.coordinators[node_index].replica.role else {
             return false;
         };
         let timeout = 2 * self.knobs.election_ms * MS;
-        let is_recent = |(other, at): (usize, &u64)| other == place || at + timeout > self.now;
+        let is_recent = |(other, at): (usize, &u64)| other == node_index || at + timeout > self.now;
         let recent = leading
             .last_reply_at
             .iter()
@@ -220,7 +232,7 @@ impl World {
         recent > self.coordinators.len() / 2
     }
 
-    pub(super) fn receive_append(&mut self, place: usize, from: Node, append: Append) {
+    pub(super) fn receive_append(&mut self, node_index: usize, from: Node, append: Append) {
         let Append {
             term,
             round,
@@ -228,11 +240,11 @@ impl World {
             previous: (previous_term, previous_index),
             entries,
         } = append;
-        if !self.follow(place, from, term, round) {
+        if !self.follow(node_index, from, term, round) {
             return;
         }
-        let now = self.monotonic(place);
-        let Coordinator { replica, driver } = &mut self.coordinators[place];
+        let now = self.monotonic(node_index);
+        let Coordinator { replica, driver } = &mut self.coordinators[node_index];
         driver.lag.receive(commit, replica.applied, now);
         let known = replica.term_at(previous_index);
         let before_snapshot = previous_index < replica.snapshot.index;
@@ -244,7 +256,7 @@ impl World {
                 round,
                 matched: Err(hint),
             };
-            return self.send(Node::Coordinator(place as u8), from, Message::Log(message));
+            return self.send(Node::Coordinator(node_index as u8), from, Message::Log(message));
         }
         let mut dropped = None;
         for (index, entry) in (previous_index + 1..).zip(&entries) {
@@ -264,7 +276,7 @@ impl World {
         replica.verified = replica.verified.min(replica.last_index());
         replica.commit = replica.commit.max(commit.min(replica.verified));
         if let Some((entries, committed)) = dropped {
-            let node = Node::Coordinator(place as u8);
+            let node = Node::Coordinator(node_index as u8);
             self.watch.sometimes(Sometimes::ProposalLostWithItsLeader);
             self.watch.record_event(&Event::Truncated {
                 node,
@@ -275,27 +287,27 @@ impl World {
                 return;
             }
         }
-        self.sync_log(place);
-        self.schedule_apply(place);
-        if !self.crash_point(Node::Coordinator(place as u8)) {
-            self.confirm_entries(place, round);
+        self.sync_log(node_index);
+        self.schedule_apply(node_index);
+        if !self.crash_point(Node::Coordinator(node_index as u8)) {
+            self.confirm_entries(node_index, round);
         }
     }
 
     /// Accepts the leader of this term; false for an earlier term.
-    fn follow(&mut self, place: usize, from: Node, term: u64, round: u64) -> bool {
-        self.adopt_term(place, term);
+    fn follow(&mut self, node_index: usize, from: Node, term: u64, round: u64) -> bool {
+        self.adopt_term(node_index, term);
         let Node::Coordinator(leader) = from else {
             return false;
         };
-        let replica = &mut self.coordinators[place].replica;
+        let replica = &mut self.coordinators[node_index].replica;
         if term < replica.term {
             let message = LogMessage::Appended {
                 term: replica.term,
                 round,
                 matched: Err(1),
             };
-            self.send(Node::Coordinator(place as u8), from, Message::Log(message));
+            self.send(Node::Coordinator(node_index as u8), from, Message::Log(message));
             return false;
         }
         if matches!(replica.role, Role::Leader(_)) {
@@ -303,45 +315,45 @@ impl World {
         }
         replica.role = Role::Follower;
         replica.leader = Some(leader);
-        self.note_leader_contact(place);
+        self.note_leader_contact(node_index);
         true
     }
 
     pub(super) fn receive_snapshot(
         &mut self,
-        place: usize,
+        node_index: usize,
         from: Node,
         (term, round): (u64, u64),
         snapshot: Snapshot,
     ) {
-        if !self.follow(place, from, term, round) {
+        if !self.follow(node_index, from, term, round) {
             return;
         }
         let index = snapshot.index;
-        let replica = &mut self.coordinators[place].replica;
+        let replica = &mut self.coordinators[node_index].replica;
         if index > replica.snapshot.index && index > replica.commit {
             replica.install(snapshot);
-            let node = Node::Coordinator(place as u8);
+            let node = Node::Coordinator(node_index as u8);
             self.watch.sometimes(Sometimes::SnapshotInstalled);
             self.watch.record_event(&Event::Installed { node, index });
         } else {
             replica.verified = replica.verified.max(index.min(replica.commit));
         }
-        self.confirm_entries(place, round);
+        self.confirm_entries(node_index, round);
     }
 
     pub(super) fn receive_appended(
         &mut self,
-        place: usize,
+        node_index: usize,
         from: Node,
         term: u64,
         round: u64,
         matched: Result<u64, u64>,
     ) {
-        self.adopt_term(place, term);
+        self.adopt_term(node_index, term);
         let Node::Coordinator(other) = from else { return };
         let (other, now) = (usize::from(other), self.now);
-        let replica = &mut self.coordinators[place].replica;
+        let replica = &mut self.coordinators[node_index].replica;
         let last = replica.last_index();
         if term != replica.term {
             return;
@@ -358,17 +370,17 @@ impl World {
             }
             Err(next) => {
                 leading.next[other] = next.clamp(leading.matched[other] + 1, last + 1);
-                self.send_entries(place, from);
+                self.send_entries(node_index, from);
             }
         }
-        self.count_matches(place);
-        self.pass_barriers(place);
+        self.advance_commit_index(node_index);
+        self.pass_barriers(node_index);
     }
 
     /// Commits entries of this term that are on the disks of a majority, with all earlier ones.
-    fn count_matches(&mut self, place: usize) {
+    fn advance_commit_index(&mut self, node_index: usize) {
         let count = self.coordinators.len();
-        let replica = &mut self.coordinators[place].replica;
+        let replica = &mut self.coordinators[node_index].replica;
         let Role::Leader(leading) = &replica.role else {
             return;
         };
@@ -377,51 +389,46 @@ impl World {
         let index = matched[(count - 1) / 2];
         if index > replica.commit && replica.term_at(index) == Some(replica.term) {
             replica.commit = index;
-            self.schedule_apply(place);
+            self.schedule_apply(node_index);
         }
     }
 
-    fn schedule_apply(&mut self, place: usize) {
-        let replica = &mut self.coordinators[place].replica;
+    fn schedule_apply(&mut self, node_index: usize) {
+        let replica = &mut self.coordinators[node_index].replica;
         if replica.apply_scheduled || replica.applied >= replica.commit {
             return;
         }
         replica.apply_scheduled = true;
-        let node = Node::Coordinator(place as u8);
+        let node = Node::Coordinator(node_index as u8);
         let commit = replica.commit;
         let lag = self.duration_at(node, "lag", commit, (0, self.knobs.apply_lag_us));
         self.wait(node, lag, Timer::Apply);
     }
 
-    pub(crate) fn apply_committed(&mut self, place: usize) {
-        let node = Node::Coordinator(place as u8);
+    pub(crate) fn apply_committed(&mut self, node_index: usize) {
+        let node = Node::Coordinator(node_index as u8);
         let (incarnation, _) = self.incarnation(node);
-        self.coordinators[place].replica.apply_scheduled = false;
+        self.coordinators[node_index].replica.apply_scheduled = false;
         while self.is_running(node, incarnation) && self.watch.broken.is_none() {
-            let replica = &self.coordinators[place].replica;
+            let replica = &self.coordinators[node_index].replica;
             if replica.applied >= replica.commit {
                 break;
             }
-            self.apply_next(place);
-            let now = self.monotonic(place);
-            let driver = &mut self.coordinators[place].driver;
-            if driver.ready.is_some() {
-                driver.lag.lead(now);
-            }
+            self.apply_next(node_index);
             self.crash_point(node);
         }
         if self.is_running(node, incarnation) {
-            let replica = &mut self.coordinators[place].replica;
+            let replica = &mut self.coordinators[node_index].replica;
             if replica.applied >= replica.snapshot.index + self.knobs.snapshot_every {
                 replica.take_snapshot();
             }
-            self.pass_barriers(place);
+            self.pass_barriers(node_index);
         }
     }
 
-    fn apply_next(&mut self, place: usize) {
-        let node = Node::Coordinator(place as u8);
-        let replica = &mut self.coordinators[place].replica;
+    fn apply_next(&mut self, node_index: usize) {
+        let node = Node::Coordinator(node_index as u8);
+        let replica = &mut self.coordinators[node_index].replica;
         let index = replica.applied + 1;
         let Some(entry) = replica.entry(index).cloned() else {
             replica.applied = replica.commit;
@@ -435,7 +442,7 @@ impl World {
             .last_key_value()
             .is_none_or(|(_, (known, _))| index > *known);
         let safe = !first || self.is_on_quorum(index, &entry);
-        let replica = &mut self.coordinators[place].replica;
+        let replica = &mut self.coordinators[node_index].replica;
         let touched = match &entry.command {
             Some(Command::Decide(proposal)) => vec![proposal.transaction],
             Some(Command::Acknowledge { transactions, .. } | Command::Forget { transactions }) if first => {
@@ -461,12 +468,12 @@ impl World {
         if first {
             let commits = &mut self.watch.history.committed_entries;
             // The node that applies an entry has reached the term in which the entry was committed, or a later one.
-            let term = self.coordinators[place].replica.term;
+            let term = self.coordinators[node_index].replica.term;
             let last = commits.last_key_value().map_or(0, |(last, _)| *last);
             commits.insert(term.max(last), (index, entry.term));
             self.count_applied(&entry, applied.as_ref(), before.first().map(|(_, record)| record));
             for (transaction, record) in &before {
-                if !self.coordinators[place]
+                if !self.coordinators[node_index]
                     .replica
                     .table
                     .records()
@@ -480,13 +487,13 @@ impl World {
                 }
             }
         }
-        let replica = &mut self.coordinators[place].replica;
+        let replica = &mut self.coordinators[node_index].replica;
         if let Role::Leader(leading) = &mut replica.role {
             if leading.timed_out.remove(&index) {
                 self.watch.sometimes(Sometimes::TimedOutProposalApplied);
             }
             if let (Some(then), Some(applied)) = (leading.waiting.remove(&index), applied) {
-                self.run_continuation(place, then, LogResult::Applied(applied));
+                self.run_continuation(node_index, then, LogResult::Applied(applied));
             }
         }
     }

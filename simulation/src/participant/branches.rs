@@ -13,7 +13,7 @@ use crate::state::{BranchCaller, BranchEntry, CallKind};
 use crate::world::{Timer, World};
 
 impl World {
-    pub(super) fn receive_input(&mut self, place: usize, sender: Sender, message: Message) {
+    pub(super) fn receive_input(&mut self, node_index: usize, sender: Sender, message: Message) {
         let Message::Input {
             mut transaction,
             request_hash,
@@ -25,8 +25,8 @@ impl World {
         else {
             unreachable!("unexpected message to a participant: {message:?}")
         };
-        let now = self.wall_clock(Node::Participant(place as u8));
-        let participant = &mut self.participants[place];
+        let now = self.wall_clock(Node::Participant(node_index as u8));
+        let participant = &mut self.participants[node_index];
         let deadline = now.after(Duration::from_millis(remaining_ms));
         let kind = match &mut input {
             BranchInput::Prepare(request) => {
@@ -51,32 +51,32 @@ impl World {
             kind,
         };
         if participant.is_serving {
-            self.step_branch(place, transaction, input, Some(caller));
+            self.step_branch(node_index, transaction, input, Some(caller));
         } else {
             let refusal = caller.refusal(RefusalReason::NoLeader);
-            self.respond(place, transaction, caller, refusal);
+            self.respond(node_index, transaction, caller, refusal);
         }
     }
 
     /// Gives one input to a branch and carries out the effects. Does nothing if the participant is down.
     pub(super) fn step_branch(
         &mut self,
-        place: usize,
+        node_index: usize,
         transaction: TransactionId,
         input: BranchInput,
         caller: Option<BranchCaller>,
     ) {
-        let me = Node::Participant(place as u8);
+        let me = Node::Participant(node_index as u8);
         if !self.incarnation(me).1 {
             return;
         }
         if let Some(caller) = caller
-            && let Some(reply) = self.reply_without_branch(place, transaction, caller, &input)
+            && let Some(reply) = self.reply_without_branch(node_index, transaction, caller, &input)
         {
-            return self.respond(place, transaction, caller, reply);
+            return self.respond(node_index, transaction, caller, reply);
         }
         let now = self.wall_clock(me);
-        let node = &mut self.participants[place];
+        let node = &mut self.participants[node_index];
         let entry = node.branches.entry(transaction).or_insert_with(|| BranchEntry {
             branch: Branch::unknown(transaction),
             promised_at: None,
@@ -89,14 +89,14 @@ impl World {
         let effects = entry.branch.advance(input, now);
         let only_read = !had_only_read && entry.branch.is_read_only();
         let (to, expires) = (entry.branch.phase().clone(), entry.branch.join_deadline());
-        self.record_phase_change(place, transaction, &from, &to);
+        self.record_phase_change(node_index, transaction, &from, &to);
         if let Some(deadline) = expires.filter(|_| joins) {
             let left = deadline.since(now).as_micros() as u64;
             self.wait(me, left, Timer::JoinExpires { transaction });
         }
-        self.carry_out_branch(place, transaction, effects);
+        self.carry_out_branch(node_index, transaction, effects);
         let is_up = self.incarnation(me).1;
-        let node = &mut self.participants[place];
+        let node = &mut self.participants[node_index];
         // This must follow the effects, because it may forget the branch immediately, and the callers need their answers first.
         if only_read && is_up {
             for forgotten in node.read_only.insert(transaction, deadline.unwrap_or(now), now) {
@@ -111,7 +111,7 @@ impl World {
 
     fn record_phase_change(
         &mut self,
-        place: usize,
+        node_index: usize,
         transaction: TransactionId,
         from: &BranchPhase,
         to: &BranchPhase,
@@ -119,7 +119,7 @@ impl World {
         if std::mem::discriminant(from) == std::mem::discriminant(to) {
             return;
         }
-        let at = place as u8;
+        let at = node_index as u8;
         self.watch.record_event(&Event::BranchMoved {
             at,
             transaction,
@@ -127,7 +127,7 @@ impl World {
             to,
         });
         let now = Duration::from_micros(self.now);
-        let node = &mut self.participants[place];
+        let node = &mut self.participants[node_index];
         match (from, to) {
             (_, BranchPhase::Prepared(promise)) => {
                 node.in_doubt.note_prepared(transaction, promise.prepared_at, now);
@@ -146,13 +146,13 @@ impl World {
     /// not registered, or there are too many branches.
     fn reply_without_branch(
         &mut self,
-        place: usize,
+        node_index: usize,
         transaction: TransactionId,
         caller: BranchCaller,
         input: &BranchInput,
     ) -> Option<Reply> {
-        let now = self.wall_clock(Node::Participant(place as u8));
-        let node = &self.participants[place];
+        let now = self.wall_clock(Node::Participant(node_index as u8));
+        let node = &self.participants[node_index];
         if node.branches.contains_key(&transaction) {
             return None;
         }
@@ -163,7 +163,7 @@ impl World {
                     self.watch
                         .sometimes(Sometimes::LateCommitOfTheForgottenAcknowledged);
                 }
-                return self.reply_to(place, transaction, caller, &BranchEffect::Acknowledge);
+                return self.reply_to(node_index, transaction, caller, &BranchEffect::Acknowledge);
             }
             Admission::Expired => RefusalReason::Expired,
             Admission::Premature => RefusalReason::Premature,
@@ -175,11 +175,11 @@ impl World {
         Some(caller.refusal(why))
     }
 
-    pub(super) fn join_expires(&mut self, place: usize, transaction: TransactionId) {
-        let entry = self.participants[place].branches.get(&transaction);
+    pub(super) fn expire_join(&mut self, node_index: usize, transaction: TransactionId) {
+        let entry = self.participants[node_index].branches.get(&transaction);
         if entry.is_some_and(|entry| entry.branch.join_deadline().is_some()) {
             self.watch.sometimes(Sometimes::JoinedWorkExpired);
-            self.step_branch(place, transaction, BranchInput::DeadlinePassed, None);
+            self.step_branch(node_index, transaction, BranchInput::DeadlinePassed, None);
         }
     }
 }

@@ -8,41 +8,41 @@ use crate::world::{Timer, World};
 
 impl World {
     /// Writes the record. The branch waits for a forced record to be durable before its next input; it does not wait for other records.
-    pub(super) fn record(&mut self, place: usize, id: TransactionId, record: Record) {
+    pub(super) fn record(&mut self, node_index: usize, id: TransactionId, record: Record) {
         let (is_promise, is_forced) = (matches!(record, Record::Prepared(..)), record.must_be_durable());
-        let position = self.write(place, record, is_forced);
-        let node = &mut self.participants[place];
+        let position = self.write(node_index, record, is_forced);
+        let node = &mut self.participants[node_index];
         if is_promise && let Some(entry) = node.branches.get_mut(&id) {
             entry.promised_at = Some(Position(position));
         }
         if is_forced {
             node.recording.insert(position, id);
         } else {
-            self.step_branch(place, id, BranchInput::Recorded, None);
+            self.step_branch(node_index, id, BranchInput::Recorded, None);
         }
     }
 
-    pub(super) fn write(&mut self, place: usize, record: Record, forced: bool) -> u64 {
-        let node = &mut self.participants[place];
+    pub(super) fn write(&mut self, node_index: usize, record: Record, forced: bool) -> u64 {
+        let node = &mut self.participants[node_index];
         let Position(position) = node.disks.used.journal.append(record);
         if forced {
             node.forced_upto = position;
         }
         if let Some(record) = node.disks.used.journal.record_at(position) {
             self.watch.record_event(&Event::Written {
-                at: place as u8,
+                at: node_index as u8,
                 position,
                 record,
                 forced,
             });
         }
-        self.sync(place);
+        self.sync(node_index);
         position
     }
 
     /// Starts a sync of all written records, unless one is running or no forced record needs it.
-    fn sync(&mut self, place: usize) {
-        let node = &mut self.participants[place];
+    fn sync(&mut self, node_index: usize) {
+        let node = &mut self.participants[node_index];
         let journal = &node.disks.used.journal;
         if node.syncing.is_some() || node.forced_upto <= journal.durable() {
             return;
@@ -50,17 +50,17 @@ impl World {
         let upto = journal.end();
         node.syncing = Some(upto);
         let range = (self.knobs.sync_min_us, self.knobs.sync_max_us);
-        let me = Node::Participant(place as u8);
+        let me = Node::Participant(node_index as u8);
         let duration = self.duration_at(me, "sync", upto, range);
         self.wait(me, duration, Timer::Synced { upto });
     }
 
-    pub(super) fn finish_sync(&mut self, place: usize, upto: u64) {
-        let (at, me) = (place as u8, Node::Participant(place as u8));
+    pub(super) fn finish_sync(&mut self, node_index: usize, upto: u64) {
+        let (at, me) = (node_index as u8, Node::Participant(node_index as u8));
         if self.sync_fails(me) {
             return;
         }
-        let node = &mut self.participants[place];
+        let node = &mut self.participants[node_index];
         node.syncing = None;
         let (before, journal) = (node.durable.state, &mut node.disks.used.journal);
         let from = journal.durable() + 1;
@@ -74,12 +74,12 @@ impl World {
         if self.crash_point(me) {
             return;
         }
-        self.after_sync(place, before);
-        let node = &mut self.participants[place];
+        self.after_sync(node_index, before);
+        let node = &mut self.participants[node_index];
         let waiting = node.recording.split_off(&(upto + 1));
         for id in std::mem::replace(&mut node.recording, waiting).into_values() {
-            self.step_branch(place, id, BranchInput::Recorded, None);
+            self.step_branch(node_index, id, BranchInput::Recorded, None);
         }
-        self.sync(place);
+        self.sync(node_index);
     }
 }

@@ -11,8 +11,8 @@ use crate::state::{BranchCaller, CallKind};
 use crate::world::{Timer, World};
 
 impl World {
-    pub(super) fn carry_out_branch(&mut self, place: usize, id: TransactionId, effects: BranchEffects) {
-        let node = Node::Participant(place as u8);
+    pub(super) fn carry_out_branch(&mut self, node_index: usize, id: TransactionId, effects: BranchEffects) {
+        let node = Node::Participant(node_index as u8);
         for effect in effects {
             match effect {
                 BranchEffect::Prepare(_)
@@ -20,16 +20,16 @@ impl World {
                 | BranchEffect::Extend { .. }
                 | BranchEffect::RequestVote { .. }
                 | BranchEffect::Commit { .. }
-                | BranchEffect::Abort { .. } => self.start_resource_call(place, id, effect),
-                BranchEffect::Record(record) => self.record(place, id, record),
-                BranchEffect::Note(record) => _ = self.write(place, record, false),
-                BranchEffect::Inquire => self.queue_inquiry(place, id),
+                | BranchEffect::Abort { .. } => self.start_resource_call(node_index, id, effect),
+                BranchEffect::Record(record) => self.record(node_index, id, record),
+                BranchEffect::Note(record) => _ = self.write(node_index, record, false),
+                BranchEffect::Inquire => self.queue_inquiry(node_index, id),
                 BranchEffect::Refuse(ref violation) => {
                     self.watch.alarm(node, id, violation);
-                    self.answer(place, id, &effect);
+                    self.answer(node_index, id, &effect);
                 }
                 BranchEffect::Ignored(_) => {}
-                answer => self.answer(place, id, &answer),
+                answer => self.answer(node_index, id, &answer),
             }
             if self.crash_point(node) {
                 return;
@@ -38,18 +38,18 @@ impl World {
     }
 
     /// Answers the callers that wait for this effect. `Answer` and `AnswerJoin` are for the latest caller only.
-    fn answer(&mut self, place: usize, id: TransactionId, effect: &BranchEffect) {
-        let entry = self.participants[place].branches.get_mut(&id);
+    fn answer(&mut self, node_index: usize, id: TransactionId, effect: &BranchEffect) {
+        let entry = self.participants[node_index].branches.get_mut(&id);
         let Some(entry) = entry else { return };
         let others = match effect {
             BranchEffect::AnswerJoin(_) | BranchEffect::Answer(_) => entry.callers.len() - 1,
             _ => 0,
         };
         for caller in entry.callers.split_off(others) {
-            match self.reply_to(place, id, caller, effect) {
-                Some(reply) => self.respond(place, id, caller, reply),
+            match self.reply_to(node_index, id, caller, effect) {
+                Some(reply) => self.respond(node_index, id, caller, reply),
                 None => {
-                    let entry = self.participants[place].branches.get_mut(&id);
+                    let entry = self.participants[node_index].branches.get_mut(&id);
                     entry.into_iter().for_each(|entry| entry.callers.push(caller));
                 }
             }
@@ -59,12 +59,12 @@ impl World {
     /// Converts an effect to the reply for a caller of the branch. None if the caller waits for another effect.
     pub(super) fn reply_to(
         &self,
-        place: usize,
+        node_index: usize,
         id: TransactionId,
         caller: BranchCaller,
         effect: &BranchEffect,
     ) -> Option<Reply> {
-        let node = &self.participants[place];
+        let node = &self.participants[node_index];
         Some(match (caller.kind, effect) {
             (CallKind::Join, BranchEffect::AnswerPendingJoin(answer) | BranchEffect::AnswerJoin(answer)) => {
                 Reply::Joined(Some((node.process, answer.clone())))
@@ -91,7 +91,7 @@ impl World {
 
     pub(super) fn respond(
         &mut self,
-        place: usize,
+        node_index: usize,
         transaction: TransactionId,
         caller: BranchCaller,
         reply: Reply,
@@ -102,19 +102,19 @@ impl World {
             call: caller.call,
             reply,
         };
-        self.reply(Node::Participant(place as u8), caller.sender, message);
+        self.reply(Node::Participant(node_index as u8), caller.sender, message);
     }
 
     /// Starts a call of the resource manager, which takes simulated time.
-    fn start_resource_call(&mut self, place: usize, transaction: TransactionId, work: BranchEffect) {
-        let (at, what) = (place as u8, ResourceCall::of(&work));
+    fn start_resource_call(&mut self, node_index: usize, transaction: TransactionId, work: BranchEffect) {
+        let (at, what) = (node_index as u8, ResourceCall::of(&work));
         self.watch.record_event(&Event::WorkBegan {
             at,
             transaction,
             what,
         });
         let (incarnation, _) = self.incarnation(Node::Participant(at));
-        let node = &mut self.participants[place];
+        let node = &mut self.participants[node_index];
         node.work_count += 1;
         let count = u64::from(incarnation) << 32 ^ node.work_count;
         let (me, work) = (Node::Participant(at), Box::new(work));
@@ -123,9 +123,14 @@ impl World {
         self.wait(me, duration, Timer::WorkDone { transaction, work });
     }
 
-    pub(super) fn work_done(&mut self, place: usize, transaction: TransactionId, work: BranchEffect) {
+    pub(super) fn finish_resource_call(
+        &mut self,
+        node_index: usize,
+        transaction: TransactionId,
+        work: BranchEffect,
+    ) {
         let what = ResourceCall::of(&work);
-        let bank = &mut self.participants[place].disks.used.bank;
+        let bank = &mut self.participants[node_index].disks.used.bank;
         let before = bank.books.balance;
         let mut repeated = false;
         let input = match work {
@@ -146,7 +151,7 @@ impl World {
         };
         let balance = bank.books.balance;
         self.watch.record_event(&Event::WorkDone {
-            at: place as u8,
+            at: node_index as u8,
             transaction,
             what,
             result: format!("{input:?}"),
@@ -154,8 +159,8 @@ impl World {
             changed: balance != before,
             balance,
         });
-        if !self.crash_point(Node::Participant(place as u8)) {
-            self.step_branch(place, transaction, input, None);
+        if !self.crash_point(Node::Participant(node_index as u8)) {
+            self.step_branch(node_index, transaction, input, None);
         } else if what == ResourceCall::Commit {
             self.watch.sometimes(Sometimes::CrashedBetweenEffectAndRecord);
         }

@@ -11,8 +11,8 @@ use crate::world::{Timer, World};
 
 impl World {
     /// If the watermark has risen and the cluster has registered this generation, makes the watermark durable. Schedules the next check.
-    pub(super) fn forget(&mut self, place: usize) {
-        let node = &self.participants[place];
+    pub(super) fn forget(&mut self, node_index: usize) {
+        let node = &self.participants[node_index];
         let rises = node.watermark > node.durable.state.watermark();
         if let Some(below) = node.watermark.below().filter(|_| rises && node.is_registered) {
             let record = Record::Closed {
@@ -21,16 +21,16 @@ impl World {
                 identity: None,
                 below,
             };
-            self.write(place, record, true);
+            self.write(node_index, record, true);
         }
         let pause = self.knobs.forget_pause_ms * MS;
-        self.wait(Node::Participant(place as u8), pause, Timer::Forget);
+        self.wait(Node::Participant(node_index as u8), pause, Timer::Forget);
     }
 
-    pub(super) fn forget_closed(&mut self, place: usize, closed: DurableWatermark) {
-        let (at, below) = (place as u8, closed.below);
+    pub(super) fn forget_closed(&mut self, node_index: usize, closed: DurableWatermark) {
+        let (at, below) = (node_index as u8, closed.below);
         self.watch.record_event(&Event::Closed { at, below });
-        let node = &mut self.participants[place];
+        let node = &mut self.participants[node_index];
         node.branches
             .retain(|id, entry| *id >= below || !entry.branch.is_finished());
         let needed = node.durable.retention.first_needed(below);

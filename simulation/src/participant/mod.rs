@@ -1,11 +1,11 @@
-//! A participant: a model of the driver that `participant/src` has around [`Branch`](unanimo_core::Branch), with a journal and a
+//! A simulated participant: a model of the [`Branch`](unanimo_core::Branch) driver in `participant/src`, with a journal and a
 //! resource manager that lose unsynced state in a crash.
 
 mod branches;
 mod disk;
-mod doubts;
 mod effects;
 mod forgetting;
+mod inquiry;
 mod recovery;
 
 use crate::message::{CoordinatorReply, CoordinatorRequest, Message};
@@ -13,40 +13,48 @@ use crate::node::{Node, Sender};
 use crate::world::{Timer, World};
 
 impl World {
-    pub(crate) fn participant_timer(&mut self, place: usize, timer: Timer) {
+    pub(crate) fn participant_timer(&mut self, node_index: usize, timer: Timer) {
         match timer {
-            Timer::Synced { upto } => self.finish_sync(place, upto),
-            Timer::WorkDone { transaction, work } => self.work_done(place, transaction, *work),
-            Timer::Register => self.register(place),
-            Timer::Inquire => self.inquire(place),
-            Timer::JoinExpires { transaction } => self.join_expires(place, transaction),
-            Timer::Forget => self.forget(place),
+            Timer::Synced { upto } => self.finish_sync(node_index, upto),
+            Timer::WorkDone { transaction, work } => {
+                self.finish_resource_call(node_index, transaction, *work)
+            }
+            Timer::Register => self.register(node_index),
+            Timer::Inquire => self.inquire(node_index),
+            Timer::JoinExpires { transaction } => self.expire_join(node_index, transaction),
+            Timer::Forget => self.forget(node_index),
             _ => unreachable!("unexpected timer at a participant: {timer:?}"),
         }
     }
 
-    pub(crate) fn participant_receives(&mut self, place: usize, sender: Sender, message: Message) {
+    pub(crate) fn participant_receives(&mut self, node_index: usize, sender: Sender, message: Message) {
         match message {
             Message::Answered { call, answer } => match answer {
-                CoordinatorReply::Inquired(answers) if self.participants[place].inquiry == call => {
-                    self.handle_inquiry_answers(place, answers);
+                CoordinatorReply::Inquired(answers) if self.participants[node_index].inquiry == call => {
+                    self.handle_inquiry_answers(node_index, answers);
                 }
-                CoordinatorReply::Registered(is_newest) => self.handle_registration_reply(place, is_newest),
+                CoordinatorReply::Registered(is_newest) => {
+                    self.handle_registration_reply(node_index, is_newest)
+                }
                 // Registrations and inquiries are retried anyway.
                 _ => {}
             },
-            message => self.receive_input(place, sender, message),
+            message => self.receive_input(node_index, sender, message),
         }
     }
 
     /// Calls the next coordinator. Returns the number of the call.
-    fn call_coordinator(&mut self, place: usize, ask: CoordinatorRequest) -> u64 {
-        let node = &mut self.participants[place];
+    fn call_coordinator(&mut self, node_index: usize, ask: CoordinatorRequest) -> u64 {
+        let node = &mut self.participants[node_index];
         node.coordinator = (node.coordinator + 1) % self.coordinators.len() as u8;
         let to = Node::Coordinator(node.coordinator);
         self.calls += 1;
         let call = self.calls;
-        self.send(Node::Participant(place as u8), to, Message::Call { call, ask });
+        self.send(
+            Node::Participant(node_index as u8),
+            to,
+            Message::Call { call, ask },
+        );
         call
     }
 }

@@ -19,8 +19,8 @@ use crate::world::{Timer, World};
 const REGISTRATION_RETRY_MS: u64 = 200;
 
 impl World {
-    pub(crate) fn crash_participant(&mut self, place: usize, keep: u64) {
-        let node = &mut self.participants[place];
+    pub(crate) fn crash_participant(&mut self, node_index: usize, keep: u64) {
+        let node = &mut self.participants[node_index];
         if !node.is_serving {
             self.watch.sometimes(Sometimes::CrashedInRecovery);
         }
@@ -36,47 +36,51 @@ impl World {
         *node = Participant::new(&self.knobs, disks);
         let disk = &mut node.disks.used;
         let durable = disk.journal.durable();
-        let left = Some(disk.journal.crash(keep));
+        let journal_tail = Some(disk.journal.crash(keep));
         disk.bank.crash();
-        let (node, lost) = (Node::Participant(place as u8), 0);
-        self.watch.record_event(&Event::Crashed { node, left, lost });
-        self.report_records_on_disk(place, durable + 1);
+        let (node, lost) = (Node::Participant(node_index as u8), 0);
+        self.watch.record_event(&Event::Crashed {
+            node,
+            journal_tail,
+            lost,
+        });
+        self.report_records_on_disk(node_index, durable + 1);
     }
 
     /// Reports the records on disk from this position on.
-    fn report_records_on_disk(&mut self, place: usize, from: u64) {
-        let at = place as u8;
-        let records = self.participants[place].disks.used.journal.records();
+    fn report_records_on_disk(&mut self, node_index: usize, from: u64) {
+        let at = node_index as u8;
+        let records = self.participants[node_index].disks.used.journal.records();
         for (Position(position), record) in records.filter(|(position, _)| position.0 >= from) {
             self.watch.record_event(&Event::OnDisk { at, position, record });
         }
     }
 
     /// Replaces the disk by its old copy, if there is one and the newest disk is in use.
-    pub(crate) fn fall_back(&mut self, place: usize, down_ms: u64) {
-        if self.participants[place].disks.can_fall_back() {
-            self.crash(Node::Participant(place as u8), down_ms, 1000);
-            if self.participants[place].disks.fall_back() {
-                self.disk_replaced(place, true);
+    pub(crate) fn fall_back(&mut self, node_index: usize, down_ms: u64) {
+        if self.participants[node_index].disks.can_fall_back() {
+            self.crash(Node::Participant(node_index as u8), down_ms, 1000);
+            if self.participants[node_index].disks.fall_back() {
+                self.report_disk_replaced(node_index, true);
             }
         }
     }
 
-    fn disk_replaced(&mut self, place: usize, old: bool) {
-        let (at, disk) = (place as u8, &self.participants[place].disks.used);
+    fn report_disk_replaced(&mut self, node_index: usize, old: bool) {
+        let (at, disk) = (node_index as u8, &self.participants[node_index].disks.used);
         let end = if old { disk.journal.end() } else { 0 };
         let node = Node::Participant(at);
         self.watch.record_event(&Event::DiskReplaced { node, end, old });
-        self.report_records_on_disk(place, 0);
+        self.report_records_on_disk(node_index, 0);
     }
 
-    pub(crate) fn start_participant(&mut self, place: usize) {
-        let (at, me) = (place as u8, Node::Participant(place as u8));
+    pub(crate) fn start_participant(&mut self, node_index: usize) {
+        let (at, me) = (node_index as u8, Node::Participant(node_index as u8));
         if self.crash_point(me) {
             return;
         }
         let ((incarnation, _), now) = (self.incarnation(me), Duration::from_micros(self.now));
-        let node = &mut self.participants[place];
+        let node = &mut self.participants[node_index];
         let runs_from_a_copy = node.disks.runs_from_a_copy();
         let (journal, bank) = (&node.disks.used.journal, &mut node.disks.used.bank);
         let mut recovery = Recovery::default();
@@ -87,7 +91,7 @@ impl World {
             }
         }
         let state = node.durable.state;
-        // The incarnation stands in for a generation's random bits, so that starts from copies of one disk get different generations.
+        // The incarnation replaces a generation's random bits, so that starts from copies of one disk get different generations.
         node.process = state.generation.next(incarnation);
         let can_continue = self.knobs.shared_journal > 0 && state.reach.position().is_none();
         node.is_unlisted = can_continue && journal.end() > 0 && !runs_from_a_copy;
@@ -126,15 +130,15 @@ impl World {
             true => Record::Registered { generation, identity },
             false => Record::Started { cluster, generation },
         };
-        self.write(place, record, true);
-        self.inquire(place);
-        self.forget(place);
+        self.write(node_index, record, true);
+        self.inquire(node_index);
+        self.forget(node_index);
         self.crash_point(me);
     }
 
     /// Called after a sync, which may have made a Started, Registered or Closed record durable. `before` is the state before the sync.
-    pub(super) fn after_sync(&mut self, place: usize, before: JournalState) {
-        let (at, node) = (place as u8, &mut self.participants[place]);
+    pub(super) fn after_sync(&mut self, node_index: usize, before: JournalState) {
+        let (at, node) = (node_index as u8, &mut self.participants[node_index]);
         let (generation, state) = (node.start.generation, node.durable.state);
         if !std::mem::replace(&mut node.is_serving, true) {
             let holds = node.disks.used.bank.holds();
@@ -147,35 +151,38 @@ impl World {
                 generation,
                 without_hold,
             });
-            self.register(place);
+            self.register(node_index);
         }
-        let node = &mut self.participants[place];
+        let node = &mut self.participants[node_index];
         if !node.is_registered && state.reach.position().is_none() {
             node.is_registered = true;
             node.disks.forget_newest();
             self.watch.record_event(&Event::Registered { at, generation });
         }
         if let Some(closed) = state.closed.filter(|closed| before.closed != Some(*closed)) {
-            self.forget_closed(place, closed);
+            self.forget_closed(node_index, closed);
         }
     }
 
     /// Registers, with retries until the cluster confirms it.
-    pub(super) fn register(&mut self, place: usize) {
-        let node = &self.participants[place];
+    pub(super) fn register(&mut self, node_index: usize) {
+        let node = &self.participants[node_index];
         if !node.is_registered || node.is_unlisted {
             let command = Command::Register {
-                participant: self.ids[place].clone(),
-                registration: self.registration(place),
+                participant: self.ids[node_index].clone(),
+                registration: self.registration(node_index),
             };
-            self.call_coordinator(place, CoordinatorRequest::Register(command));
-            let me = Node::Participant(place as u8);
+            self.call_coordinator(node_index, CoordinatorRequest::Register(command));
+            let me = Node::Participant(node_index as u8);
             self.wait(me, REGISTRATION_RETRY_MS * MS, Timer::Register);
         }
     }
 
-    pub(super) fn handle_registration_reply(&mut self, place: usize, is_newest: bool) {
-        let (me, node) = (Node::Participant(place as u8), &mut self.participants[place]);
+    pub(super) fn handle_registration_reply(&mut self, node_index: usize, is_newest: bool) {
+        let (me, node) = (
+            Node::Participant(node_index as u8),
+            &mut self.participants[node_index],
+        );
         // After a refusal an unlisted process stays unlisted, so it registers again with the current end of its journal.
         node.is_unlisted &= !is_newest;
         if !node.is_serving || node.is_registered {
@@ -183,7 +190,7 @@ impl World {
         }
         if is_newest {
             let (generation, identity) = (node.start.generation, None);
-            self.write(place, Record::Registered { generation, identity }, true);
+            self.write(node_index, Record::Registered { generation, identity }, true);
             self.crash_point(me);
             return;
         }
@@ -192,8 +199,8 @@ impl World {
         self.watch.sometimes(Sometimes::OldCopyRefused);
         self.watch.record_event(&Event::Stopped { node: me, why });
         self.crash(me, 100, 1000);
-        if self.participants[place].disks.restore_newest() {
-            self.disk_replaced(place, false);
+        if self.participants[node_index].disks.restore_newest() {
+            self.report_disk_replaced(node_index, false);
         }
     }
 }

@@ -153,8 +153,8 @@ impl MutantsArguments {
     }
 }
 
-fn exit_code(good: bool) -> ExitCode {
-    if good {
+fn exit_code(is_success: bool) -> ExitCode {
+    if is_success {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE

@@ -135,7 +135,7 @@ impl Drop for PanicReporter {
 /// Runs these seeds. With `stop_at_first` it stops after the first seed that violates a rule.
 pub fn simulate(seeds: std::ops::Range<u64>, jobs: usize, hashes: bool, stop_at_first: bool) -> Report {
     let started = Instant::now();
-    let keep = if hashes {
+    let format = if hashes {
         TranscriptFormat::Hash
     } else {
         TranscriptFormat::Nothing
@@ -149,9 +149,9 @@ pub fn simulate(seeds: std::ops::Range<u64>, jobs: usize, hashes: bool, stop_at_
             if seed >= seeds.end || (stop_at_first && found.load(Ordering::Relaxed)) {
                 break;
             }
-            let named = PanicReporter(seed);
-            let outcome = run(&Rc::new(draw(seed)), keep);
-            drop(named);
+            let reporter = PanicReporter(seed);
+            let outcome = run(&Rc::new(draw(seed)), format);
+            drop(reporter);
             if outcome.broken.is_some() {
                 found.store(true, Ordering::Relaxed);
             }

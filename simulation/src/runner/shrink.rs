@@ -2,7 +2,7 @@
 //! shorter run, and default knobs, and keeps each change after which the same rule is still violated.
 //!
 //! Removing a part changes nothing else, because each draw of a run depends only on its purpose
-//! ([`Rng`](crate::chance::Rng)). The fates of messages are recorded first, so that they can be removed like other parts.
+//! ([`Rng`](crate::rng::Rng)). The fates of messages are recorded first, so that they can be removed like other parts.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -75,9 +75,9 @@ impl Shrinker {
             Fates::Drawn => usize::MAX / 2,
             Fates::Listed(fates) => fates.len(),
         };
-        let usual = Knobs::default().list();
+        let defaults = Knobs::default().list();
         let knobs = self.schedule.knobs.list();
-        let changed = knobs.iter().zip(&usual).filter(|(one, other)| one != other);
+        let changed = knobs.iter().zip(&defaults).filter(|(one, other)| one != other);
         fates + self.schedule.works.len() + self.schedule.faults.len() + changed.count()
     }
 
@@ -144,33 +144,33 @@ impl Shrinker {
     }
 
     /// Tries to remove ranges from a list, halving the length of the ranges after each pass.
-    fn remove_ranges(&mut self, mut count: usize, leave: impl Fn(&mut Schedule, usize, usize)) {
-        let mut stretch = count.next_power_of_two();
-        while stretch > 0 {
+    fn remove_ranges(&mut self, mut count: usize, remove_range: impl Fn(&mut Schedule, usize, usize)) {
+        let mut length = count.next_power_of_two();
+        while length > 0 {
             let mut from = 0;
             while from < count {
-                let to = (from + stretch).min(count);
+                let to = (from + length).min(count);
                 let mut candidate = self.schedule.clone();
-                leave(&mut candidate, from, to);
+                remove_range(&mut candidate, from, to);
                 if self.accept_if_failing(candidate) {
                     count -= to - from;
                 } else {
                     from = to;
                 }
             }
-            stretch /= 2;
+            length /= 2;
         }
     }
 
     /// Resets each knob to its default.
     fn reset_knobs(&mut self) {
-        for (name, usual) in Knobs::default().list() {
+        for (name, default_value) in Knobs::default().list() {
             let mut candidate = self.schedule.clone();
             let Some(knob) = candidate.knobs.named(name) else {
                 continue;
             };
-            if *knob != usual && name != "faults_until_ms" {
-                *knob = usual;
+            if *knob != default_value && name != "faults_until_ms" {
+                *knob = default_value;
                 self.accept_if_failing(candidate);
             }
         }

@@ -2,9 +2,9 @@
 //! reaches deeper states than one with all kinds.
 
 use super::{Fates, Fault, FaultKind, Knobs, Move, RequestKind, Schedule, Work};
-use crate::chance::Rng;
 use crate::idempotency_key::{Key, KeyUser};
 use crate::node::Node;
+use crate::rng::Rng;
 
 /// The schedule of a seed.
 pub(crate) fn draw(seed: u64) -> Schedule {
@@ -22,74 +22,74 @@ pub(crate) fn draw(seed: u64) -> Schedule {
 
 /// Draws the knobs: one of a few values, or a number from a range.
 fn draw_knobs(seed: u64) -> Knobs {
-    let mut chance = Rng::of(seed, "knobs", 0);
-    let some = |chance: &mut Rng, often: u64, high: u64| {
-        if chance.permille(often) {
-            chance.between(1, high)
+    let mut rng = Rng::of(seed, "knobs", 0);
+    let optional_rate = |rng: &mut Rng, permille: u64, high: u64| {
+        if rng.permille(permille) {
+            rng.between(1, high)
         } else {
             0
         }
     };
-    let heartbeat_ms = *chance.pick(&[50, 100, 100, 250]);
-    let delay_min_us = *chance.pick(&[100, 500, 2_000]);
-    let delay_max_us = delay_min_us * *chance.pick(&[1, 2, 10, 40]);
-    let sync_min_us = *chance.pick(&[100, 500, 2_000]);
-    let work_min_us = *chance.pick(&[50, 500]);
+    let heartbeat_ms = *rng.pick(&[50, 100, 100, 250]);
+    let delay_min_us = *rng.pick(&[100, 500, 2_000]);
+    let delay_max_us = delay_min_us * *rng.pick(&[1, 2, 10, 40]);
+    let sync_min_us = *rng.pick(&[100, 500, 2_000]);
+    let work_min_us = *rng.pick(&[50, 500]);
     Knobs {
-        coordinators: *chance.pick(&[3, 3, 5]),
-        participants: chance.between(2, 5),
-        faults_until_ms: chance.between(8_000, 30_000),
+        coordinators: *rng.pick(&[3, 3, 5]),
+        participants: rng.between(2, 5),
+        faults_until_ms: rng.between(8_000, 30_000),
         heartbeat_ms,
         election_ms: heartbeat_ms * 4,
         delay_min_us,
         delay_max_us,
         sync_min_us,
-        sync_max_us: sync_min_us * *chance.pick(&[1, 4, 20]),
+        sync_max_us: sync_min_us * *rng.pick(&[1, 4, 20]),
         work_min_us,
-        work_max_us: work_min_us * *chance.pick(&[1, 10, 200]),
-        apply_lag_us: *chance.pick(&[0, 0, 1_000, 50_000, 900_000]),
-        voting_ms: *chance.pick(&[200, 1_000, 5_000]),
-        attempt_ms: *chance.pick(&[200, 500, 2_000]),
-        pause_max_ms: *chance.pick(&[100, 500]),
-        call_ms: *chance.pick(&[300, 1_000, 3_000]),
-        inquiry_after_ms: *chance.pick(&[100, 500, 2_000]),
-        inquiry_pause_ms: *chance.pick(&[200, 1_000]),
-        window_ms: *chance.pick(&[1_500, 3_000, 10_000, 86_400_000]),
-        tick_ms: *chance.pick(&[200, 500, 2_000]),
-        tolerance_ms: *chance.pick(&[1_000, 10_000, 60_000]),
-        forget_pause_ms: *chance.pick(&[10, 200, 2_000]),
-        snapshot_every: *chance.pick(&[10, 40, 200, 1_000]),
-        in_flight: *chance.pick(&[2, 1_000, 1_000]),
-        completing: *chance.pick(&[1, 1_000, 1_000]),
-        branches_in_flight: *chance.pick(&[2, 1_000, 1_000]),
-        balance: *chance.pick(&[10, 20, 1_000]),
-        loss: some(&mut chance, 500, 80),
-        repeat: some(&mut chance, 500, 80),
-        hold: some(&mut chance, 400, 50),
-        hold_max_ms: *chance.pick(&[1_000, 5_000, 15_000]),
-        drift_ppm: some(&mut chance, 300, 5_000),
-        skew: some(&mut chance, 300, 200),
-        clocks_put_right: chance.below(2),
-        propose_timeout_ms: *chance.pick(&[300, 1_000, 5_000, 5_000]),
-        shared_journal: u64::from(chance.permille(250)),
-        lost_results: some(&mut chance, 500, 300),
+        work_max_us: work_min_us * *rng.pick(&[1, 10, 200]),
+        apply_lag_us: *rng.pick(&[0, 0, 1_000, 50_000, 900_000]),
+        voting_ms: *rng.pick(&[200, 1_000, 5_000]),
+        attempt_ms: *rng.pick(&[200, 500, 2_000]),
+        pause_max_ms: *rng.pick(&[100, 500]),
+        call_ms: *rng.pick(&[300, 1_000, 3_000]),
+        inquiry_after_ms: *rng.pick(&[100, 500, 2_000]),
+        inquiry_pause_ms: *rng.pick(&[200, 1_000]),
+        window_ms: *rng.pick(&[1_500, 3_000, 10_000, 86_400_000]),
+        tick_ms: *rng.pick(&[200, 500, 2_000]),
+        tolerance_ms: *rng.pick(&[1_000, 10_000, 60_000]),
+        forget_pause_ms: *rng.pick(&[10, 200, 2_000]),
+        snapshot_every: *rng.pick(&[10, 40, 200, 1_000]),
+        in_flight: *rng.pick(&[2, 1_000, 1_000]),
+        completing: *rng.pick(&[1, 1_000, 1_000]),
+        branches_in_flight: *rng.pick(&[2, 1_000, 1_000]),
+        balance: *rng.pick(&[10, 20, 1_000]),
+        loss: optional_rate(&mut rng, 500, 80),
+        repeat: optional_rate(&mut rng, 500, 80),
+        hold: optional_rate(&mut rng, 400, 50),
+        hold_max_ms: *rng.pick(&[1_000, 5_000, 15_000]),
+        drift_ppm: optional_rate(&mut rng, 300, 5_000),
+        skew: optional_rate(&mut rng, 300, 200),
+        clocks_put_right: rng.below(2),
+        propose_timeout_ms: *rng.pick(&[300, 1_000, 5_000, 5_000]),
+        shared_journal: u64::from(rng.permille(250)),
+        lost_results: optional_rate(&mut rng, 500, 300),
     }
 }
 
 fn draw_works(seed: u64, knobs: &Knobs) -> Vec<Work> {
-    let mut shape = Rng::of(seed, "works", 0);
-    let transactions = shape.between(25, 130);
-    let keys = shape.permille(500);
-    let interactive = *shape.pick(&[0, 150, 500]);
+    let mut workload_rng = Rng::of(seed, "works", 0);
+    let transactions = workload_rng.between(25, 130);
+    let keys = workload_rng.permille(500);
+    let interactive = *workload_rng.pick(&[0, 150, 500]);
     // High load finds races; low load finds errors of single transactions.
-    let rush = shape.permille(300);
+    let is_bursty = workload_rng.permille(300);
     let mut works = Vec::new();
     for number in 1..=transactions {
-        let mut chance = Rng::of(seed, "work", number);
+        let mut rng = Rng::of(seed, "work", number);
         let last = knobs.faults_until_ms.saturating_sub(1_000);
-        let at_ms = match rush {
-            true => chance.below(12) * last / 12 + chance.below(200),
-            false => chance.below(last),
+        let at_ms = match is_bursty {
+            true => rng.below(12) * last / 12 + rng.below(200),
+            false => rng.below(last),
         };
         draw_transaction(
             (seed, number as u32),
@@ -97,7 +97,7 @@ fn draw_works(seed: u64, knobs: &Knobs) -> Vec<Work> {
             keys,
             interactive,
             knobs,
-            &mut chance,
+            &mut rng,
             &mut works,
         );
     }
@@ -111,67 +111,67 @@ fn draw_transaction(
     keys: bool,
     interactive: u64,
     knobs: &Knobs,
-    chance: &mut Rng,
+    rng: &mut Rng,
     works: &mut Vec<Work>,
 ) {
-    let node = |chance: &mut Rng| chance.below(knobs.coordinators) as u8;
-    let timeout_ms = *chance.pick(&[500, 3_000, 10_000]);
-    let moves = draw_moves(knobs.participants, chance);
+    let node = |rng: &mut Rng| rng.below(knobs.coordinators) as u8;
+    let timeout_ms = *rng.pick(&[500, 3_000, 10_000]);
+    let moves = draw_moves(knobs.participants, rng);
     let members: Vec<u8> = moves.iter().map(|(who, _)| *who).collect();
-    let mut add = |chance: &mut Rng, at_ms: u64, transaction: u32, want: RequestKind| {
+    let mut add = |rng: &mut Rng, at_ms: u64, transaction: u32, want: RequestKind| {
         works.push(Work {
             at_ms,
             transaction,
-            node: node(chance),
+            node: node(rng),
             timeout_ms,
             want,
         });
     };
-    if chance.permille(interactive) {
-        let aborts = chance.permille(100);
-        add(chance, at_ms, number, RequestKind::Interactive { moves, aborts });
+    if rng.permille(interactive) {
+        let aborts = rng.permille(100);
+        add(rng, at_ms, number, RequestKind::Interactive { moves, aborts });
         return;
     }
-    let key = (keys && chance.permille(300)).then_some(u64::from(number));
+    let key = (keys && rng.permille(300)).then_some(u64::from(number));
     // During the migration to TLS only some processes of a client have certificates.
-    let mut calling = Rng::of(seed, "caller", u64::from(number));
-    let certified = *calling.pick(&[0, 500, 1_000]);
+    let mut caller_rng = Rng::of(seed, "caller", u64::from(number));
+    let certified_permille = *caller_rng.pick(&[0, 500, 1_000]);
     let mut submit = |moves: Vec<(u8, Move)>| {
-        let caller = match calling.permille(certified) {
+        let caller = match caller_rng.permille(certified_permille) {
             true => KeyUser::Client,
             false => KeyUser::PlainText,
         };
         let key = key.map(|number| Key { number, caller });
         RequestKind::Submit { moves, key }
     };
-    add(chance, at_ms, number, submit(moves.clone()));
+    add(rng, at_ms, number, submit(moves.clone()));
     // Retries the request, concurrently and much later.
-    if chance.permille(150) {
-        let later = at_ms + chance.below(20);
-        add(chance, later, number, submit(moves.clone()));
+    if rng.permille(150) {
+        let later = at_ms + rng.below(20);
+        add(rng, later, number, submit(moves.clone()));
     }
-    if chance.permille(150) {
-        let later = at_ms + chance.below(8_000);
-        add(chance, later, number, submit(moves.clone()));
+    if rng.permille(150) {
+        let later = at_ms + rng.below(8_000);
+        add(rng, later, number, submit(moves.clone()));
     }
     // Retries the request from another process, which knows only the key, so the request has a new id.
-    if key.is_some() && chance.permille(500) {
-        let later = at_ms + *chance.pick(&[1, 30, 3_000]);
-        add(chance, later, number + 10_000, submit(moves.clone()));
+    if key.is_some() && rng.permille(500) {
+        let later = at_ms + *rng.pick(&[1, 30, 3_000]);
+        add(rng, later, number + 10_000, submit(moves.clone()));
     }
     // Another client uses the same key, for the same or another request.
     if let Some(key) = key {
-        let mut chance = Rng::of(seed, "other client", key);
-        let apart = *chance.pick(&[0, 2, 500, 2_000, 5_000]);
-        let at_ms = match chance.permille(500) {
+        let mut rng = Rng::of(seed, "other client", key);
+        let apart = *rng.pick(&[0, 2, 500, 2_000, 5_000]);
+        let at_ms = match rng.permille(500) {
             true => at_ms + apart,
             false => at_ms.saturating_sub(apart),
         };
-        let moves = match chance.permille(500) {
+        let moves = match rng.permille(500) {
             // Without TLS the cluster can tell clients apart only by their requests, so this one uses an amount that is never drawn.
-            _ if certified < 1_000 => vec![(0, Move::By(-9)), (1, Move::By(9))],
+            _ if certified_permille < 1_000 => vec![(0, Move::By(-9)), (1, Move::By(9))],
             true => moves.clone(),
-            false => draw_moves(knobs.participants, &mut chance),
+            false => draw_moves(knobs.participants, &mut rng),
         };
         let key = Some(Key {
             number: key,
@@ -182,54 +182,54 @@ fn draw_transaction(
                 moves: moves.clone(),
                 key,
             };
-            add(&mut chance, at_ms, number + 30_000, want);
+            add(&mut rng, at_ms, number + 30_000, want);
         }
     }
     // Submits another request under the same id or key.
-    if chance.permille(40) {
-        let later = at_ms + *chance.pick(&[0, 2, 500]);
-        let others = draw_moves(knobs.participants, chance);
-        add(chance, later, number, submit(others));
+    if rng.permille(40) {
+        let later = at_ms + *rng.pick(&[0, 2, 500]);
+        let others = draw_moves(knobs.participants, rng);
+        add(rng, later, number, submit(others));
     }
     // Retries the request under its id, with a key that is bound to another request.
-    if keys && key.is_none() && chance.permille(80) {
+    if keys && key.is_none() && rng.permille(80) {
         let taken = Some(Key {
             number: u64::from(number) + 20_000,
             caller: KeyUser::PlainText,
         });
-        let others = draw_moves(knobs.participants, chance);
+        let others = draw_moves(knobs.participants, rng);
         let want = |moves, key| RequestKind::Submit { moves, key };
-        add(chance, at_ms, number + 20_000, want(others, taken));
-        let later = at_ms + *chance.pick(&[30, 1_000, 4_000, 9_000]);
-        add(chance, later, number, want(moves.clone(), taken));
+        add(rng, at_ms, number + 20_000, want(others, taken));
+        let later = at_ms + *rng.pick(&[30, 1_000, 4_000, 9_000]);
+        add(rng, later, number, want(moves.clone(), taken));
     }
-    if chance.permille(60) {
-        let later = at_ms + *chance.pick(&[0, 5, 100, 2_000]);
-        let members = if chance.permille(500) { members } else { Vec::new() };
-        add(chance, later, number, RequestKind::Abort { members });
+    if rng.permille(60) {
+        let later = at_ms + *rng.pick(&[0, 5, 100, 2_000]);
+        let members = if rng.permille(500) { members } else { Vec::new() };
+        add(rng, later, number, RequestKind::Abort { members });
     }
-    if chance.permille(250) {
-        let later = at_ms + *chance.pick(&[5, 100, 1_000, 10_000]);
-        add(chance, later, number, RequestKind::Query);
+    if rng.permille(250) {
+        let later = at_ms + *rng.pick(&[5, 100, 1_000, 10_000]);
+        add(rng, later, number, RequestKind::Query);
     }
 }
 
 /// A transfer between two participants, sometimes with others that are read-only or refuse; or only reads.
-fn draw_moves(participants: u64, chance: &mut Rng) -> Vec<(u8, Move)> {
+fn draw_moves(participants: u64, rng: &mut Rng) -> Vec<(u8, Move)> {
     let mut order: Vec<u8> = (0..participants as u8).collect();
-    for place in (1..order.len()).rev() {
-        order.swap(place, chance.below(place as u64 + 1) as usize);
+    for index in (1..order.len()).rev() {
+        order.swap(index, rng.below(index as u64 + 1) as usize);
     }
-    let amount = chance.between(1, 8) as i64;
+    let amount = rng.between(1, 8) as i64;
     let mut moves = vec![(order[0], Move::By(-amount)), (order[1], Move::By(amount))];
     for who in order.drain(..).skip(2) {
-        match chance.below(20) {
+        match rng.below(20) {
             0..4 => moves.push((who, Move::Read)),
             4 => moves.push((who, Move::Refused)),
             _ => {}
         }
     }
-    if chance.permille(40) {
+    if rng.permille(40) {
         for (_, what) in &mut moves {
             *what = Move::Read;
         }
@@ -239,31 +239,31 @@ fn draw_moves(participants: u64, chance: &mut Rng) -> Vec<(u8, Move)> {
 }
 
 fn draw_faults(seed: u64, knobs: &Knobs, works: &[Work]) -> Vec<Fault> {
-    let mut chance = Rng::of(seed, "faults", 0);
-    let kinds: Vec<u64> = (0..15).filter(|_| chance.permille(400)).collect();
+    let mut rng = Rng::of(seed, "faults", 0);
+    let kinds: Vec<u64> = (0..15).filter(|_| rng.permille(400)).collect();
     let mut faults = Vec::new();
     if kinds.is_empty() {
         return faults;
     }
-    let count = chance.between(3, 24);
+    let count = rng.between(3, 24);
     for number in 0..count {
-        let mut chance = Rng::of(seed, "fault", number);
-        let at_ms = chance.between(200, knobs.faults_until_ms - 1_000);
-        let kind = *chance.pick(&kinds);
+        let mut rng = Rng::of(seed, "fault", number);
+        let at_ms = rng.between(200, knobs.faults_until_ms - 1_000);
+        let kind = *rng.pick(&kinds);
         if kind == 14 {
-            draw_memory_loss(at_ms, knobs, &mut chance, &mut faults);
+            draw_memory_loss(at_ms, knobs, &mut rng, &mut faults);
             continue;
         }
         faults.push(Fault {
             at_ms,
-            fault_kind: draw_fault_kind(kind, knobs, &mut chance),
+            fault_kind: draw_fault_kind(kind, knobs, &mut rng),
         });
         if let Some(Fault {
             at_ms,
             fault_kind: FaultKind::Cut { from, to, for_ms },
         }) = faults.last_mut()
         {
-            (*from, *to) = draw_cut((*from, *to), (*at_ms, *for_ms), knobs, works, &mut chance);
+            (*from, *to) = draw_cut((*from, *to), (*at_ms, *for_ms), knobs, works, &mut rng);
         }
         // A stale backup can be restored only if the disk was copied earlier.
         if let Some(Fault {
@@ -272,7 +272,7 @@ fn draw_faults(seed: u64, knobs: &Knobs, works: &[Work]) -> Vec<Fault> {
         }) = faults.last()
         {
             let node = *node;
-            let before = *chance.pick(&[5, 100, 1_000, 4_000]);
+            let before = *rng.pick(&[5, 100, 1_000, 4_000]);
             faults.push(Fault {
                 at_ms: at_ms.saturating_sub(before),
                 fault_kind: FaultKind::Copy { node },
@@ -289,21 +289,21 @@ fn draw_cut(
     (at_ms, for_ms): (u64, u64),
     knobs: &Knobs,
     works: &[Work],
-    chance: &mut Rng,
+    rng: &mut Rng,
 ) -> (Node, Node) {
-    if chance.permille(300) {
-        let stretch = at_ms.saturating_sub(200)..at_ms + for_ms;
+    if rng.permille(300) {
+        let interval = at_ms.saturating_sub(200)..at_ms + for_ms;
         let works = works.iter().enumerate();
         let busy: Vec<(usize, u8)> = works
-            .filter(|(_, work)| stretch.contains(&work.at_ms))
-            .map(|(place, work)| (place, work.node % knobs.coordinators as u8))
+            .filter(|(_, work)| interval.contains(&work.at_ms))
+            .map(|(index, work)| (index, work.node % knobs.coordinators as u8))
             .collect();
         if !busy.is_empty() {
-            let (place, called) = *chance.pick(&busy);
-            (from, to) = (Node::Initiator(place as u16), Node::Coordinator(called));
+            let (index, called) = *rng.pick(&busy);
+            (from, to) = (Node::Initiator(index as u16), Node::Coordinator(called));
         }
     }
-    if chance.permille(500) {
+    if rng.permille(500) {
         (from, to) = (to, from);
     }
     (from, to)
@@ -311,26 +311,26 @@ fn draw_cut(
 
 /// Crashes a participant with loss of its unsynced records, replays all messages to it, and slows down a second participant. The crashed
 /// participant then receives duplicate Prepares for lost branches while the slow participant's votes are missing.
-fn draw_memory_loss(at_ms: u64, knobs: &Knobs, chance: &mut Rng, faults: &mut Vec<Fault>) {
-    let forgetful = chance.below(knobs.participants);
-    let slow = (forgetful + 1 + chance.below(knobs.participants - 1)) % knobs.participants;
-    let (node, for_ms) = (Node::Participant(forgetful as u8), 1_500);
+fn draw_memory_loss(at_ms: u64, knobs: &Knobs, rng: &mut Rng, faults: &mut Vec<Fault>) {
+    let victim = rng.below(knobs.participants);
+    let slow = (victim + 1 + rng.below(knobs.participants - 1)) % knobs.participants;
+    let (node, for_ms) = (Node::Participant(victim as u8), 1_500);
     let mut add = |at_ms, fault_kind| faults.push(Fault { at_ms, fault_kind });
     add(at_ms, FaultKind::Replay { node, for_ms });
     add(
         at_ms,
         FaultKind::Slow {
             node: Node::Participant(slow as u8),
-            times: *chance.pick(&[5, 50, 200]),
+            times: *rng.pick(&[5, 50, 200]),
             for_ms,
         },
     );
-    for crash in 1..=chance.between(1, 4) {
+    for crash in 1..=rng.between(1, 4) {
         add(
             at_ms + crash * 300,
             FaultKind::Crash {
                 node,
-                after: chance.below(6),
+                after: rng.below(6),
                 down_ms: 1,
                 keep: 0,
             },
@@ -341,29 +341,29 @@ fn draw_memory_loss(at_ms: u64, knobs: &Knobs, chance: &mut Rng, faults: &mut Ve
 /// Redirects a cut between a coordinator and itself, which would have no effect, to the next coordinator.
 fn other_than(coordinator: Node, other: Node, knobs: &Knobs) -> Node {
     match other {
-        Node::Coordinator(place) if other == coordinator => {
-            Node::Coordinator((place + 1) % knobs.coordinators as u8)
+        Node::Coordinator(index) if other == coordinator => {
+            Node::Coordinator((index + 1) % knobs.coordinators as u8)
         }
         _ => other,
     }
 }
 
-fn draw_fault_kind(kind: u64, knobs: &Knobs, chance: &mut Rng) -> FaultKind {
-    let coordinator = Node::Coordinator(chance.below(knobs.coordinators) as u8);
-    let participant = Node::Participant(chance.below(knobs.participants) as u8);
-    let either = if chance.permille(500) {
+fn draw_fault_kind(kind: u64, knobs: &Knobs, rng: &mut Rng) -> FaultKind {
+    let coordinator = Node::Coordinator(rng.below(knobs.coordinators) as u8);
+    let participant = Node::Participant(rng.below(knobs.participants) as u8);
+    let either = if rng.permille(500) {
         coordinator
     } else {
         participant
     };
-    let other = match chance.permille(500) {
-        true => Node::Coordinator(chance.below(knobs.coordinators) as u8),
-        false => Node::Participant(chance.below(knobs.participants) as u8),
+    let other = match rng.permille(500) {
+        true => Node::Coordinator(rng.below(knobs.coordinators) as u8),
+        false => Node::Participant(rng.below(knobs.participants) as u8),
     };
-    let down_ms = *chance.pick(&[1, 50, 500, 3_000]);
-    let for_ms = *chance.pick(&[100, 1_000, 5_000]);
-    let keep = *chance.pick(&[0, 0, 300, 700, 1000]);
-    let after = *chance.pick(&[0, 1, 2, 3, 5, 8, 13, 30]);
+    let down_ms = *rng.pick(&[1, 50, 500, 3_000]);
+    let for_ms = *rng.pick(&[100, 1_000, 5_000]);
+    let keep = *rng.pick(&[0, 0, 300, 700, 1000]);
+    let after = *rng.pick(&[0, 1, 2, 3, 5, 8, 13, 30]);
     let crash = |node| FaultKind::Crash {
         node,
         after,
@@ -393,17 +393,17 @@ fn draw_fault_kind(kind: u64, knobs: &Knobs, chance: &mut Rng) -> FaultKind {
         },
         9 => FaultKind::Slow {
             node: either,
-            times: *chance.pick(&[5, 50]),
+            times: *rng.pick(&[5, 50]),
             for_ms,
         },
         10 => {
             // Only participants' clocks jump by a day. If a majority of coordinators accepted an id dated tomorrow, a new leader could not
             // take over that transaction until tomorrow.
             let by = match either {
-                Node::Participant(_) => *chance.pick(&[500, 5_000, 20_000, 86_400_000]),
-                Node::Coordinator(_) | Node::Initiator(_) => *chance.pick(&[500, 5_000, 20_000]),
+                Node::Participant(_) => *rng.pick(&[500, 5_000, 20_000, 86_400_000]),
+                Node::Coordinator(_) | Node::Initiator(_) => *rng.pick(&[500, 5_000, 20_000]),
             };
-            let by_ms = if chance.permille(500) { by } else { -by };
+            let by_ms = if rng.permille(500) { by } else { -by };
             FaultKind::Jump { node: either, by_ms }
         }
         11 => FaultKind::FallBack {

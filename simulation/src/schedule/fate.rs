@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use super::{Knobs, MS, Time};
-use crate::chance::Rng;
 use crate::node::Node;
+use crate::rng::Rng;
 
 /// Identifies a message of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -47,12 +47,12 @@ pub(crate) enum Fates {
 }
 
 impl MessageKey {
-    const fn chance(&self, seed: u64, purpose: &'static str) -> Rng {
+    const fn rng(&self, seed: u64, purpose: &'static str) -> Rng {
         const fn number(node: Node) -> u64 {
             match node {
-                Node::Coordinator(place) => place as u64,
-                Node::Participant(place) => 0x100 | place as u64,
-                Node::Initiator(place) => 0x1_0000 | place as u64,
+                Node::Coordinator(index) => index as u64,
+                Node::Participant(index) => 0x100 | index as u64,
+                Node::Initiator(index) => 0x1_0000 | index as u64,
             }
         }
         let ends = number(self.from) << 20 | number(self.to);
@@ -65,32 +65,32 @@ impl MessageKey {
         if knobs.delay_min_us >= knobs.delay_max_us {
             return knobs.delay_min_us;
         }
-        let mut chance = self.chance(seed, "d");
+        let mut rng = self.rng(seed, "d");
         // Most messages are fast, and a few take up to the maximum time.
         let span = knobs.delay_max_us - knobs.delay_min_us;
-        let part = if chance.permille(900) { span / 8 } else { span };
-        knobs.delay_min_us + chance.below(part + 1)
+        let part = if rng.permille(900) { span / 8 } else { span };
+        knobs.delay_min_us + rng.below(part + 1)
     }
 
     /// The delay before this message is delivered again, during a `Replay` fault.
     pub(crate) fn replayed_after(&self, seed: u64) -> Time {
-        self.chance(seed, "r").between(1, 400) * MS
+        self.rng(seed, "r").between(1, 400) * MS
     }
 
     /// Draws the message's fate, with the probabilities that the knobs set. None if it is delivered normally.
-    pub(crate) fn drawn(&self, seed: u64, knobs: &Knobs) -> Option<Fate> {
-        let mut chance = self.chance(seed, "f");
-        let lot = chance.below(1000);
-        if lot < knobs.loss {
+    pub(crate) fn draw_fate(&self, seed: u64, knobs: &Knobs) -> Option<Fate> {
+        let mut rng = self.rng(seed, "f");
+        let roll = rng.below(1000);
+        if roll < knobs.loss {
             return Some(Fate::Lost);
         }
-        if lot < knobs.loss + knobs.repeat {
-            let again = chance.between(0, 4 * knobs.delay_max_us);
+        if roll < knobs.loss + knobs.repeat {
+            let again = rng.between(0, 4 * knobs.delay_max_us);
             return Some(Fate::Repeated { again });
         }
-        if lot < knobs.loss + knobs.repeat + knobs.hold {
-            let late = chance.between(0, knobs.hold_max_ms * MS);
-            return Some(if chance.permille(700) {
+        if roll < knobs.loss + knobs.repeat + knobs.hold {
+            let late = rng.between(0, knobs.hold_max_ms * MS);
+            return Some(if rng.permille(700) {
                 Fate::Replayed { again: late }
             } else {
                 Fate::Held { by: late }

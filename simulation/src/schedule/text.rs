@@ -12,8 +12,8 @@ impl Schedule {
     pub(crate) fn to_text(&self) -> String {
         let mut text = format!("seed {}\n", self.seed);
         let defaults = Knobs::default();
-        for ((name, value), (_, usual)) in self.knobs.list().into_iter().zip(defaults.list()) {
-            if value != usual {
+        for ((name, value), (_, default_value)) in self.knobs.list().into_iter().zip(defaults.list()) {
+            if value != default_value {
                 line(&mut text, format_args!("knob {name} {value}"));
             }
         }
@@ -92,7 +92,9 @@ fn line(text: &mut String, arguments: std::fmt::Arguments<'_>) {
 }
 
 fn moves_line(moves: &[(u8, Move)]) -> String {
-    let words = moves.iter().map(|(who, what)| format!(" p{}={what}", who + 1));
+    let words = moves
+        .iter()
+        .map(|(member, what)| format!(" {}={what}", Node::Participant(*member)));
     words.collect()
 }
 
@@ -104,7 +106,7 @@ fn work_line(work: &Work) -> String {
         timeout_ms,
         want,
     } = work;
-    let head = format!("{at_ms} t{transaction} c{} {timeout_ms}", node + 1);
+    let head = format!("{at_ms} t{transaction} {} {timeout_ms}", Node::Coordinator(*node));
     match want {
         RequestKind::Submit { moves, key: None } => format!("{head} submit{}", moves_line(moves)),
         RequestKind::Submit {
@@ -118,7 +120,10 @@ fn work_line(work: &Work) -> String {
             format!("{head} interactive-abort{}", moves_line(moves))
         }
         RequestKind::Abort { members } => {
-            let members: String = members.iter().map(|who| format!(" p{}", who + 1)).collect();
+            let members: String = members
+                .iter()
+                .map(|member| format!(" {}", Node::Participant(*member)))
+                .collect();
             format!("{head} abort{members}")
         }
         RequestKind::Query => format!("{head} ask"),
@@ -162,7 +167,7 @@ fn read_work(words: &[&str]) -> Option<Work> {
 
 fn participant(word: &str) -> Option<u8> {
     match word.parse().ok()? {
-        Node::Participant(place) => Some(place),
+        Node::Participant(index) => Some(index),
         Node::Coordinator(_) | Node::Initiator(_) => None,
     }
 }
@@ -207,7 +212,7 @@ impl std::fmt::Display for FaultKind {
 }
 
 fn read_fault_kind(words: &[&str]) -> Option<FaultKind> {
-    let node = |place: usize| words.get(place)?.parse::<Node>().ok();
+    let node = |index: usize| words.get(index)?.parse::<Node>().ok();
     let named = |name: &str| {
         words
             .iter()

@@ -69,8 +69,9 @@ impl Work {
     pub(crate) fn members(&self) -> usize {
         match &self.want {
             RequestKind::Submit { moves, .. } | RequestKind::Interactive { moves, .. } => {
-                let places: std::collections::BTreeSet<u8> = moves.iter().map(|(who, _)| *who).collect();
-                places.len()
+                let participants: std::collections::BTreeSet<u8> =
+                    moves.iter().map(|(who, _)| *who).collect();
+                participants.len()
             }
             RequestKind::Abort { members } => members.len(),
             RequestKind::Query => 0,

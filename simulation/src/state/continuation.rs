@@ -1,5 +1,7 @@
 //! Continuations: the work that resumes when a proposal or a read barrier completes.
 
+use std::time::Duration;
+
 use unanimo_core::TransactionId;
 
 use crate::message::CoordinatorRequest;
@@ -29,4 +31,6 @@ pub(crate) enum Continuation {
     StartProposal(Caller),
     /// A run's proposal: its decision, or the acknowledgements that end it.
     Run(RunId),
+    /// The proposal of a step of cluster time.
+    Advance { proposed_at: Duration },
 }

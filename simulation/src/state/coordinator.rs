@@ -37,7 +37,7 @@ pub(crate) struct Driver {
     /// The term in which the node leads and has applied all earlier decisions. None otherwise.
     pub(crate) ready: Option<u64>,
     /// Whether the check for readiness is running.
-    pub(crate) becomes_ready: bool,
+    pub(crate) is_checking_readiness: bool,
     pub(crate) runs: BTreeMap<TransactionId, Run>,
     pub(crate) run_count: u64,
     pub(crate) time: ClusterClock,

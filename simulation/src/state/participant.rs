@@ -39,7 +39,7 @@ pub(crate) struct Participant {
     /// The time of the last inquiries.
     pub(crate) inquired_at: Duration,
     /// The queued inquiries, and the number of the last inquiry call.
-    pub(crate) questions: Vec<BranchInquiry>,
+    pub(crate) queued_inquiries: Vec<BranchInquiry>,
     pub(crate) inquiry: u64,
     pub(crate) watermark: Watermark,
     pub(crate) read_only: ReadOnlyBranches,

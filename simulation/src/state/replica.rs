@@ -126,14 +126,14 @@ impl Replica {
     }
 
     pub(crate) fn entry(&self, index: u64) -> Option<&Rc<Entry>> {
-        let place = index.checked_sub(self.snapshot.index + 1)?;
-        self.entries.get(place as usize)
+        let offset = index.checked_sub(self.snapshot.index + 1)?;
+        self.entries.get(offset as usize)
     }
 
-    /// Up to `most` entries, starting at `index`.
-    pub(crate) fn entries_from(&self, index: u64, most: usize) -> Vec<Rc<Entry>> {
+    /// Up to `limit` entries, starting at `index`.
+    pub(crate) fn entries_from(&self, index: u64, limit: usize) -> Vec<Rc<Entry>> {
         let skipped = index.saturating_sub(self.snapshot.index + 1) as usize;
-        self.entries.iter().skip(skipped).take(most).cloned().collect()
+        self.entries.iter().skip(skipped).take(limit).cloned().collect()
     }
 
     pub(crate) fn append(&mut self, entry: Rc<Entry>) {

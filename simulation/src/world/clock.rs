@@ -27,12 +27,12 @@ impl Clock {
     }
 
     /// Corrects both clocks. The monotonic clock steps by its accumulated drift, which a real monotonic clock never does.
-    pub(crate) fn set(&mut self) {
+    pub(crate) fn correct(&mut self) {
         *self = Self::default();
     }
 
     const fn drifted_us(&self, now: Time) -> u64 {
-        (now as i64 + now as i64 / 1_000_000 * self.drift_ppm) as u64
+        (now as i64 + now as i64 * self.drift_ppm / 1_000_000) as u64
     }
 
     /// The wall clock's time.
@@ -44,5 +44,17 @@ impl Clock {
     /// Monotonic time since the start of the run, in microseconds.
     pub(crate) const fn monotonic(&self, now: Time) -> Time {
         self.drifted_us(now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_monotonic_clock_never_runs_backwards() {
+        let clock = Clock::drifting(-5000);
+        let readings = [999_999, 1_000_000, 2_000_000].map(|now| clock.monotonic(now));
+        assert_eq!(readings, [995_000, 995_000, 1_990_000]);
     }
 }

@@ -81,8 +81,8 @@ impl World {
             host.is_up = false;
         }
         match node {
-            Node::Coordinator(place) => self.crash_coordinator(usize::from(place), keep),
-            Node::Participant(place) => self.crash_participant(usize::from(place), keep),
+            Node::Coordinator(index) => self.crash_coordinator(usize::from(index), keep),
+            Node::Participant(index) => self.crash_participant(usize::from(index), keep),
             Node::Initiator(_) => {}
         }
         let at = self.now + down_ms.max(1) * MS;
@@ -106,8 +106,8 @@ impl World {
 
     /// The registration of a participant. If processes share its journal, each process has its own address. A process that continues its
     /// predecessor's generation writes a journal record for its new address, and so registers with a later position.
-    pub(crate) fn registration(&self, place: usize) -> Registration {
-        let (me, node) = (Node::Participant(place as u8), &self.participants[place]);
+    pub(crate) fn registration(&self, index: usize) -> Registration {
+        let (me, node) = (Node::Participant(index as u8), &self.participants[index]);
         let mut witness = node.start;
         if node.is_unlisted {
             witness.position = Position(node.disks.used.journal.durable());
@@ -129,8 +129,8 @@ impl World {
         let incarnation = host.incarnation;
         self.watch.record_event(&Event::Started { node, incarnation });
         match node {
-            Node::Coordinator(place) => self.watch_for_leader(usize::from(place)),
-            Node::Participant(place) => self.start_participant(usize::from(place)),
+            Node::Coordinator(index) => self.watch_for_leader(usize::from(index)),
+            Node::Participant(index) => self.start_participant(usize::from(index)),
             Node::Initiator(_) => {}
         }
     }

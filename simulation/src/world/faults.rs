@@ -23,7 +23,7 @@ impl World {
     fn exists(&self, node: Node) -> bool {
         match node {
             Node::Coordinator(_) | Node::Participant(_) => self.hosts.contains_key(&node),
-            Node::Initiator(place) => usize::from(place) < self.initiators.len(),
+            Node::Initiator(index) => usize::from(index) < self.initiators.len(),
         }
     }
 
@@ -32,9 +32,9 @@ impl World {
         self.hosts.keys().copied().collect()
     }
 
-    pub(super) fn inject_fault(&mut self, place: usize) {
-        let fault_kind = self.schedule.faults[place].fault_kind.clone();
-        let all_there = match &fault_kind {
+    pub(super) fn inject_fault(&mut self, index: usize) {
+        let fault_kind = self.schedule.faults[index].fault_kind.clone();
+        let nodes_exist = match &fault_kind {
             FaultKind::CrashAll { .. } => true,
             FaultKind::Cut { from, to, .. } => self.exists(*from) && self.exists(*to),
             FaultKind::Crash { node, .. }
@@ -48,10 +48,10 @@ impl World {
             | FaultKind::Restart { node, .. }
             | FaultKind::Elect { node } => self.exists(*node),
         };
-        if !self.is_faulty || !all_there {
+        if !self.is_faulty || !nodes_exist {
             return;
         }
-        if self.happens_now(&fault_kind) {
+        if self.has_immediate_effect(&fault_kind) {
             self.watch.fault(fault_kind.kind());
         }
         self.watch.record_event(&Event::FaultInjected(&fault_kind));
@@ -81,8 +81,8 @@ impl World {
                 self.end_fault_after(for_ms, Repair::Isolation(node));
             }
             FaultKind::Slow { node, times, for_ms } => {
-                self.slow.insert(node, times.max(1));
-                self.end_fault_after(for_ms, Repair::Slowness(node));
+                self.slow.push((node, times));
+                self.end_fault_after(for_ms, Repair::Slowness { node, times });
             }
             FaultKind::Replay { node, for_ms } => {
                 self.replayed.insert(node, self.now + for_ms * MS);
@@ -93,26 +93,26 @@ impl World {
                 }
             }
             FaultKind::Copy { node } => {
-                if let Node::Participant(place) = node {
-                    self.participants[usize::from(place)].disks.copy();
+                if let Node::Participant(index) = node {
+                    self.participants[usize::from(index)].disks.copy();
                 }
             }
             FaultKind::FallBack { node, down_ms } => {
-                if let Node::Participant(place) = node {
-                    self.fall_back(usize::from(place), down_ms);
+                if let Node::Participant(index) = node {
+                    self.fall_back(usize::from(index), down_ms);
                 }
             }
             FaultKind::Restart { node, down_ms } => self.crash(node, down_ms, 1000),
             FaultKind::Elect { node } => {
-                if let Node::Coordinator(place) = node {
-                    self.stand_for_election(usize::from(place));
+                if let Node::Coordinator(index) = node {
+                    self.stand_for_election(usize::from(index));
                 }
             }
         }
     }
 
     /// Whether the fault has an immediate effect. A crash scheduled for a later step and a failed sync are counted later, when they occur.
-    fn happens_now(&self, fault_kind: &FaultKind) -> bool {
+    fn has_immediate_effect(&self, fault_kind: &FaultKind) -> bool {
         let is_up = |node: &Node| self.incarnation(*node).1;
         match fault_kind {
             FaultKind::Crash { node, after, .. } => *after == 0 && is_up(node),
@@ -120,11 +120,11 @@ impl World {
             FaultKind::Restart { node, .. } => is_up(node),
             FaultKind::FailSync { .. } => false,
             FaultKind::FallBack { node, .. } => match node {
-                Node::Participant(place) => self.participants[usize::from(*place)].disks.can_fall_back(),
+                Node::Participant(index) => self.participants[usize::from(*index)].disks.can_fall_back(),
                 Node::Coordinator(_) | Node::Initiator(_) => false,
             },
             FaultKind::Elect { node } => match node {
-                Node::Coordinator(place) => is_up(node) && !self.leads(usize::from(*place)),
+                Node::Coordinator(index) => is_up(node) && !self.leads(usize::from(*index)),
                 Node::Participant(_) | Node::Initiator(_) => false,
             },
             FaultKind::Cut { .. }
@@ -151,8 +151,10 @@ impl World {
                 decrement(&mut self.isolated, node);
                 node
             }
-            Repair::Slowness(node) => {
-                self.slow.remove(&node);
+            Repair::Slowness { node, times } => {
+                if let Some(index) = self.slow.iter().position(|fault| *fault == (node, times)) {
+                    self.slow.remove(index);
+                }
                 node
             }
         };
@@ -167,12 +169,12 @@ impl World {
         self.isolated.clear();
         self.slow.clear();
         // Only some runs correct the clocks: transactions must finish even if the clocks stay wrong (R8).
-        let puts_clocks_right = self.knobs.clocks_put_right != 0;
+        let corrects_clocks = self.knobs.clocks_put_right != 0;
         for host in self.hosts.values_mut() {
             host.armed = None;
             host.next_sync_fails = None;
-            if puts_clocks_right {
-                host.clock.set();
+            if corrects_clocks {
+                host.clock.correct();
             }
         }
         for node in self.nodes() {

@@ -41,7 +41,7 @@ impl World {
     pub(super) fn poll_healing(&mut self) {
         let Some(what) = self.unfinished().or_else(|| self.start_next_final_step()) else {
             self.watch.record_event(&Event::Quiescent);
-            self.settle();
+            self.check_final_state();
             self.is_over = true;
             return;
         };
@@ -50,10 +50,9 @@ impl World {
                 .queue
                 .put(self.now + POLL_INTERVAL, ScheduledEvent::PollHealing);
         }
-        // Whether the old transactions have finished, and the run is waiting for the new ones.
-        let is_for_something_new =
+        let awaits_new_transactions =
             self.initiators.len() > self.healing.old && !self.still_to_commit().is_empty();
-        let what = match is_for_something_new {
+        let what = match awaits_new_transactions {
             true => format!("nothing new commits: {what}"),
             false => what,
         };
@@ -65,8 +64,8 @@ impl World {
     fn start_next_final_step(&mut self) -> Option<String> {
         // A refused retry does not reveal the outcome of an earlier, unanswered attempt, so some initiators retry more than once.
         if self.initiators.iter().any(Initiator::lacks_outcome) {
-            for place in 0..self.initiators.len() {
-                self.retry_call(place);
+            for index in 0..self.initiators.len() {
+                self.retry_call(index);
             }
             return Some("an initiator does not know its outcome".to_owned());
         }
@@ -100,8 +99,8 @@ impl World {
         let interactive = RequestKind::Interactive { moves, aborts: false };
         let has_committed = |want: &RequestKind| {
             let mut new = self.healing.old..self.initiators.len();
-            new.any(|place| {
-                self.schedule.works[place].want == *want && self.initiators[place].has_committed()
+            new.any(|index| {
+                self.schedule.works[index].want == *want && self.initiators[index].has_committed()
             })
         };
         let mut wants = vec![submitted, interactive];
@@ -113,10 +112,10 @@ impl World {
     /// their ids seem too far ahead (R7). Smaller errors remain (R8).
     fn correct_lagging_clocks(&mut self) {
         let new = TransactionId::first_at(self.id_clocks(self.leader()).timestamp());
-        for (place, participant) in self.participants.iter().enumerate() {
-            let host = self.hosts.get_mut(&Node::Participant(place as u8));
+        for (index, participant) in self.participants.iter().enumerate() {
+            let host = self.hosts.get_mut(&Node::Participant(index as u8));
             let host = host.filter(|host| participant.watermark.is_far_ahead(new, host.clock.wall(self.now)));
-            host.into_iter().for_each(|host| host.clock.set());
+            host.into_iter().for_each(|host| host.clock.correct());
         }
     }
 
@@ -154,30 +153,30 @@ impl World {
     /// The first unfinished activity.
     fn unfinished(&self) -> Option<String> {
         let initiators = self.initiators.iter().enumerate();
-        for (place, initiator) in initiators {
-            let me = Node::Initiator(place as u16);
+        for (index, initiator) in initiators {
+            let me = Node::Initiator(index as u16);
             if !initiator.is_idle() {
                 return Some(format!("{me} waits for an answer"));
             }
         }
-        for place in 0..self.participants.len() {
-            if let Some(what) = self.unfinished_at(place) {
-                return Some(format!("{} {what}", Node::Participant(place as u8)));
+        for index in 0..self.participants.len() {
+            if let Some(what) = self.unfinished_at(index) {
+                return Some(format!("{} {what}", Node::Participant(index as u8)));
             }
         }
         self.unfinished_at_coordinators()
     }
 
-    fn unfinished_at(&self, place: usize) -> Option<String> {
-        let participant = &self.participants[place];
+    fn unfinished_at(&self, index: usize) -> Option<String> {
+        let participant = &self.participants[index];
         if !participant.is_serving || !participant.is_registered {
             return Some("is not registered".to_owned());
         }
         let Ok(known) = self.coordinators[self.leader()]
             .replica
             .table
-            .registration(&self.ids[place]);
-        if known.is_none_or(|known| known.addresses != self.registration(place).addresses) {
+            .registration(&self.ids[index]);
+        if known.is_none_or(|known| known.addresses != self.registration(index).addresses) {
             return Some("is registered at a stale address".to_owned());
         }
         if participant.disks.runs_from_a_copy() {
@@ -206,8 +205,8 @@ impl World {
                 return Some(format!("t{} is not acknowledged", self.watch.names.number(*id)));
             }
         }
-        for (place, node) in self.coordinators.iter().enumerate() {
-            let me = Node::Coordinator(place as u8);
+        for (index, node) in self.coordinators.iter().enumerate() {
+            let me = Node::Coordinator(index as u8);
             for (id, run) in &node.driver.runs {
                 let phase = run.transaction.phase();
                 if !matches!(phase, TransactionPhase::Ended { .. }) {
@@ -220,9 +219,9 @@ impl World {
     }
 
     /// Compares the final state with the expected one.
-    fn settle(&mut self) {
-        for place in 0..self.participants.len() {
-            let at = place as u8;
+    fn check_final_state(&mut self) {
+        for index in 0..self.participants.len() {
+            let at = index as u8;
             let mut expected = self.knobs.balance as i64;
             for (id, decided) in &self.watch.history.decided {
                 if decided.record.decision.is_commit() {
@@ -230,7 +229,7 @@ impl World {
                     expected += wanted.and_then(|wanted| wanted.get(&at)).copied().unwrap_or(0);
                 }
             }
-            let balance = self.participants[place].disks.used.bank.books.balance;
+            let balance = self.participants[index].disks.used.bank.books.balance;
             self.watch.record_event(&Event::Settled {
                 at,
                 balance,
@@ -239,8 +238,8 @@ impl World {
         }
         let table = &self.coordinators[0].replica.table;
         let differs = |node: &Coordinator| node.replica.table != *table;
-        if let Some(place) = self.coordinators.iter().position(differs) {
-            let node = Node::Coordinator(place as u8);
+        if let Some(index) = self.coordinators.iter().position(differs) {
+            let node = Node::Coordinator(index as u8);
             self.watch.record_event(&Event::TableDiverged { node });
         }
     }
@@ -264,7 +263,7 @@ mod tests {
             }
             let last = world.coordinators.len() - 1;
             world.coordinators[last].replica.table = unanimo_core::table::DecisionTable::new();
-            world.settle();
+            world.check_final_state();
             assert_eq!(world.watch.broken.unwrap().invariant, "R1, R2: the log");
         }
     }

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use unanimo_core::{ClusterId, Members, Operation, ParticipantId, Request, Timestamp, TransactionId};
 
-use crate::chance::Rng;
 use crate::node::{Node, participant_id};
+use crate::rng::Rng;
 use crate::schedule::{Fate, Knobs, MS, MessageKey, Move, Schedule, Time};
 use crate::state::{Coordinator, Disks, Initiator, Participant};
 use crate::watch::{Observer, Transcript};
@@ -47,7 +47,8 @@ pub(crate) struct World {
     pub(crate) is_over: bool,
     cuts: BTreeMap<(Node, Node), u32>,
     isolated: BTreeMap<Node, u32>,
-    slow: BTreeMap<Node, u64>,
+    /// The slow nodes with their slowdown factors, one entry for each fault.
+    slow: Vec<(Node, u64)>,
     /// For each node, the time until which all messages to it are replayed.
     replayed: BTreeMap<Node, Time>,
     /// Number of sent messages, by sender, receiver, kind and transaction.
@@ -66,16 +67,16 @@ impl World {
             Ok(cluster) => cluster,
             Err(error) => unreachable!("built-in name is invalid: {error}"),
         };
-        let drift = |purpose, place: u64| {
-            let mut chance = Rng::of(schedule.seed, purpose, place);
-            let ppm = chance.below(2 * knobs.drift_ppm + 1) as i64 - knobs.drift_ppm as i64;
+        let drift = |purpose, index: u64| {
+            let mut rng = Rng::of(schedule.seed, purpose, index);
+            let ppm = rng.below(2 * knobs.drift_ppm + 1) as i64 - knobs.drift_ppm as i64;
             Host::new(Clock::drifting(ppm))
         };
         let hosts = (0..knobs.coordinators)
-            .map(|place| (Node::Coordinator(place as u8), drift("drift c", place)))
+            .map(|index| (Node::Coordinator(index as u8), drift("drift c", index)))
             .chain(
                 (0..knobs.participants)
-                    .map(|place| (Node::Participant(place as u8), drift("drift p", place))),
+                    .map(|index| (Node::Participant(index as u8), drift("drift p", index))),
             )
             .collect();
         let window = Duration::from_millis(knobs.window_ms);
@@ -101,7 +102,7 @@ impl World {
             is_over: false,
             cuts: BTreeMap::new(),
             isolated: BTreeMap::new(),
-            slow: BTreeMap::new(),
+            slow: Vec::new(),
             replayed: BTreeMap::new(),
             sent: BTreeMap::new(),
             fates: Vec::new(),
@@ -125,17 +126,13 @@ impl World {
             if interactive || self.watch.names.id(work.transaction).is_some() {
                 continue;
             }
-            let mut chance = Rng::of(schedule.seed, "id", u64::from(work.transaction));
+            let mut rng = Rng::of(schedule.seed, "id", u64::from(work.transaction));
             let mut at_ms = EPOCH_MS + work.at_ms;
-            if chance.permille(self.knobs.skew) {
-                let by = *chance.pick(&[300, 2_000, 30_000]);
-                at_ms = if chance.permille(500) {
-                    at_ms + by
-                } else {
-                    at_ms - by
-                };
+            if rng.permille(self.knobs.skew) {
+                let by = *rng.pick(&[300, 2_000, 30_000]);
+                at_ms = if rng.permille(500) { at_ms + by } else { at_ms - by };
             }
-            let id = chance.transaction_id(Timestamp::from_unix_ms(at_ms));
+            let id = rng.transaction_id(Timestamp::from_unix_ms(at_ms));
             self.watch.names.learn(work.transaction, id);
         }
     }
@@ -152,11 +149,11 @@ impl World {
         for node in self.nodes() {
             self.start_again(node, 0);
         }
-        for (place, work) in schedule.works.iter().enumerate() {
-            self.queue.put(work.at_ms * MS, ScheduledEvent::Work(place));
+        for (index, work) in schedule.works.iter().enumerate() {
+            self.queue.put(work.at_ms * MS, ScheduledEvent::Work(index));
         }
-        for (place, fault) in schedule.faults.iter().enumerate() {
-            self.queue.put(fault.at_ms * MS, ScheduledEvent::Fault(place));
+        for (index, fault) in schedule.faults.iter().enumerate() {
+            self.queue.put(fault.at_ms * MS, ScheduledEvent::Fault(index));
         }
         self.queue
             .put(self.knobs.faults_until_ms * MS, ScheduledEvent::FaultsStop);
@@ -165,18 +162,18 @@ impl World {
     /// Processes events until everything has finished or a rule is violated.
     pub(crate) fn run(&mut self) {
         while !self.is_over && self.watch.broken.is_none() {
-            let Some((at, happening)) = self.queue.next() else {
+            let Some((at, event)) = self.queue.next() else {
                 return;
             };
             self.now = at;
             self.watch.now = at;
             self.events += 1;
-            self.dispatch(happening);
+            self.dispatch(event);
         }
     }
 
-    fn dispatch(&mut self, happening: ScheduledEvent) {
-        match happening {
+    fn dispatch(&mut self, event: ScheduledEvent) {
+        match event {
             ScheduledEvent::Deliver(envelope) => self.deliver(*envelope),
             ScheduledEvent::Timer {
                 node,
@@ -184,11 +181,11 @@ impl World {
                 timer,
             } => {
                 if self.is_running(node, incarnation) {
-                    self.timer_fired(node, timer);
+                    self.handle_timer(node, timer);
                 }
             }
-            ScheduledEvent::Fault(place) => self.inject_fault(place),
-            ScheduledEvent::Work(place) if self.is_faulty => self.begin_work(place),
+            ScheduledEvent::Fault(index) => self.inject_fault(index),
+            ScheduledEvent::Work(index) if self.is_faulty => self.begin_work(index),
             // No new transactions, so that everything can finish.
             ScheduledEvent::Work(_) => {}
             ScheduledEvent::Start { node, incarnation } => self.start_again(node, incarnation),
@@ -198,11 +195,11 @@ impl World {
         }
     }
 
-    fn timer_fired(&mut self, node: Node, timer: Timer) {
+    fn handle_timer(&mut self, node: Node, timer: Timer) {
         match node {
-            Node::Coordinator(place) => self.coordinator_timer(usize::from(place), timer),
-            Node::Participant(place) => self.participant_timer(usize::from(place), timer),
-            Node::Initiator(place) => self.initiator_timer(usize::from(place), timer),
+            Node::Coordinator(index) => self.coordinator_timer(usize::from(index), timer),
+            Node::Participant(index) => self.participant_timer(usize::from(index), timer),
+            Node::Initiator(index) => self.initiator_timer(usize::from(index), timer),
         }
     }
 
@@ -237,20 +234,18 @@ impl World {
         );
     }
 
-    /// The slowdown factor of a node.
+    /// The slowdown factor of a node. Of overlapping faults the strongest counts.
     pub(crate) fn slowness(&self, node: Node) -> u64 {
-        if self.slow.is_empty() {
-            return 1;
-        }
-        self.slow.get(&node).copied().unwrap_or(1)
+        let faults = self.slow.iter().filter(|(slow, _)| *slow == node);
+        faults.map(|(_, times)| *times).fold(1, u64::max)
     }
 
     /// A random duration between two bounds, determined by the seed, `purpose` and `count`.
-    pub(crate) fn duration(&self, purpose: &'static str, count: u64, least: Time, most: Time) -> Time {
-        if least >= most {
-            return least;
+    pub(crate) fn duration(&self, purpose: &'static str, count: u64, min: Time, max: Time) -> Time {
+        if min >= max {
+            return min;
         }
-        Rng::of(self.schedule.seed, purpose, count).between(least, most)
+        Rng::of(self.schedule.seed, purpose, count).between(min, max)
     }
 
     /// A random duration between two bounds, multiplied by the node's slowdown.
@@ -259,13 +254,13 @@ impl World {
         node: Node,
         purpose: &'static str,
         count: u64,
-        (least, most): (Time, Time),
+        (min, max): (Time, Time),
     ) -> Time {
-        let place = match node {
-            Node::Coordinator(place) | Node::Participant(place) => u64::from(place),
-            Node::Initiator(place) => u64::from(place),
+        let index = match node {
+            Node::Coordinator(index) | Node::Participant(index) => u64::from(index),
+            Node::Initiator(index) => u64::from(index),
         };
-        self.duration(purpose, count << 8 ^ place, least, most) * self.slowness(node)
+        self.duration(purpose, count << 8 ^ index, min, max) * self.slowness(node)
     }
 
     /// The request with these operations.
@@ -280,8 +275,8 @@ impl World {
         }
     }
 
-    pub(crate) fn members_of(&self, places: impl IntoIterator<Item = u8>) -> Members {
-        let id = |place: u8| self.ids[usize::from(place)].clone();
-        places.into_iter().map(id).collect()
+    pub(crate) fn members_of(&self, indexes: impl IntoIterator<Item = u8>) -> Members {
+        let id = |index: u8| self.ids[usize::from(index)].clone();
+        indexes.into_iter().map(id).collect()
     }
 }

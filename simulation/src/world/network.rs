@@ -28,7 +28,7 @@ impl World {
             to,
             message: &message,
         });
-        let key = self.key(from, to, &message);
+        let key = self.next_message_key(from, to, &message);
         let fate = self.fate(&key).filter(|fate| {
             let comes_again = matches!(fate, Fate::Repeated { .. } | Fate::Replayed { .. });
             !(comes_again && message.is_sent_once())
@@ -48,15 +48,15 @@ impl World {
             message,
         };
         let Some(fate) = fate else {
-            return self.arrive(delay, envelope);
+            return self.schedule_delivery(delay, envelope);
         };
         self.note_fate(key, fate);
         match fate {
             Fate::Lost => {}
-            Fate::Held { by } => self.arrive(delay + by, envelope),
+            Fate::Held { by } => self.schedule_delivery(delay + by, envelope),
             Fate::Repeated { again } | Fate::Replayed { again } => {
-                self.arrive(delay, envelope.clone());
-                self.arrive(delay + again, envelope);
+                self.schedule_delivery(delay, envelope.clone());
+                self.schedule_delivery(delay + again, envelope);
             }
         }
     }
@@ -82,12 +82,12 @@ impl World {
         }
     }
 
-    fn arrive(&mut self, delay: Time, envelope: Envelope) {
+    fn schedule_delivery(&mut self, delay: Time, envelope: Envelope) {
         let at = self.now + delay.max(1);
         self.queue.put(at, ScheduledEvent::Deliver(Box::new(envelope)));
     }
 
-    fn key(&mut self, from: Node, to: Node, message: &Message) -> MessageKey {
+    fn next_message_key(&mut self, from: Node, to: Node, message: &Message) -> MessageKey {
         let kind = message.kind();
         let transaction = message.transaction().map_or(0, |id| self.watch.names.number(id));
         let count = self.sent.entry((from, to, kind, transaction)).or_default();
@@ -111,7 +111,7 @@ impl World {
             return Some(Fate::Replayed { again });
         }
         match &self.schedule.fates {
-            Fates::Drawn => key.drawn(self.schedule.seed, &self.knobs),
+            Fates::Drawn => key.draw_fate(self.schedule.seed, &self.knobs),
             Fates::Listed(fates) => fates.get(key).copied(),
         }
     }
@@ -175,9 +175,9 @@ impl World {
             incarnation: sender,
         };
         match to {
-            Node::Coordinator(place) => self.coordinator_receives(usize::from(place), sender, message),
-            Node::Participant(place) => self.participant_receives(usize::from(place), sender, message),
-            Node::Initiator(place) => self.initiator_receives(usize::from(place), from, message),
+            Node::Coordinator(index) => self.coordinator_receives(usize::from(index), sender, message),
+            Node::Participant(index) => self.participant_receives(usize::from(index), sender, message),
+            Node::Initiator(index) => self.initiator_receives(usize::from(index), from, message),
         }
     }
 }

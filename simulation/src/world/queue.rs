@@ -40,7 +40,7 @@ pub(crate) enum ScheduledEvent {
 pub(crate) enum Repair {
     Cut { from: Node, to: Node },
     Isolation(Node),
-    Slowness(Node),
+    Slowness { node: Node, times: u64 },
 }
 
 #[derive(Clone, Debug)]
@@ -99,29 +99,29 @@ pub(crate) enum Timer {
 /// Future events; simultaneous ones keep their insertion order.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
-    /// The time, sequence number and slot of each event. The events themselves stay in `happenings`, so that the heap moves only small
+    /// The time, sequence number and slot of each event. The events themselves stay in `events`, so that the heap moves only small
     /// entries.
     heap: BinaryHeap<Reverse<(Time, u64, usize)>>,
-    happenings: Vec<Option<ScheduledEvent>>,
+    events: Vec<Option<ScheduledEvent>>,
     /// Free slots.
     free: Vec<usize>,
     order: u64,
 }
 
 impl Queue {
-    pub(crate) fn put(&mut self, at: Time, happening: ScheduledEvent) {
+    pub(crate) fn put(&mut self, at: Time, event: ScheduledEvent) {
         self.order += 1;
-        let place = self.free.pop().unwrap_or_else(|| {
-            self.happenings.push(None);
-            self.happenings.len() - 1
+        let slot = self.free.pop().unwrap_or_else(|| {
+            self.events.push(None);
+            self.events.len() - 1
         });
-        self.happenings[place] = Some(happening);
-        self.heap.push(Reverse((at, self.order, place)));
+        self.events[slot] = Some(event);
+        self.heap.push(Reverse((at, self.order, slot)));
     }
 
     pub(crate) fn next(&mut self) -> Option<(Time, ScheduledEvent)> {
-        let Reverse((at, _, place)) = self.heap.pop()?;
-        self.free.push(place);
-        self.happenings[place].take().map(|happening| (at, happening))
+        let Reverse((at, _, slot)) = self.heap.pop()?;
+        self.free.push(slot);
+        self.events[slot].take().map(|event| (at, event))
     }
 }

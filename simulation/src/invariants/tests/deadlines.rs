@@ -61,7 +61,7 @@ impl DeadlineScenario {
 
     /// Sends a reply, and delivers it if `arrives`.
     fn send_reply(&mut self, at: u8, message: &Message, arrives: bool) {
-        self.feed.promises(at);
+        self.feed.store_promise(at);
         let (from, to) = (Node::Participant(at), C1);
         self.see(&Event::Sent { from, to, message });
         if arrives {
@@ -69,7 +69,7 @@ impl DeadlineScenario {
         }
     }
 
-    fn receives_vote(&mut self, at: u8) {
+    fn receive_vote(&mut self, at: u8) {
         self.see(&Event::VoteReached {
             node: C1,
             at,
@@ -80,7 +80,7 @@ impl DeadlineScenario {
     }
 
     /// Registers `p1` with this generation.
-    fn registers(&mut self, generation: Generation) {
+    fn register(&mut self, generation: Generation) {
         let position = unanimo_core::Position(1);
         let registration = Registration {
             witness: Witness { generation, position },
@@ -180,7 +180,7 @@ fn a_member_that_received_prepare_is_silent_only_with_a_cause() {
     };
     let crashed = Event::Crashed {
         node: P1,
-        left: None,
+        journal_tail: None,
         lost: 0,
     };
     let asked_and = |events: &[&Event<'_>]| {
@@ -216,11 +216,11 @@ fn a_member_that_received_prepare_is_silent_only_with_a_cause() {
 fn a_delivered_vote_counts_unless_its_generation_is_not_registered() {
     let answered = |message: &Message, arrives, counts| {
         deadline_verdict(|run| {
-            run.registers(Generation::of_start(1, 0));
+            run.register(Generation::of_start(1, 0));
             run.send_prepare(0, true);
             run.send_reply(0, message, arrives);
             if counts {
-                run.receives_vote(0);
+                run.receive_vote(0);
             }
         })
     };
@@ -249,7 +249,7 @@ fn prepare_is_resent_for_a_superseded_vote() {
         deadline_verdict(|run| {
             run.send_prepare(0, true);
             run.send_reply(0, &yes_of(1), true);
-            run.receives_vote(0);
+            run.receive_vote(0);
             run.start_voting(false);
             if asked_again {
                 run.send_prepare(0, false);

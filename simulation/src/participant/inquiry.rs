@@ -17,31 +17,36 @@ const MAX_REFUSAL_BACKOFF: Duration = Duration::from_secs(5);
 
 impl World {
     /// Inquires about every branch whose inquiry is due.
-    pub(super) fn inquire(&mut self, place: usize) {
+    pub(super) fn inquire(&mut self, node_index: usize) {
         let now = Duration::from_micros(self.now);
-        let node = &mut self.participants[place];
+        let node = &mut self.participants[node_index];
         let due = node.in_doubt.next_due().filter(|due| *due <= now);
         if let Some(due) = due.filter(|_| node.is_serving) {
             // A long gap since the last inquiry means that a coordinator has delivered the earlier decisions, so the backoff starts over.
             node.backoff.reset_if_idle(due.saturating_sub(node.inquired_at));
             node.inquired_at = now;
             for id in node.in_doubt.take_due(now, node.backoff.next_pause()) {
-                self.step_branch(place, id, BranchInput::TimerFired, None);
+                self.step_branch(node_index, id, BranchInput::TimerFired, None);
             }
-            let questions = std::mem::take(&mut self.participants[place].questions);
-            if !questions.is_empty() {
-                let call = self.call_coordinator(place, CoordinatorRequest::Inquire(Rc::new(questions)));
-                self.participants[place].inquiry = call;
+            let queued_inquiries = std::mem::take(&mut self.participants[node_index].queued_inquiries);
+            if !queued_inquiries.is_empty() {
+                let call =
+                    self.call_coordinator(node_index, CoordinatorRequest::Inquire(Rc::new(queued_inquiries)));
+                self.participants[node_index].inquiry = call;
             }
         }
-        self.wait(Node::Participant(place as u8), INQUIRY_INTERVAL, Timer::Inquire);
+        self.wait(
+            Node::Participant(node_index as u8),
+            INQUIRY_INTERVAL,
+            Timer::Inquire,
+        );
     }
 
-    pub(super) fn queue_inquiry(&mut self, place: usize, transaction: TransactionId) {
-        let node = &mut self.participants[place];
+    pub(super) fn queue_inquiry(&mut self, node_index: usize, transaction: TransactionId) {
+        let node = &mut self.participants[node_index];
         let entry = node.branches.get(&transaction);
         let promise = entry.and_then(|entry| entry.branch.in_doubt());
-        node.questions.extend(promise.map(|promise| BranchInquiry {
+        node.queued_inquiries.extend(promise.map(|promise| BranchInquiry {
             transaction,
             request_hash: promise.request_hash,
             members: promise.members.clone(),
@@ -50,12 +55,12 @@ impl World {
 
     pub(super) fn handle_inquiry_answers(
         &mut self,
-        place: usize,
+        node_index: usize,
         answers: Vec<(TransactionId, RequestHash, InquiryAnswer)>,
     ) {
         let now = Duration::from_micros(self.now);
         for (id, request_hash, answer) in answers {
-            let node = &mut self.participants[place];
+            let node = &mut self.participants[node_index];
             match answer {
                 InquiryAnswer::Undecided => node.in_doubt.note_adopted(id),
                 InquiryAnswer::Refused(_) => _ = node.in_doubt.note_refused(id, now, MAX_REFUSAL_BACKOFF),
@@ -65,7 +70,7 @@ impl World {
                         request_hash,
                         decision,
                     };
-                    self.step_branch(place, id, input, None);
+                    self.step_branch(node_index, id, input, None);
                 }
             }
         }

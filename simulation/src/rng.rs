@@ -10,7 +10,7 @@ pub(crate) struct Rng {
 }
 
 /// The finalizer of splitmix64: each bit of the input changes about half of the bits of the output.
-const fn mixed(mut bits: u64) -> u64 {
+const fn mix(mut bits: u64) -> u64 {
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     bits ^ (bits >> 31)
@@ -19,21 +19,21 @@ const fn mixed(mut bits: u64) -> u64 {
 impl Rng {
     /// The generator for the n-th draw of a purpose.
     pub(crate) const fn of(seed: u64, purpose: &str, count: u64) -> Self {
-        let mut state = mixed(seed ^ 0x9e37_79b9_7f4a_7c15);
+        let mut state = mix(seed ^ 0x9e37_79b9_7f4a_7c15);
         let bytes = purpose.as_bytes();
-        let mut place = 0;
-        while place < bytes.len() {
-            state = mixed(state ^ bytes[place] as u64).wrapping_add(0x9e37_79b9_7f4a_7c15);
-            place += 1;
+        let mut index = 0;
+        while index < bytes.len() {
+            state = mix(state ^ bytes[index] as u64).wrapping_add(0x9e37_79b9_7f4a_7c15);
+            index += 1;
         }
         Self {
-            state: mixed(state ^ mixed(count.wrapping_add(1))),
+            state: mix(state ^ mix(count.wrapping_add(1))),
         }
     }
 
     pub(crate) const fn bits(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        mixed(self.state)
+        mix(self.state)
     }
 
     /// A number below `end`, which must not be zero.
@@ -46,8 +46,8 @@ impl Rng {
     }
 
     /// True with this probability, in thousandths.
-    pub(crate) const fn permille(&mut self, often: u64) -> bool {
-        self.below(1000) < often
+    pub(crate) const fn permille(&mut self, permille: u64) -> bool {
+        self.below(1000) < permille
     }
 
     /// A transaction id with this time.
@@ -56,8 +56,8 @@ impl Rng {
     }
 
     /// A random element.
-    pub(crate) fn pick<'a, T>(&mut self, these: &'a [T]) -> &'a T {
-        &these[self.below(these.len() as u64) as usize]
+    pub(crate) fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
+        &items[self.below(items.len() as u64) as usize]
     }
 }
 
