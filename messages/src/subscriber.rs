@@ -29,7 +29,7 @@ pub trait Subscriber: Send + 'static {
     ) -> impl Future<Output = Result<(), SubscribeError>> + Send;
 
     /// Ends the subscription, and waits until the broker can give its messages to other subscribers. A [`Consumer`](crate::Consumer) calls
-    /// this when it stops. A drop does not wait, so the process may exit first.
+    /// this when it stops. Dropping the subscriber does not wait, so the process may exit before the subscription has ended.
     fn close(self) -> impl Future<Output = ()> + Send
     where
         Self: Sized,

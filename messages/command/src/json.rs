@@ -61,7 +61,7 @@ pub(crate) fn summary(letter: &Letter) -> Value {
 }
 
 /// All fields of a message.
-pub(crate) fn whole(letter: &Letter) -> LetterObject<'_> {
+pub(crate) fn details(letter: &Letter) -> LetterObject<'_> {
     let mut object = summary(letter);
     if let Ok(message) = &letter.message {
         object["source"] = letter.source().into();

@@ -25,7 +25,7 @@ pub(crate) fn options(url: &str, password_file: Option<PathBuf>) -> Result<Kafka
     };
     let problem = match (user, &password_file) {
         (Some(user), _) if user.contains(':') => Some("contains a password"),
-        (Some(_), None) => Some("has a user, but the password file is missing"),
+        (Some(_), None) => Some("has a user, but no password file is given"),
         (None, Some(_)) => Some("lacks a user"),
         (Some(_), Some(_)) | (None, None) => None,
     };

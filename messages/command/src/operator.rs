@@ -9,7 +9,7 @@ use unanimo_messages::{BoxError, Database, Dialect, MariaDbConnector, PostgresCo
 
 use crate::database::DatabaseArguments;
 use crate::description::{describe, describe_saga, saga_remedy};
-use crate::json::{summary, whole};
+use crate::json::{details, summary};
 use crate::letter::{Letter, LetterId};
 use crate::letters::Letters;
 use crate::output::{json_line, print, printable};
@@ -124,7 +124,7 @@ impl OperatorCommand {
             }
             Self::Show { id, json } => {
                 let text = match (&id, json) {
-                    (SagaId::Letter(id), true) => json_line(&whole(&letters.find(*id).await?))?,
+                    (SagaId::Letter(id), true) => json_line(&details(&letters.find(*id).await?))?,
                     (SagaId::Letter(id), false) => describe(&letters.find(*id).await?),
                     (SagaId::Saga { name, .. }, true) => {
                         json_line(&sagas::object(name, &letters.saga(&id).await?.1))?
@@ -175,7 +175,7 @@ impl OperatorCommand {
                     )
                     .into());
                 }
-                let mut record = whole(&letter);
+                let mut record = details(&letter);
                 record.fields["reason"] = reason.into();
                 if !print(&json_line(&record)?)? {
                     return Err(

@@ -83,16 +83,16 @@ pub(crate) fn step(saga: &Instance) -> String {
     }
 }
 
-/// Fails unless the saga is at `seen`, the step that the operator named. `seen` may be omitted only for a saga that needs an operator,
-/// because any other saga may have moved on.
-pub(crate) fn check_step(id: &SagaId, saga: &Instance, seen: Option<&str>) -> Result<(), BoxError> {
+/// Fails unless the saga is at `expected`, the step that the operator named. `expected` may be omitted only for a saga that needs an
+/// operator, because any other saga may have moved on.
+pub(crate) fn check_step(id: &SagaId, saga: &Instance, expected: Option<&str>) -> Result<(), BoxError> {
     let step = step(saga);
-    let is_seen = match seen {
-        Some(seen) => seen == step,
+    let is_expected = match expected {
+        Some(expected) => expected == step,
         None => saga.status == Status::NeedsOperator,
     };
     // `Sagas::skip` refuses a saga that has ended.
-    if is_seen || saga.step.is_empty() {
+    if is_expected || saga.step.is_empty() {
         return Ok(());
     }
     Err(format!(

@@ -215,11 +215,11 @@ async fn measure_delays(
             let delay = delays.get(delays.len() * percent / 100);
             delay.copied().unwrap_or_default().as_secs_f64() * 1000.0
         };
-        let (median, most) = (at(50), at(99));
+        let (median, p99) = (at(50), at(99));
         println!(
-            "  {rate:.0} messages a second: confirmed {median:.1} ms after the commit, the 99th percentile {most:.1} ms"
+            "  {rate:.0} messages a second: confirmed {median:.1} ms after the commit, the 99th percentile {p99:.1} ms"
         );
-        figures.push(json!({ "clients": clients, "rate": rate, "p50_ms": median, "p99_ms": most }));
+        figures.push(json!({ "clients": clients, "rate": rate, "p50_ms": median, "p99_ms": p99 }));
     }
     Ok(figures)
 }

@@ -106,7 +106,7 @@ mod tests {
     #[test]
     fn topic_names_follow_the_rules_of_kafka() {
         let long = "a".repeat(MAX_NAME + 1);
-        for (name, is_fine) in [
+        for (name, is_valid) in [
             ("shop.Orders_2-b", true),
             ("", false),
             ("..", false),
@@ -115,7 +115,7 @@ mod tests {
             (&long[1..], true),
             (long.as_str(), false),
         ] {
-            assert_eq!(check_topic(name).is_ok(), is_fine, "{name}");
+            assert_eq!(check_topic(name).is_ok(), is_valid, "{name}");
         }
     }
 

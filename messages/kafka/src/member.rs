@@ -346,13 +346,13 @@ impl<'a> Member<'a> {
         };
         let partition = partitions.get(turn % partitions.len().max(1));
         let partition = partition.copied().unwrap_or_default();
-        let asked = async {
+        let probe = async {
             if !may_be_joining {
                 self.consumer.committed(&[(topic.as_str(), partition)]).await?;
             }
             self.consumer.fetch_watermarks(topic, partition).await
         };
-        match asked.await {
+        match probe.await {
             Err(error) if is_lost(&error) => Err(topic_failure(&error, topic)),
             // Other errors are temporary, such as a partition without a leader.
             _ => Ok(()),

@@ -46,7 +46,7 @@ pub(crate) async fn check_subscription(
     stored: Option<&StoredOffsets>,
 ) -> Result<Vec<Position>, Failure> {
     let partitions = partitions(consumer, &source.topic).await?;
-    if committed(consumer, source, &partitions).await?.is_empty() {
+    if fetch_committed(consumer, source, &partitions).await?.is_empty() {
         return first_offsets(consumer, source, stored, &partitions).await;
     }
     // Probes the database: while it is unavailable, the member could not resume its partitions.
@@ -66,7 +66,7 @@ pub(crate) async fn reset_offsets(
     let topic = &source.topic;
     let fail = |error: KrafkaError| topic_failure(&error, topic);
     let partitions = partitions(consumer, topic).await?;
-    let committed = committed(consumer, source, &partitions).await?;
+    let committed = fetch_committed(consumer, source, &partitions).await?;
     let mut offsets = Vec::new();
     if !committed.is_empty() {
         for partition in missing {
@@ -97,7 +97,7 @@ pub(crate) async fn reset_offsets(
     }
     match commit_offsets(consumer, topic, &offsets).await {
         Err(error) if is_rebalance(&error) => return Ok(()),
-        stored => stored.map_err(fail)?,
+        result => result.map_err(fail)?,
     }
     source
         .has_subscribed
@@ -136,7 +136,7 @@ async fn has_stored(
 }
 
 /// Fetches the group's committed offsets, and sets `source.has_subscribed` if there are any.
-async fn committed(
+async fn fetch_committed(
     consumer: &Consumer,
     source: &Source,
     partitions: &[i32],

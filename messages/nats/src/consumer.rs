@@ -51,8 +51,9 @@ fn new_config(source: &Source, start: Start) -> pull::Config {
             Start::Next => DeliverPolicy::New,
         },
         ack_policy: AckPolicy::Explicit,
-        ack_wait: source.options.redeliver_after,
-        max_ack_pending: source.options.prefetch.try_into().unwrap_or(i64::MAX),
+        ack_wait: source.options.ack_wait(),
+        // Zero would select the server's default.
+        max_ack_pending: source.options.prefetch.max(1).try_into().unwrap_or(i64::MAX),
         // Allows a single pending pull request, and so one reader at a time. Two readers would process messages out of order.
         max_waiting: 1,
         filter_subject: source.topic.clone(),

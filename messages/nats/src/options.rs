@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use unanimo_messages::broker::Start;
 
+const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
+
 /// How to reach NATS, and how to use it.
 #[derive(Clone)]
 pub struct NatsOptions {
@@ -28,7 +30,7 @@ pub struct NatsOptions {
     pub start: Option<Start>,
     /// Maximum unacknowledged deliveries. Default 256. NATS sends them without a limit of bytes: lower the number for large messages.
     pub prefetch: usize,
-    /// Time until the unacknowledged messages of a dead process are redelivered. Default 5 s.
+    /// Time until the unacknowledged messages of a dead process are redelivered. Default 5 s; clamped to between 1 s and a year.
     pub redeliver_after: Duration,
 }
 
@@ -45,6 +47,12 @@ impl NatsOptions {
             prefetch: 256,
             redeliver_after: Duration::from_secs(5),
         }
+    }
+
+    /// `redeliver_after` within its limits. The minimum bounds the rate at which a subscriber extends its deadlines. Without the
+    /// maximum, the nanoseconds could overflow to a negative time, and the server would redeliver continuously.
+    pub(crate) fn ack_wait(&self) -> Duration {
+        self.redeliver_after.clamp(Duration::from_secs(1), YEAR)
     }
 }
 

@@ -47,7 +47,7 @@ pub(crate) struct Reader {
     epoch: u64,
     /// Whether no process was reading at the last check.
     was_vacant: bool,
-    stands_by: bool,
+    is_standby: bool,
     /// Whether this process has used the subscription.
     has_subscribed: bool,
 }
@@ -69,7 +69,7 @@ impl Reader {
             reorder_buffer: BTreeMap::new(),
             epoch: 0,
             was_vacant: false,
-            stands_by: false,
+            is_standby: false,
             has_subscribed: false,
         }
     }
@@ -94,7 +94,7 @@ impl Reader {
                 }
                 Ok(PullOutcome::Vacant) => {}
                 Ok(PullOutcome::OtherReader) => {
-                    if !self.stands_by {
+                    if !self.is_standby {
                         let (topic, name) = (&self.source.topic, &self.source.name);
                         tracing::info!(
                             topic,
@@ -102,7 +102,7 @@ impl Reader {
                             "another process reads this subscription; standing by"
                         );
                     }
-                    (self.stands_by, self.was_vacant) = (true, false);
+                    (self.is_standby, self.was_vacant) = (true, false);
                     // The other process also receives these messages, and delivers them.
                     self.reorder_buffer.clear();
                 }
@@ -176,7 +176,7 @@ impl Reader {
                     )));
                 }
             }
-            self.stands_by = false;
+            self.is_standby = false;
         }
     }
 
@@ -208,8 +208,8 @@ impl Reader {
         let info = connection.run(".API.CONSUMER.INFO", consumer.get_info()).await?;
         let info = info.map_err(|error| failure(&error))?;
         let held = self.source.held.all().into_iter();
-        let here = held.filter(|(_, delivery)| delivery.epoch == self.epoch).count();
-        Ok(info.num_ack_pending <= here)
+        let received = held.filter(|(_, delivery)| delivery.epoch == self.epoch).count();
+        Ok(info.num_ack_pending <= received)
     }
 
     /// Adds a message to `reorder_buffer`, and returns the number of its delivery.
@@ -267,7 +267,7 @@ async fn request(connection: &Connection, consumer: &PullConsumer) -> Result<Sub
 
 async fn extend_deadlines(source: &Source) {
     loop {
-        sleep(source.options.redeliver_after / 3).await;
+        sleep(source.options.ack_wait() / 3).await;
         let held: Vec<LatestDelivery> = source
             .held
             .all()

@@ -54,9 +54,9 @@ impl Connection {
         // No option of the client prevents a reconnect. So the client gets only a weak reference to the credentials, which are dropped
         // after the first handshake. A reconnect then fails before it can send a buffered message.
         let credentials = Arc::new(credentials(&servers, options).await?);
-        let borrowed = Arc::downgrade(&credentials);
+        let weak_credentials = Arc::downgrade(&credentials);
         let log_in = move |_| {
-            let credentials = borrowed.upgrade().as_deref().cloned();
+            let credentials = weak_credentials.upgrade().as_deref().cloned();
             ready(credentials.ok_or_else(|| AuthError::new("the connection was lost, and is never reused")))
         };
         let settings = ConnectOptions::with_auth_callback(log_in)

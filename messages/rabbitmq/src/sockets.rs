@@ -16,7 +16,7 @@ use unanimo_messages::broker::Transport;
 /// A plain or encrypted connection.
 type Socket = Compat<Box<dyn Transport>>;
 
-/// Tokio's tasks and timers with these sockets.
+/// The AMQP client's runtime: tokio for tasks and timers, [`Sockets`] for connections.
 pub(crate) fn runtime() -> Runtime<RuntimeParts<Tokio, Sockets>> {
     let tokio = Tokio::current();
     Runtime::new(RuntimeParts::new(tokio.clone(), Sockets(tokio)))

@@ -61,7 +61,8 @@ impl RabbitMqSubscriber {
             target: Arc::new(Target::new(&options)?),
             opening: JoinSet::new(),
             queue: queue.into(),
-            prefetch: options.prefetch,
+            // To the server, zero means no limit.
+            prefetch: options.prefetch.max(1),
             subscription: None,
         })
     }

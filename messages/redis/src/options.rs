@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use unanimo_messages::broker::Start;
 
+/// A year. Redis refuses a number of milliseconds that exceeds a signed 64-bit integer.
+const MAX_REDELIVERY_TIME: Duration = Duration::from_secs(365 * 24 * 3600);
+
 /// How to reach Redis, and how to use it.
 #[derive(Clone)]
 pub struct RedisOptions {
@@ -23,7 +26,7 @@ pub struct RedisOptions {
     pub start: Option<Start>,
     /// Maximum unacknowledged deliveries. Their total size is limited to 32 MiB. Default 256.
     pub prefetch: usize,
-    /// Time until the unacknowledged messages of a dead process are redelivered. Default 5 s, and at least 1 s.
+    /// Time until the unacknowledged messages of a dead process are redelivered. Default 5 s; clamped to between 1 s and a year.
     pub redeliver_after: Duration,
 }
 
@@ -42,7 +45,8 @@ impl RedisOptions {
     }
 
     pub(crate) fn redelivery_time(&self) -> Duration {
-        self.redeliver_after.max(Duration::from_secs(1))
+        self.redeliver_after
+            .clamp(Duration::from_secs(1), MAX_REDELIVERY_TIME)
     }
 }
 

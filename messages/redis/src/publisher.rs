@@ -21,7 +21,7 @@ const LOWEST_MAX_PAYLOAD: usize = 1024 * 1024;
 pub struct RedisPublisher {
     options: RedisOptions,
     link: Link<Connection>,
-    has_checked: AtomicBool,
+    has_checked_settings: AtomicBool,
 }
 
 impl RedisPublisher {
@@ -30,7 +30,7 @@ impl RedisPublisher {
         Self {
             options,
             link: Link::default(),
-            has_checked: AtomicBool::new(false),
+            has_checked_settings: AtomicBool::new(false),
         }
     }
 
@@ -58,7 +58,7 @@ impl Publisher for RedisPublisher {
         }
         let connection = self.link.session(Connection::open(&self.options)).await;
         let connection = connection.map_err(Failure::into_retryable)?;
-        if !self.has_checked.swap(true, Ordering::Relaxed) {
+        if !self.has_checked_settings.swap(true, Ordering::Relaxed) {
             warn_of_loss(&connection).await;
         }
         match connection.run(&append(message)).await {

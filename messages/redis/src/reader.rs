@@ -23,7 +23,7 @@ const STANDBY_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) struct Reader {
     source: Arc<Source>,
     deliveries: DeliverySender<RedisReceipt>,
-    stands_by: bool,
+    is_standby: bool,
     /// Whether this process has used the subscription.
     has_subscribed: bool,
 }
@@ -33,7 +33,7 @@ impl Reader {
         Self {
             source,
             deliveries,
-            stands_by: false,
+            is_standby: false,
             has_subscribed: false,
         }
     }
@@ -89,16 +89,16 @@ impl Reader {
                 .map_err(fail)?
             {
                 TakeReply::Entries(entries, removed) => {
-                    self.stands_by = false;
+                    self.is_standby = false;
                     for id in removed {
                         report_removed(topic, &id);
                     }
                     received = entries.iter().map(|entry| entry.id).fold(received, Ord::max);
                     self.deliver(entries).await?;
                 }
-                TakeReply::Missed => received = self.deliver_pending(&connection, received).await?,
+                TakeReply::Unreceived => received = self.deliver_pending(&connection, received).await?,
                 TakeReply::OtherReader => {
-                    if !self.stands_by {
+                    if !self.is_standby {
                         let name = &source.name;
                         tracing::info!(
                             topic,
@@ -106,7 +106,7 @@ impl Reader {
                             "another process reads this subscription; standing by"
                         );
                     }
-                    self.stands_by = true;
+                    self.is_standby = true;
                     sleep(STANDBY_INTERVAL).await;
                 }
                 TakeReply::Nothing(last) => {

@@ -136,7 +136,7 @@ pub(crate) enum TakeReply {
     /// Messages, and the ids of those that were deleted from the stream before they were consumed.
     Entries(Vec<Entry>, Vec<String>),
     /// This process owns messages that it has not received.
-    Missed,
+    Unreceived,
     /// Another process has unacknowledged messages.
     OtherReader,
     /// No message after this id.
@@ -183,7 +183,7 @@ impl Consumer<'_> {
                 TakeReply::Entries(entries(list), removed.collect())
             }
             ("nothing", Some(last), _) => TakeReply::Nothing(text(last).unwrap_or_default()),
-            ("missed", ..) => TakeReply::Missed,
+            ("missed", ..) => TakeReply::Unreceived,
             _ => TakeReply::OtherReader,
         })
     }

@@ -45,10 +45,10 @@ impl Connection {
         let ConnectionAddr::Tcp(host, port) = info.addr() else {
             return Err(bad_url());
         };
-        // Replies are parsed in this version, whatever the URL selects.
-        let mut user = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP2);
+        // Forces RESP2, whatever the URL selects, because this crate parses replies in that format.
+        let mut handshake = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP2);
         if let Some(password) = password(options.password_file.as_deref()).await? {
-            user = user.set_password(password);
+            handshake = handshake.set_password(password);
         }
         let tls = match secure {
             Some(_) => Some(Arc::new(tls(options.certificates.as_deref()).await?)),
@@ -59,13 +59,13 @@ impl Connection {
         let address: Arc<str> = format!("{host}:{port}").into();
         let opening = async {
             let socket = connect(host, *port, tls).await?;
-            let connection = Self::start(&address, socket, &user, settings).await?;
+            let connection = Self::start(&address, socket, &handshake, settings).await?;
             // If a required password is missing, the server accepts the connection, but refuses the first command.
             connection.run(&redis::cmd("PING")).await?;
             Ok::<_, RedisError>(connection)
         };
         let opened = match timeout(CONNECT_TIMEOUT, opening).await {
-            Ok(opened) => opened.map_err(|error| unreachable(&error, &address)),
+            Ok(opened) => opened.map_err(|error| connect_failure(&error, &address)),
             Err(_) => Err(Failure::Unavailable(format!(
                 "Redis at {address} did not answer within {CONNECT_TIMEOUT:?}: check the address, and that the server is running"
             ))),
@@ -82,10 +82,10 @@ impl Connection {
     async fn start(
         server: &Arc<str>,
         socket: Box<dyn Transport>,
-        user: &RedisConnectionInfo,
+        handshake: &RedisConnectionInfo,
         settings: AsyncConnectionConfig,
     ) -> Result<Self, RedisError> {
-        let (commands, running) = MultiplexedConnection::new_with_config(user, socket, settings).await?;
+        let (commands, running) = MultiplexedConnection::new_with_config(handshake, socket, settings).await?;
         let is_lost = Arc::new(AtomicBool::new(false));
         let ended = Arc::clone(&is_lost);
         // The task ends when the last clone of the connection is dropped, or when the connection is lost.
@@ -116,7 +116,7 @@ fn bad_url() -> Failure {
     Failure::Refused("invalid Redis URL: write rediss://user:password@host:port/database".to_owned())
 }
 
-fn unreachable(error: &RedisError, address: &str) -> Failure {
+fn connect_failure(error: &RedisError, address: &str) -> Failure {
     if error.kind() == ErrorKind::AuthenticationFailed || error.code() == Some("NOAUTH") {
         return Failure::Refused(format!(
             "Redis at {address} refuses the user: check the name and the password"

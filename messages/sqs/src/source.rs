@@ -89,7 +89,7 @@ impl Source {
         }
     }
 
-    /// Extends the deadlines of at most [`BATCH`] deliveries. Ignores errors of single deliveries, because their messages may
+    /// Extends the deadlines of at most [`BATCH`] deliveries. Ignores errors of individual deliveries, because their messages may
     /// have been acknowledged in the meantime.
     pub(crate) async fn extend(&self, handles: &[String]) -> Result<(), Failure> {
         let queue = self.queue().await?;

@@ -1,6 +1,6 @@
 //! The task that reads a subscription ahead of its consumer.
 
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 
 use crate::{Delivery, SubscribeError};
@@ -25,7 +25,7 @@ impl<R> Deliveries<R> {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let (sender, queue) = mpsc::channel(limit.max(1));
+        let (sender, queue) = mpsc::channel(limit.clamp(1, Semaphore::MAX_PERMITS));
         let mut task = JoinSet::new();
         task.spawn(reader(sender));
         Self { queue, _reader: task }

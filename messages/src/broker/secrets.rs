@@ -83,7 +83,13 @@ fn client_config(folder: Option<&Path>) -> Result<ClientConfig, String> {
     };
     let key_file = file.with_file_name(KEY);
     let key = read_pem(&key_file).and_then(|pem| PrivateKeyDer::from_pem_slice(&pem));
-    let key = key.map_err(|error| format!("{}: {}", key_file.display(), unusable(&error, "private key")))?;
+    let key = key.map_err(|error| {
+        format!(
+            "{}: {}",
+            key_file.display(),
+            describe_pem_error(&error, "private key")
+        )
+    })?;
     let config = certificates(&file).and_then(|chain| {
         let config = config.with_client_auth_cert(chain, key);
         config.map_err(|error| error.to_string())
@@ -127,7 +133,7 @@ pub fn trust(roots: RootCertStore) -> Result<ConfigBuilder<ClientConfig, WantsCl
 fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let certificates =
         read_pem(file).and_then(|pem| CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>());
-    let certificates = certificates.map_err(|error| unusable(&error, "certificate"))?;
+    let certificates = certificates.map_err(|error| describe_pem_error(&error, "certificate"))?;
     if certificates.is_empty() {
         return Err("it has no certificate".to_owned());
     }
@@ -140,7 +146,7 @@ fn read_pem(file: &Path) -> Result<Vec<u8>, pem::Error> {
 }
 
 /// Describes why a file cannot be used. The parser's own messages could quote a key.
-fn unusable(error: &pem::Error, what: &str) -> String {
+fn describe_pem_error(error: &pem::Error, what: &str) -> String {
     match error {
         pem::Error::Io(error) => error.to_string(),
         _ => format!("it has no {what} in PEM"),

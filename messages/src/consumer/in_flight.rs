@@ -17,17 +17,17 @@ pub(super) struct InFlight<R, D: Database> {
     work: Arc<Work<D>>,
     queues: KeyQueues<ReceivedDelivery<R>>,
     tasks: JoinSet<HandlerResult<R>>,
-    /// The receipts of messages that can be acknowledged, each with the value of `losses` when the message arrived.
+    /// The receipts of messages that can be acknowledged, each with the number of the connection that delivered it.
     settled: Vec<(R, u64)>,
-    /// How often the connection to the broker was lost.
-    losses: u64,
-    /// The value of `losses` when the latest acknowledged message arrived.
-    acknowledged_after: u64,
+    /// The number of the current broker connection; each lost connection increments it.
+    connection: u64,
+    /// The newest connection that has delivered an acknowledged message.
+    acknowledged_connection: u64,
 }
 
 struct ReceivedDelivery<R> {
     delivery: Delivery<R>,
-    after_losses: u64,
+    connection: u64,
 }
 
 /// A message whose handler has ended.
@@ -44,15 +44,15 @@ impl<R: Send + 'static, D: Database> InFlight<R, D> {
             queues: KeyQueues::default(),
             tasks: JoinSet::new(),
             settled: Vec::new(),
-            losses: 0,
-            acknowledged_after: 0,
+            connection: 0,
+            acknowledged_connection: 0,
         }
     }
 
     /// Whether another message may be received.
     pub(super) fn has_room(&self) -> bool {
         let options = &self.work.options;
-        let limit = match self.acknowledged_after == self.losses {
+        let limit = match self.acknowledged_connection == self.connection {
             true => options.in_flight,
             false => options.in_flight.min(options.parallel),
         };
@@ -63,22 +63,22 @@ impl<R: Send + 'static, D: Database> InFlight<R, D> {
     /// receiving all these messages would leave no time to acknowledge any. So the consumer uses slow start: it holds at most `parallel`
     /// messages until one from the new connection is acknowledged.
     pub(super) fn note_loss(&mut self) {
-        self.losses += 1;
+        self.connection += 1;
     }
 
     pub(super) fn has_settled(&self) -> bool {
         !self.settled.is_empty()
     }
 
-    /// Takes the receipts that can be acknowledged. Also returns the value that `losses` had when the latest of their messages arrived.
+    /// Takes the receipts that can be acknowledged. Also returns the newest connection that delivered one of their messages.
     pub(super) fn take_settled(&mut self) -> (Vec<R>, u64) {
-        let (receipts, after_losses): (Vec<R>, Vec<u64>) = take(&mut self.settled).into_iter().unzip();
-        (receipts, after_losses.into_iter().max().unwrap_or_default())
+        let (receipts, connections): (Vec<R>, Vec<u64>) = take(&mut self.settled).into_iter().unzip();
+        (receipts, connections.into_iter().max().unwrap_or_default())
     }
 
-    /// Records a successful acknowledgement; `after_losses` is from [`take_settled`](Self::take_settled).
-    pub(super) fn note_acknowledged(&mut self, after_losses: u64) {
-        self.acknowledged_after = self.acknowledged_after.max(after_losses);
+    /// Records a successful acknowledgement; `connection` is from [`take_settled`](Self::take_settled).
+    pub(super) fn note_acknowledged(&mut self, connection: u64) {
+        self.acknowledged_connection = self.acknowledged_connection.max(connection);
     }
 
     /// Adds a message. Its handler starts when no other message of its key is being handled.
@@ -90,7 +90,7 @@ impl<R: Send + 'static, D: Database> InFlight<R, D> {
         let ordering_key = ordering_key(&delivery.message);
         let arrived = ReceivedDelivery {
             delivery,
-            after_losses: self.losses,
+            connection: self.connection,
         };
         if let Some(arrived) = self.queues.add(&ordering_key, arrived) {
             self.begin(ordering_key, arrived);
@@ -100,14 +100,11 @@ impl<R: Send + 'static, D: Database> InFlight<R, D> {
     fn begin(&mut self, ordering_key: String, arrived: ReceivedDelivery<R>) {
         let work = Arc::clone(&self.work);
         self.tasks.spawn(async move {
-            let ReceivedDelivery {
-                delivery,
-                after_losses,
-            } = arrived;
+            let ReceivedDelivery { delivery, connection } = arrived;
             let outcome = work.settle(&delivery.message).await;
             HandlerResult {
                 ordering_key,
-                receipt: (delivery.receipt, after_losses),
+                receipt: (delivery.receipt, connection),
                 outcome,
             }
         });

@@ -33,19 +33,15 @@ impl ConsumerMetrics {
         describe_counter!(
             HANDLED,
             Unit::Count,
-            "Messages whose handler has succeeded, with repeated ones."
+            "Messages whose handler has succeeded, including duplicates."
         );
-        describe_counter!(
-            REPEATED,
-            Unit::Count,
-            "Messages whose effects the inbox found committed."
-        );
+        describe_counter!(REPEATED, Unit::Count, "Duplicates that the inbox detected.");
         describe_counter!(FAILED, Unit::Count, "Attempts of a handler that have failed.");
         describe_counter!(SET_ASIDE, Unit::Count, "Messages that became dead letters.");
         describe_histogram!(
             AGE,
             Unit::Seconds,
-            "From the time that a message carries until its handler has succeeded, by the clocks of its producer and the consumer."
+            "From a message's timestamp until its handler has succeeded, by the clocks of its producer and the consumer."
         );
         describe_gauge!(
             BLOCKED,
@@ -72,12 +68,12 @@ impl ConsumerMetrics {
         metrics
     }
 
-    /// Records that a message created at `made` was handled.
-    pub(super) fn handle(&self, made: SystemTime) {
+    /// Counts a handled message, and records its age.
+    pub(super) fn handle(&self, created: SystemTime) {
         self.handled.increment(1);
         // The epoch stands for an unknown time.
-        if made != UNIX_EPOCH {
-            self.age.record(made.elapsed().unwrap_or_default());
+        if created != UNIX_EPOCH {
+            self.age.record(created.elapsed().unwrap_or_default());
         }
     }
 

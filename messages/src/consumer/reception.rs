@@ -87,7 +87,7 @@ impl<S: Subscriber, D: Database> ReceiveLoop<S, D> {
         }
     }
 
-    /// Evaluates the result of a call to the broker, for the log and the metrics.
+    /// Records the result of a receive in the log and the metrics.
     fn note<T>(&self, answer: Result<T, SubscribeError>) -> Option<T> {
         let answer = self.receiving.note(answer.map_err(Into::into));
         self.work.metrics.set_unavailable(answer.is_none());
@@ -106,14 +106,14 @@ impl<S: Subscriber, D: Database> ReceiveLoop<S, D> {
         }
     }
 
-    /// Cancels the running handlers.
+    /// Returns the subscriber, and cancels the running handlers.
     pub(super) fn into_subscriber(self) -> S {
         self.subscriber
     }
 
     /// Acknowledges messages whose handlers have ended, while other handlers continue.
     async fn acknowledge(&mut self) {
-        let (receipts, after_losses) = self.messages.take_settled();
+        let (receipts, connection) = self.messages.take_settled();
         let acknowledging = timeout(ACKNOWLEDGE_TIMEOUT, self.subscriber.acknowledge(receipts));
         let mut acknowledging = pin!(acknowledging);
         let acknowledged = loop {
@@ -128,7 +128,7 @@ impl<S: Subscriber, D: Database> ReceiveLoop<S, D> {
             Err(_) => Err(format!("no answer within {ACKNOWLEDGE_TIMEOUT:?}").into()),
         });
         if acknowledged.is_some() {
-            self.messages.note_acknowledged(after_losses);
+            self.messages.note_acknowledged(connection);
         }
     }
 }

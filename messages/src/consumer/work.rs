@@ -160,7 +160,7 @@ impl<D: Database> Work<D> {
         let (error, attempts) = match delivered {
             Ok(message) => {
                 let begun = Instant::now();
-                let (mut attempts, mut most) = (1, IN_MEMORY_ATTEMPTS.min(self.options.attempts));
+                let (mut attempts, mut max_attempts) = (1, IN_MEMORY_ATTEMPTS.min(self.options.attempts));
                 loop {
                     let error = match self.attempt(message, attempts).await? {
                         Attempt::Done => return Ok(Outcome::Handled),
@@ -168,11 +168,11 @@ impl<D: Database> Work<D> {
                         Attempt::Failed(error @ AttemptError::Transient(_)) => error,
                         Attempt::Failed(error @ AttemptError::Permanent(_)) => break (error, attempts),
                     };
-                    let is_last = attempts >= most || begun.elapsed() >= self.options.handler_timeout;
+                    let is_last = attempts >= max_attempts || begun.elapsed() >= self.options.handler_timeout;
                     if !is_last {
                         select! {
                             () = self.stop.cancelled() => return Ok(Outcome::Stopped),
-                            () = self.room_needed.notified(), if attempts >= QUICK_ATTEMPTS => most = attempts + 1,
+                            () = self.room_needed.notified(), if attempts >= QUICK_ATTEMPTS => max_attempts = attempts + 1,
                             () = sleep(self.options.pause_after(attempts)) => {}
                         }
                     }

@@ -63,7 +63,7 @@ impl DeadLetter {
 pub(crate) type MessageResult = Result<Message, Unreadable>;
 
 /// The ordering key of a delivery, derived from the message's own key. Messages with the same ordering key are handled in order. Each
-/// unreadable message has a separate one.
+/// unreadable message has an ordering key of its own.
 pub(crate) fn ordering_key(delivered: &MessageResult) -> String {
     match delivered {
         Ok(message) => message_ordering_key(&message.key),

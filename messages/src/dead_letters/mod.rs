@@ -70,15 +70,16 @@ impl<D: Database> DeadLetters<D> {
     ///
     /// The database failed.
     pub async fn list(&self, after: i64, limit: u16) -> Result<Vec<DeadLetter>, DeadLetterError> {
-        let most = i64::from(limit);
+        let page_size = i64::from(limit);
         // The windowed query is fast for many keys with few messages each, and the full query for a few keys with many messages.
-        let [after, window, most] = [after, most * WINDOW_PER_LETTER, most].map(Value::Integer);
+        let [after, window, page_size] =
+            [after, page_size * WINDOW_PER_LETTER, page_size].map(Value::Integer);
         let mut rows = self
             .pool
-            .query(&tables::LIST_WINDOW, &[after, window, most])
+            .query(&tables::LIST_WINDOW, &[after, window, page_size])
             .await?;
         if rows.len() < usize::from(limit) {
-            rows = self.pool.query(&tables::LIST, &[after, most]).await?;
+            rows = self.pool.query(&tables::LIST, &[after, page_size]).await?;
         }
         Ok(rows.iter().map(DeadLetter::read).collect())
     }

@@ -240,7 +240,7 @@ impl<D: Database> Queue<D> {
                     due: row.integer(1),
                     attempts: u32::try_from(row.integer(2)).unwrap_or(u32::MAX),
                 };
-                if self.hold(sql, &mut claim, LEASE).await? {
+                if self.extend_claim(sql, &mut claim, LEASE).await? {
                     claims.push(claim);
                 }
             }
@@ -254,14 +254,16 @@ impl<D: Database> Queue<D> {
     pub(crate) async fn renew(&self, claim: &mut Claim, lease_time: Duration) -> Result<bool, BoxError> {
         with_default_timeout(async {
             let mut lease = self.pool.take().await?;
-            let is_held = self.hold(&mut lease.connection, claim, lease_time).await?;
+            let is_held = self
+                .extend_claim(&mut lease.connection, claim, lease_time)
+                .await?;
             lease.give_back();
             Ok(is_held)
         })
         .await
     }
 
-    async fn hold(
+    async fn extend_claim(
         &self,
         sql: &mut D::Connection,
         claim: &mut Claim,

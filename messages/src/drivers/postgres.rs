@@ -147,7 +147,7 @@ impl PostgresConnection {
         Ok(index)
     }
 
-    async fn prepared(
+    async fn prepare_cached(
         &mut self,
         statement: &'static str,
         values: &[Value<'_>],
@@ -157,7 +157,7 @@ impl PostgresConnection {
             return Ok(None);
         };
         let mut client = statements.of(self.connection.client());
-        client.prepared(statement, values).await.map(Some)
+        client.prepare_cached(statement, values).await.map(Some)
     }
 }
 
@@ -167,7 +167,7 @@ impl Sql for PostgresConnection {
     }
 
     async fn execute(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<u64, BoxError> {
-        let prepared = self.prepared(statement, values).await?;
+        let prepared = self.prepare_cached(statement, values).await?;
         let client = self.client().await?;
         Ok(match prepared {
             Some(prepared) => client.execute(&prepared, &parameters(values)).await?,
@@ -178,7 +178,7 @@ impl Sql for PostgresConnection {
     }
 
     async fn pipeline(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<(), BoxError> {
-        match self.prepared(statement, values).await? {
+        match self.prepare_cached(statement, values).await? {
             Some(prepared) if self.has_begun => {
                 Ok(self.pipeline.push(&self.connection, prepared, values).await?)
             }
@@ -197,7 +197,7 @@ impl Connection for PostgresConnection {
     }
 
     async fn query(&mut self, query: &'static str, values: &[Value<'_>]) -> Result<Vec<Row>, BoxError> {
-        let prepared = self.prepared(query, values).await?;
+        let prepared = self.prepare_cached(query, values).await?;
         let client = self.client().await?;
         rows(&match prepared {
             Some(prepared) => client.query(&prepared, &parameters(values)).await?,
@@ -213,8 +213,8 @@ impl Connection for PostgresConnection {
 
     async fn commit(&mut self) -> Result<(), BoxError> {
         self.has_begun = false;
-        // After a failed statement, a bare `commit` would roll back but report success. A statement before the commit exposes the failure,
-        // because the server rejects it: the pipelined one, or else `select 1`.
+        // After a failed statement, a bare `commit` would roll back but report success. So another statement precedes the commit: the
+        // pipelined one, or else `select 1`. The server rejects that statement, which exposes the failure.
         let commit = match self.pipeline.is_empty() {
             true => "select 1; commit",
             false => "commit",

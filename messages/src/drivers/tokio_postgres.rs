@@ -40,7 +40,7 @@ impl StatementCache {
 
 impl CachingClient<'_> {
     /// Prepares the statement for parameters of these types, unless it is cached.
-    pub(super) async fn prepared(
+    pub(super) async fn prepare_cached(
         &mut self,
         statement: &'static str,
         values: &[Value<'_>],
@@ -61,7 +61,7 @@ impl Sql for CachingClient<'_> {
     }
 
     async fn execute(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<u64, BoxError> {
-        let prepared = self.prepared(statement, values).await?;
+        let prepared = self.prepare_cached(statement, values).await?;
         Ok(self.client.execute(&prepared, &parameters(values)).await?)
     }
 }

@@ -65,8 +65,8 @@ impl From<&Message> for Mark {
             None => {
                 // If the source contains a space, the separator is a NUL, which no text of a message contains. Otherwise the source "a b"
                 // with the id "c" would equal the source "a" with the id "b c".
-                let end = if message.source.contains(' ') { '\0' } else { ' ' };
-                bounded(format!("{}{end}{}", message.source, message.id))
+                let separator = if message.source.contains(' ') { '\0' } else { ' ' };
+                bounded(format!("{}{separator}{}", message.source, message.id))
             }
         };
         // Prefers the timestamp in the id, if the id is a UUID that has one: other relays and brokers may change the message's time, but

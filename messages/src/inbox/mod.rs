@@ -155,8 +155,8 @@ impl Inbox {
         Ok(today)
     }
 
-    /// Deletes the marks of days that are older than all windows, by truncating their tables. Only messages whose time is old, missing or
-    /// far in the future are marked there, and may wait for the truncation. Returns the number of truncated tables. A
+    /// Deletes the marks of days that are older than all windows, by truncating their tables. The truncation can delay only messages whose
+    /// time is old, missing or far in the future, because no others are marked in those tables. Returns the number of truncated tables. A
     /// [`Consumer`](crate::Consumer) does this automatically, every hour.
     ///
     /// # Errors

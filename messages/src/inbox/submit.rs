@@ -47,8 +47,8 @@ impl Inbox {
             Ok((transaction, Decision::Abort(reason))) if !is_duplicate(&reason) => {
                 // A transaction from before this call belongs to an earlier attempt with the same idempotency key. The cause of its abort
                 // may have been temporary, so the branches run again.
-                let made = UNIX_EPOCH + Duration::from_millis(transaction.timestamp().unix_ms() + 1);
-                (made > began).then_some(reason)
+                let created_at = UNIX_EPOCH + Duration::from_millis(transaction.timestamp().unix_ms() + 1);
+                (created_at > began).then_some(reason)
             }
             Ok(_) => return Ok(Decision::Commit),
             // The operations differ from those of an earlier attempt with this key: the service was upgraded, or the mark has another
@@ -59,7 +59,8 @@ impl Inbox {
             }) => None,
             Err(error) => return Err(error.into()),
         };
-        // The abort reason may be another branch's No vote even if the message is a duplicate, so this looks for the mark.
+        // The abort reason may be another branch's No vote even if the message is a duplicate, so only the mark shows whether the message
+        // was handled.
         if self.has(database.connect().await?, message).await? {
             return Ok(Decision::Commit);
         }

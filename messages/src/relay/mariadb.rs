@@ -56,9 +56,9 @@ const SETTINGS: &str =
 /// The lock that allows only one active relay for each database.
 const LOCK: &str = "select get_lock(concat('unanimo_outbox/', md5(database())), 0)";
 
-/// InnoDB makes a commit visible before its log is on disk, and a crash at this moment would undo it. So before the relay sends messages,
-/// it commits a change of its own, which returns only when the log is on disk up to that point. It changes the relay's own row, because a
-/// service may lock any other row for a long time.
+/// InnoDB makes a commit visible before its log is on disk, and a crash in between would undo the commit. So before the relay sends
+/// messages, it commits a change of its own, which returns only when the log is on disk up to that point. The change is to the relay's own
+/// row, because a service may lock any other row for a long time.
 const FLUSH: &str = "insert into unanimo_outbox_turns (slot, turns) values (4096, 1) on duplicate key update turns = turns + 1";
 
 /// Reads whether the relay could miss messages; whether the server is read-only; whether the binary log prevents deletions; and whether a
@@ -143,8 +143,8 @@ pub(crate) struct MariaDbStore {
     outbox: MariaDbOutbox,
     gaps: Gaps,
     next_check: Instant,
-    /// The positions of rows that the last read's snapshot missed, although it contained later messages with the same key.
-    missed: HashSet<i64>,
+    /// The positions of rows that were invisible to the last read's snapshot, although later messages with the same key were visible.
+    invisible_rows: HashSet<i64>,
 }
 
 impl OutboxDatabase for MariaDbDatabase {
@@ -156,11 +156,11 @@ impl OutboxDatabase for MariaDbDatabase {
         for table in tables(Dialect::MariaDb) {
             outbox.create(table).await?;
         }
-        let mut stands_by = false;
+        let mut is_standby = false;
         while outbox.value::<Option<u32>>(LOCK).await? != Some(1) {
-            if !stands_by {
+            if !is_standby {
                 tracing::info!("another relay is active for this outbox; standing by");
-                stands_by = true;
+                is_standby = true;
             }
             answered_at.send_replace(Instant::now());
             sleep(STANDBY_INTERVAL).await;
@@ -171,13 +171,13 @@ impl OutboxDatabase for MariaDbDatabase {
             outbox,
             gaps: Gaps::default(),
             next_check: Instant::now(),
-            missed: HashSet::new(),
+            invisible_rows: HashSet::new(),
         })
     }
 }
 
 impl Store for MariaDbStore {
-    async fn read(&mut self, except: &[String], most: usize) -> Result<Page, BoxError> {
+    async fn read(&mut self, except: &[String], limit: usize) -> Result<Page, BoxError> {
         let mut must_read_gaps = self.next_check <= Instant::now();
         if must_read_gaps {
             self.next_check = Instant::now() + CHANGE_CHECK_INTERVAL;
@@ -204,7 +204,7 @@ impl Store for MariaDbStore {
             "select position, coalesce(octet_length(payload), 0), aggregatetype in (_utf8mb4 x''{topics}) \
              or exists (select 1 from unanimo_outbox_refused refused \
              where refused.aggregatetype = one.aggregatetype and refused.aggregateid = one.aggregateid) \
-             from unanimo_outbox one where {open} order by position limit {most}"
+             from unanimo_outbox one where {open} order by position limit {limit}"
         );
         let found: Vec<(i64, u64, bool)> = self.outbox.rows(&find).await?;
         let (mut taken, mut wanted, mut bytes) = (Vec::new(), Vec::new(), 0);
@@ -220,7 +220,7 @@ impl Store for MariaDbStore {
             wanted.push(*position);
             taken.push((*position, RowUse::Sent));
         }
-        let has_more = found.len() == most || taken.len() < found.len();
+        let has_more = found.len() == limit || taken.len() < found.len();
         let rows = self.outbox.messages(&wanted).await?;
         let newest = self.gaps.after() + 1;
         // Only a page with messages may have to be read again.
@@ -228,7 +228,7 @@ impl Store for MariaDbStore {
         must_read_gaps |= self.gaps.close(&taken) || !rows.is_empty();
         if must_read_gaps {
             let rows_in_gaps = self.read_gaps(newest).await?;
-            if must_reread(&mut self.missed, &rows, &rows_in_gaps)
+            if must_reread(&mut self.invisible_rows, &rows, &rows_in_gaps)
                 && let Some(before) = before
             {
                 self.gaps = before;
@@ -334,7 +334,7 @@ impl MariaDbOutbox {
 
     /// Returns an error if, on this server, the relay could miss messages, or would send them repeatedly because it cannot delete them.
     async fn check(&mut self) -> Result<(), BoxError> {
-        let (may_miss_rows, only_reads, logs_statements, loses_commits): (bool, bool, bool, bool) =
+        let (may_miss_rows, is_read_only, logs_statements, loses_commits): (bool, bool, bool, bool) =
             self.value(CHECK).await?;
         let problems = [
             (
@@ -343,7 +343,7 @@ impl MariaDbOutbox {
                  restart the server",
             ),
             (
-                only_reads,
+                is_read_only,
                 "read_only is on: the server is a replica, where no message can be deleted. Name the primary",
             ),
             (
@@ -361,14 +361,14 @@ impl MariaDbOutbox {
                  innodb_flush_log_at_trx_commit and sync_binlog to 1"
             );
         }
-        for (table, trial) in PRIVILEGE_PROBES {
-            self.check_privileges(table, trial).await?;
+        for (table, probe) in PRIVILEGE_PROBES {
+            self.check_privileges(table, probe).await?;
         }
         Ok(())
     }
 
-    async fn check_privileges(&mut self, table: &str, trial: &str) -> Result<(), BoxError> {
-        let Err(error) = self.run(trial).await else {
+    async fn check_privileges(&mut self, table: &str, probe: &str) -> Result<(), BoxError> {
+        let Err(error) = self.run(probe).await else {
             return Ok(());
         };
         match error.downcast_ref::<mysql_async::Error>() {
@@ -425,10 +425,10 @@ impl MariaDbOutbox {
     }
 
     /// The refused messages above a position.
-    pub(crate) async fn refused(&mut self, after: i64, most: i64) -> Result<Vec<RefusedMessage>, BoxError> {
+    pub(crate) async fn refused(&mut self, after: i64, limit: i64) -> Result<Vec<RefusedMessage>, BoxError> {
         let find = format!(
             "select position, reason, cast(unix_timestamp(time) * 1000000 as unsigned) from unanimo_outbox_refused \
-             where position > {after} and not is_released order by position limit {most}"
+             where position > {after} and not is_released order by position limit {limit}"
         );
         let found: Vec<(i64, String, u64)> = self.rows(&find).await?;
         let positions: Vec<i64> = found.iter().map(|(position, ..)| *position).collect();
@@ -472,9 +472,10 @@ impl MariaDbOutbox {
     }
 }
 
-/// Whether a gap has a row that precedes a message of the same key, and that is not in `missed` yet. Each such row causes only one reread,
-/// because a service that writes to the table without this library may leave the row uncommitted for a long time.
-fn must_reread(missed: &mut HashSet<i64>, rows: &[OutboxRow], gap_rows: &[GapRow]) -> bool {
+/// Whether a gap has a row that precedes a message of the same key, and that is not in `invisible_rows` yet. Updates that set. Each such
+/// row causes only one reread, because a service that writes to the table without this library may leave the row uncommitted for a long
+/// time.
+fn must_reread(invisible_rows: &mut HashSet<i64>, rows: &[OutboxRow], gap_rows: &[GapRow]) -> bool {
     // The highest position of each key.
     let last: HashMap<(&str, &str), i64> = rows
         .iter()
@@ -483,8 +484,8 @@ fn must_reread(missed: &mut HashSet<i64>, rows: &[OutboxRow], gap_rows: &[GapRow
     let earlier = gap_rows
         .iter()
         .filter(|(position, topic, key)| last.get(&(&**topic, &**key)).is_some_and(|last| position < last));
-    let before = replace(missed, earlier.map(|(position, ..)| *position).collect());
-    !missed.is_subset(&before)
+    let before = replace(invisible_rows, earlier.map(|(position, ..)| *position).collect());
+    !invisible_rows.is_subset(&before)
 }
 
 /// A text as an SQL literal, in hexadecimal digits, so that nothing in it needs escaping.

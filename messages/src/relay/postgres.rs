@@ -42,9 +42,9 @@ const MAX_SCAN_POSITIONS: i64 = 200_000;
 /// Maximum bytes of payloads in one read. A larger message is returned alone.
 const PAGE_BYTES: i64 = 8 << 20;
 
-/// The table is empty at one moment and full at the next, so the server's statistics may be outdated. These settings force an index plan,
-/// which the server makes once. Parallel plans are disabled, because starting their workers takes ten times as long as a usual read. The
-/// relay's commits need not be durable: if one is lost, the messages that it has deleted are resent.
+/// The table's size changes quickly, so the server's statistics may be outdated. These settings force an index plan, which the server makes
+/// once. Parallel plans are disabled, because starting their workers takes ten times as long as a usual read. The relay's commits need not
+/// be durable: if one is lost, the messages that it has deleted are resent.
 const SETTINGS: &str = "set enable_seqscan = off; set enable_bitmapscan = off; set enable_hashjoin = off; set enable_mergejoin = off; \
                         set jit = off; set max_parallel_workers_per_gather = 0; set plan_cache_mode = force_generic_plan; \
                         set synchronous_commit = off; set statement_timeout = '60s'; set lock_timeout = '30s'";
@@ -222,14 +222,14 @@ impl OutboxDatabase for PostgresDatabase {
             let created = self.connector.create_table(&outbox.sql, table.name, &statements);
             with_timeout(TIMEOUT, created).await?;
         }
-        let mut stands_by = false;
+        let mut is_standby = false;
         let table = loop {
             if let Some(table) = outbox.value::<Option<u32>>(LOCK).await? {
                 break table;
             }
-            if !stands_by {
+            if !is_standby {
                 tracing::info!("another relay is active for this outbox; standing by");
-                stands_by = true;
+                is_standby = true;
             }
             answered_at.send_replace(Instant::now());
             sleep(STANDBY_INTERVAL).await;
@@ -250,17 +250,17 @@ impl OutboxDatabase for PostgresDatabase {
 }
 
 impl Store for PostgresStore {
-    async fn read(&mut self, except: &[String], most: usize) -> Result<Page, BoxError> {
-        let most = i64::try_from(most)?;
-        let common: [&(dyn ToSql + Sync); 4] = [&except, &most, &PAGE_BYTES, &self.read_until];
+    async fn read(&mut self, except: &[String], limit: usize) -> Result<Page, BoxError> {
+        let limit = i64::try_from(limit)?;
+        let common: [&(dyn ToSql + Sync); 4] = [&except, &limit, &PAGE_BYTES, &self.read_until];
         let found = match &self.backlog {
             None => self.outbox.query(&READ_NEW, &common).await?,
             Some(backlog) => {
                 let stop = backlog.next_stop();
-                let [except, most, bytes, read_until] = common;
+                let [except, limit, bytes, read_until] = common;
                 let (until, after) = (&backlog.until, &backlog.after);
                 let parameters: [&(dyn ToSql + Sync); 7] =
-                    [except, most, bytes, read_until, until, after, &stop];
+                    [except, limit, bytes, read_until, until, after, &stop];
                 self.outbox.query(&READ_BETWEEN, &parameters).await?
             }
         };
@@ -280,7 +280,7 @@ impl Store for PostgresStore {
                 .collect::<Result<Vec<_>, _>>()?,
         };
         let total = total.unwrap_or_default();
-        let is_truncated = total == most || usize::try_from(total)? > rows.len();
+        let is_truncated = total == limit || usize::try_from(total)? > rows.len();
         let truncated_at = rows.last().map(|row| row.position).filter(|_| is_truncated);
         match (self.backlog.take(), truncated_at) {
             (None, None) => self.read_until = snapshot,
@@ -375,8 +375,8 @@ impl PostgresOutbox {
     }
 
     /// The refused messages above a position.
-    pub(crate) async fn refused(&mut self, after: i64, most: i64) -> Result<Vec<RefusedMessage>, BoxError> {
-        let rows = self.query(REFUSED, &[&after, &most]).await?;
+    pub(crate) async fn refused(&mut self, after: i64, limit: i64) -> Result<Vec<RefusedMessage>, BoxError> {
+        let rows = self.query(REFUSED, &[&after, &limit]).await?;
         let refused = |row: &SqlRow| {
             let OutboxRow { position, message } = self.message(row)?;
             Ok(RefusedMessage {

@@ -89,7 +89,7 @@ type Key = (String, String);
 #[derive(Debug)]
 pub(crate) struct Queues {
     /// Maximum concurrent calls to the broker.
-    most_in_flight: usize,
+    max_in_flight: usize,
     in_flight: usize,
     keys: HashMap<Key, KeyQueue>,
     /// Keys with a message to send.
@@ -107,9 +107,9 @@ pub(crate) struct Queues {
 }
 
 impl Queues {
-    pub(crate) fn new(most_in_flight: usize) -> Self {
+    pub(crate) fn new(max_in_flight: usize) -> Self {
         Self {
-            most_in_flight,
+            max_in_flight,
             in_flight: 0,
             keys: HashMap::new(),
             ready: VecDeque::new(),
@@ -163,7 +163,7 @@ impl Queues {
     /// The next message to send. None if there is none, or too many calls are in flight. The caller passes the result of each publish to
     /// [`finish`](Self::finish).
     pub(crate) fn next(&mut self, now: Instant) -> Option<OutboxRow> {
-        if self.in_flight >= self.most_in_flight {
+        if self.in_flight >= self.max_in_flight {
             return None;
         }
         let row = match self.due_retry(now) {
@@ -186,7 +186,7 @@ impl Queues {
 
     /// The time at which [`next`](Self::next) returns a retry, unless a call ends first.
     pub(crate) fn next_retry(&self) -> Option<Instant> {
-        if self.in_flight >= self.most_in_flight {
+        if self.in_flight >= self.max_in_flight {
             return None;
         }
         let waiting = self.outages.values().filter(|outage| outage.waiting.is_some());
@@ -345,7 +345,7 @@ impl Queues {
 
     /// Whether another call to the broker could start immediately.
     pub(crate) fn has_free_calls(&self) -> bool {
-        self.in_flight + self.ready.len() < self.most_in_flight
+        self.in_flight + self.ready.len() < self.max_in_flight
     }
 
     /// Whether the relay is idle until the outbox has new messages.
@@ -355,7 +355,7 @@ impl Queues {
 
     /// Stops sending.
     pub(crate) fn close(&mut self) {
-        self.most_in_flight = 0;
+        self.max_in_flight = 0;
     }
 }
 
@@ -414,9 +414,9 @@ pub(crate) mod tests {
     }
 
     impl World {
-        fn new(most_in_flight: usize) -> Self {
+        fn new(max_in_flight: usize) -> Self {
             Self {
-                queues: Queues::new(most_in_flight),
+                queues: Queues::new(max_in_flight),
                 now: Instant::now(),
             }
         }

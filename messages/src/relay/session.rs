@@ -95,8 +95,8 @@ impl<P: Publisher> RelaySession<P> {
                 self.metrics.set_stopped(stopped);
                 count_at = begun + COUNT_INTERVAL;
             }
-            // Checked before the read: a long pause is safe only if replication was already active then, because it does not report earlier
-            // commits.
+            // Checked before the read: a long pause is safe only if replication was active before the read, because replication does not
+            // report commits from before its start.
             let log_pause = store.log_pause();
             let has_more = self.read(store).await?;
             // Calls to the broker continue during the clean-up.
@@ -115,7 +115,7 @@ impl<P: Publisher> RelaySession<P> {
             };
             // Backpressure: at the limit of calls or of memory, new messages would only wait. A later read returns them in a larger
             // batch.
-            let listens = self.queues.has_free_calls() && self.queues.room() >= PAGE;
+            let wakes_on_commit = self.queues.has_free_calls() && self.queues.room() >= PAGE;
             let waiting = async {
                 let committed = async {
                     store.committed().await;
@@ -123,7 +123,7 @@ impl<P: Publisher> RelaySession<P> {
                 };
                 tokio::select! {
                     _ = stop.wait_for(|stop| *stop) => {}
-                    () = committed, if listens => {}
+                    () = committed, if wakes_on_commit => {}
                     () = sleep_until(begun + pause) => {}
                 }
             };
@@ -210,7 +210,7 @@ impl<P: Publisher> RelaySession<P> {
             PublishOutcome::Confirmed => self.metrics.confirm(time),
             PublishOutcome::Refused { reason } => {
                 self.metrics.refuse();
-                if self.is_new(format!("{topic}: {reason}")) {
+                if self.admit_log_line(format!("{topic}: {reason}")) {
                     tracing::error!(%topic, message = %id, %reason, "the broker refused a message; later messages with its \
                         key are blocked: correct the cause, then retry or drop it with `unanimo messages`");
                 }
@@ -219,7 +219,7 @@ impl<P: Publisher> RelaySession<P> {
                 let causes = self.causes.get(&topic);
                 let must_log = causes.is_none_or(|causes| causes.needs_logging(&reason));
                 // If the same line was logged recently, it is postponed: a later retry logs it, unless the outage is over by then.
-                if must_log && self.is_new(format!("{topic}: {reason}")) {
+                if must_log && self.admit_log_line(format!("{topic}: {reason}")) {
                     self.causes.entry(topic.clone()).or_default().add(&reason);
                     tracing::warn!(%topic, %reason, "publish failed; messages wait in the outbox, retrying with backoff");
                 }
@@ -230,8 +230,8 @@ impl<P: Publisher> RelaySession<P> {
         }
     }
 
-    /// Whether a text was not logged recently.
-    fn is_new(&mut self, text: String) -> bool {
+    /// Rate limit for equal log lines. Returns true, and records the time, unless the text was logged recently.
+    fn admit_log_line(&mut self, text: String) -> bool {
         let now = Instant::now();
         if self.reported.len() >= REPORTS {
             self.reported.clear();
@@ -349,15 +349,15 @@ pub(crate) mod tests {
     }
 
     impl Store for SkippingOutbox {
-        async fn read(&mut self, except: &[String], most: usize) -> Result<Page, BoxError> {
+        async fn read(&mut self, except: &[String], limit: usize) -> Result<Page, BoxError> {
             sleep(Duration::from_millis(5)).await;
             let passed: Vec<&OutboxRow> = self
                 .rows
                 .range(self.after + 1..)
                 .map(|(_, row)| row)
-                .take(most)
+                .take(limit)
                 .collect();
-            let has_more = passed.len() == most;
+            let has_more = passed.len() == limit;
             self.after = passed.last().map_or(self.after, |row| row.position);
             let rows = passed
                 .into_iter()

@@ -24,8 +24,11 @@ pub(crate) trait OutboxDatabase: Send + Sync + 'static {
 pub(crate) trait Store: Send {
     /// Reads messages whose commits are durable. Successive reads return the messages of a key in the order of their commits, and each
     /// message once, until [`read_again`](Self::read_again). Messages of the topics `except` and of stopped keys are left out.
-    fn read(&mut self, except: &[String], most: usize)
-    -> impl Future<Output = Result<Page, BoxError>> + Send;
+    fn read(
+        &mut self,
+        except: &[String],
+        limit: usize,
+    ) -> impl Future<Output = Result<Page, BoxError>> + Send;
 
     /// The polling interval while [`committed`](Self::committed) reports new messages without delay; otherwise `None`.
     fn log_pause(&self) -> Option<Duration> {

@@ -10,7 +10,7 @@ use crate::dead_letters::NEVER;
 use crate::sql::BoxError;
 
 /// After this time the timer resends a command, because a broker may have lost it, or an operator may have discarded it. The timeout is
-/// long, because a command may also be late behind the backlog of a slow consumer. But a command may repeat a call, so the timeout stays
+/// long, because the backlog of a slow consumer may also delay a command. But a resent command may repeat a call, so the timeout stays
 /// below one day, a common retention of idempotency keys.
 pub(super) const LOST_AFTER: Duration = Duration::from_secs(12 * 60 * 60);
 

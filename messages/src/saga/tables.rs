@@ -96,8 +96,8 @@ pub(super) static DUE: Statement = Statement::new(
      order by due limit $3",
 );
 
-/// Locks a saga that is due. Returns no row if another process has woken it, or has locked it for a step: the step checks its deadline at
-/// its end.
+/// Locks a saga that is due. Returns no row if another process has woken the saga, or has locked it for a step. That process checks the
+/// deadline when the step ends.
 pub(super) static LOCK_DUE: Statement = Statement::new(
     "select id, status, step, since, revision, effects, reason, state from unanimo_sagas \
      where saga = $1 and id = $2 and due <= $3 and status in ('running', 'compensating') for update skip locked",

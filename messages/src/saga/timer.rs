@@ -20,7 +20,7 @@ use crate::sql::{BoxError, Sql as _, Value};
 /// Interval at which a process looks for sagas that are due.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which a process applies its steps' limits to stored sagas. Processes of an earlier version may still store sagas after this
-/// one has started.
+/// process has started.
 const APPLY_LIMITS_EVERY: Duration = Duration::from_secs(3600);
 /// Maximum sagas in one query.
 const BATCH: i64 = 1000;

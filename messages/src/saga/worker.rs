@@ -97,12 +97,17 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         if self.inbox.once(&mut sql, message).await? {
             let found = tables::lock(&mut sql, saga, id).await?;
             match found {
-                Some(record) if command.is_none_or(|(command, of)| record.accepts(command, of)) => {
+                Some(record)
+                    if command.is_none_or(|(command, revision)| record.accepts(command, revision)) =>
+                {
                     return Ok(Some((sql, record)));
                 }
                 // The command is ahead of the saga, so the database has lost commits. The broker will not redeliver the command for the
-                // stored revision, so this sends a new one.
-                Some(record) if !record.is_over() && command.is_some_and(|(_, of)| of > record.revision) => {
+                // stored revision, so the worker sends a new one.
+                Some(record)
+                    if !record.is_over()
+                        && command.is_some_and(|(_, revision)| revision > record.revision) =>
+                {
                     tracing::warn!(
                         %saga, %id, step = %record.step,
                         "saga is behind its command, as after a restore of the database; resuming at the stored step: repeat any lost \
@@ -145,8 +150,8 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
             }
         }
         let is_retried = attempt.is_err() && !is_late;
-        if !is_retried && let Some((sql, present)) = self.open(message).await? {
-            return self.conclude(sql, present, attempt, is_late).await;
+        if !is_retried && let Some((sql, current)) = self.open(message).await? {
+            return self.conclude(sql, current, attempt, is_late).await;
         }
         if !is_call {
             match with_timeout(CHECK_TIMEOUT, self.lock_if_committed(message, &record)).await {
@@ -175,8 +180,8 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         if self.inbox.mark(&mut sql, &Mark::from(message)).await? {
             return Ok(None);
         }
-        let present = tables::lock(&mut sql, &self.saga.name, &record.id).await?;
-        let is_unchanged = present.is_some_and(|present| present.revision == record.revision);
+        let current = tables::lock(&mut sql, &self.saga.name, &record.id).await?;
+        let is_unchanged = current.is_some_and(|current| current.revision == record.revision);
         Ok(is_unchanged.then_some(sql))
     }
 
@@ -302,7 +307,7 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         if sql.dialect() == Dialect::MariaDb {
             let released = sql.execute(RELEASE, &[]).await;
             released.map_err(|error| {
-                format!("the step continued after the server rolled back its transaction, for example in a deadlock: {error}")
+                format!("cannot release the step's savepoint; the step may have continued after a rollback, as in a deadlock: {error}")
             })?;
         }
         sql.commit().await

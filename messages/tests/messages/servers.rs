@@ -56,7 +56,7 @@ pub(crate) async fn url(dialect: Dialect, database: &'static str) -> String {
 }
 
 /// Connects. Retries if MariaDB has not replied within five seconds, for example during a stall of the machine.
-pub(crate) async fn connected<T, E: Display, F>(connect: impl Fn() -> F) -> Result<T, E>
+pub(crate) async fn connect_with_retry<T, E: Display, F>(connect: impl Fn() -> F) -> Result<T, E>
 where
     F: Future<Output = Result<T, E>>,
 {

@@ -98,7 +98,7 @@ async fn operators_retry_a_dead_letter_and_drop_a_refused_message() {
     })
     .await;
     let letters = list(&database).await;
-    let [dead, refused] = [0, 1].map(|place| letters[place]["id"].as_str().unwrap());
+    let [dead, refused] = [0, 1].map(|index| letters[index]["id"].as_str().unwrap());
     assert_eq!(
         (&letters[0]["consumer"], &letters[0]["attempts"]),
         (&"billing".into(), &1.into())

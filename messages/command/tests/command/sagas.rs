@@ -130,9 +130,9 @@ async fn operators_end_a_saga_that_waits_for_a_message() {
         ("skip", "skipped", Status::Finished),
         ("compensate", "compensated/1", Status::Compensated),
     ] {
-        let place = format!("saga/{DELIVERIES}/{id}");
-        let shown = run(&world.url, &["show", &place]).await.output;
-        let mut arguments = vec![command, &place];
+        let saga_id = format!("saga/{DELIVERIES}/{id}");
+        let shown = run(&world.url, &["show", &saga_id]).await.output;
+        let mut arguments = vec![command, &saga_id];
         if command == "skip" {
             arguments.extend(["--step", "deliver"]);
         }
@@ -141,7 +141,7 @@ async fn operators_end_a_saga_that_waits_for_a_message() {
             shown.contains("at the step deliver") && shown.contains(&remedy),
             "{shown}"
         );
-        for arguments in [vec!["retry", &place], arguments] {
+        for arguments in [vec!["retry", &saga_id], arguments] {
             let ended = run(&world.url, &arguments).await;
             assert_eq!(ended.code, Some(0), "{ended:?}");
         }
@@ -161,21 +161,21 @@ async fn skip_refuses_a_missing_or_stale_step_name() {
         assert!(payments().begin(&mut sql, "1", &7).await.unwrap());
         sql.commit().await.unwrap();
         let compensate = "update unanimo_sagas set status = 'compensating', reason = 'the bank is closed'";
-        for (change, seen, earlier) in [
+        for (change, current, earlier) in [
             ("select 1", "charge", "reserve"),
             (compensate, "charge:compensation", "charge"),
         ] {
             world.run(change).await;
             let listed = run(&world.url, &["sagas"]).await.output;
-            assert!(listed.contains(&format!(" {seen} ")), "{listed}");
+            assert!(listed.contains(&format!(" {current} ")), "{listed}");
             let unnamed = run(&world.url, &["skip", "saga/payments/1"]).await;
             let outdated = run(&world.url, &["skip", "saga/payments/1", "--step", earlier]).await;
-            let remedy = format!("skip saga/payments/1 --step {seen}`");
+            let remedy = format!("skip saga/payments/1 --step {current}`");
             for refused in [unnamed, outdated] {
                 assert_eq!(refused.code, Some(1), "{refused:?}");
                 assert!(refused.error.contains(&remedy), "{refused:?}");
             }
-            let skipped = run(&world.url, &["skip", "saga/payments/1", "--step", seen]).await;
+            let skipped = run(&world.url, &["skip", "saga/payments/1", "--step", current]).await;
             assert_eq!(skipped.code, Some(0), "{skipped:?}");
         }
     }
@@ -203,7 +203,7 @@ async fn sagas_that_have_not_ended_are_listed() {
             .lines()
             .map(|line| serde_json::from_str(line).unwrap())
             .collect();
-        let places: Vec<_> = sagas
+        let rows: Vec<_> = sagas
             .iter()
             .map(|saga| ["saga", "id", "status", "step"].map(|field| saga[field].as_str().unwrap()))
             .collect();
@@ -212,7 +212,7 @@ async fn sagas_that_have_not_ended_are_listed() {
             ["deliveries", long, "running", "deliver"],
             ["payments", "1", "running", "charge"],
         ];
-        assert_eq!(places, expected);
+        assert_eq!(rows, expected);
         let text = run(&world.url, &["sagas"]).await.output;
         assert!(text.starts_with("SAGA ") && text.lines().count() == 4, "{text}");
         assert!(text.contains(long), "{text}");

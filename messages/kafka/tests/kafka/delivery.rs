@@ -89,10 +89,10 @@ async fn messages_published_while_a_group_forms_are_delivered() {
     let (name, network) = ("forming", network().await);
     create_topic(name, 1).await;
     let publisher = KafkaPublisher::new(options(&network));
-    let mut careful = options(&network);
-    careful.start = None;
+    let mut without_start = options(&network);
+    without_start.start = None;
     let closed = network.groups.gate.lock().await;
-    let mut subscriber = subscribe(careful, name);
+    let mut subscriber = subscribe(without_start, name);
     timeout(TIMEOUT, network.groups.reached.notified()).await.unwrap();
     publish(&publisher, &message(name, "a", 1)).await;
     drop(closed);

@@ -73,7 +73,7 @@ impl KafkaProxy {
                         biased;
                         _ = cut.changed() => {}
                         // Ends with an error when one side closes the connection.
-                        _ = route.carry(client) => {}
+                        _ = route.serve(client) => {}
                     }
                 });
             }
@@ -88,7 +88,7 @@ impl KafkaProxy {
 }
 
 impl Route {
-    async fn carry(&self, client: TcpStream) -> io::Result<()> {
+    async fn serve(&self, client: TcpStream) -> io::Result<()> {
         client.set_nodelay(true)?;
         match &self.tls {
             None => self.exchange(client).await,

@@ -48,13 +48,13 @@ async fn a_changed_password_needs_no_restart() {
 #[tokio::test]
 async fn brokers_and_clients_authenticate_with_certificates() {
     create_topic("secure", 1).await;
-    let folder_of_all = SERVER.folder();
-    make_certificates(folder_of_all).unwrap();
+    let root_folder = SERVER.folder();
+    make_certificates(root_folder).unwrap();
     // Some editors add a byte order mark.
-    let authorities = folder_of_all.join("trusted/ca.crt");
+    let authorities = root_folder.join("trusted/ca.crt");
     let pem = std::fs::read_to_string(&authorities).unwrap();
     std::fs::write(&authorities, format!("\u{feff}{pem}")).unwrap();
-    for (asks_clients, cases) in [
+    for (verifies_clients, cases) in [
         (
             false,
             [
@@ -74,12 +74,12 @@ async fn brokers_and_clients_authenticate_with_certificates() {
             ],
         ),
     ] {
-        let tls = acceptor(folder_of_all, asks_clients);
+        let tls = acceptor(root_folder, verifies_clients);
         let network = KafkaProxy::start(&SERVER, Some(tls)).await;
         for (host, folder, expected) in cases {
             let mut options = KafkaOptions::new(network.address.replace("localhost", host));
             options.tls = true;
-            options.certificates = Some(folder_of_all.join(folder));
+            options.certificates = Some(root_folder.join(folder));
             let published = KafkaPublisher::new(options)
                 .publish(&message("secure", "a", 1))
                 .await;

@@ -1,5 +1,7 @@
 //! Deliveries: content, redelivery and order.
 
+use std::time::Duration;
+
 use async_nats::jetstream::stream::Config;
 use tokio::time::sleep;
 use unanimo_messages::Subscriber as _;
@@ -8,7 +10,7 @@ use unanimo_messages_nats::{NatsPublisher, NatsSubscriber};
 use crate::outcomes::publish;
 use crate::promises;
 use crate::server::{SERVER, create_stream, options, redelivering};
-use crate::support::message;
+use crate::support::{message, receive};
 
 #[tokio::test]
 async fn a_message_arrives_as_it_was_sent() {
@@ -82,4 +84,22 @@ async fn a_dropped_receipt_causes_redelivery() {
     let subscriber = NatsSubscriber::new(options.clone(), topic, "billing");
     let publisher = NatsPublisher::new(options);
     promises::a_dropped_receipt_causes_redelivery(topic, &publisher, subscriber).await;
+}
+
+#[tokio::test]
+async fn extreme_options_are_clamped() {
+    let (url, topic) = (SERVER.url(), "extremes");
+    let stream = create_stream(&url, topic, Config::default()).await;
+    publish(&NatsPublisher::new(options(&url)), &message(topic, "a", 0)).await;
+    let (second, year) = (Duration::from_secs(1), Duration::from_secs(365 * 24 * 3600));
+    for (name, given, expected) in [
+        ("zero", (0, Duration::ZERO), (1, second)),
+        ("unlimited", (usize::MAX, Duration::MAX), (i64::MAX, year)),
+    ] {
+        let mut options = options(&url);
+        (options.prefetch, options.redeliver_after) = given;
+        receive(&mut NatsSubscriber::new(options, topic, name)).await;
+        let config = stream.consumer_info(name).await.unwrap().config;
+        assert_eq!((config.max_ack_pending, config.ack_wait), expected);
+    }
 }

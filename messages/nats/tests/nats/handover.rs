@@ -19,8 +19,8 @@ async fn a_late_acknowledgement_of_the_former_reader_does_not_reorder() {
     let stream = create_stream(&url, topic, Config::default()).await;
     let network = TcpProxy::start(SERVER.address()).await;
     let publisher = NatsPublisher::new(redelivering(&url));
-    let far = redelivering(&format!("nats://{}", network.address));
-    let (mut former, mut receipts) = (NatsSubscriber::new(far, topic, "billing"), Vec::new());
+    let proxied = redelivering(&format!("nats://{}", network.address));
+    let (mut former, mut receipts) = (NatsSubscriber::new(proxied, topic, "billing"), Vec::new());
     for n in 0..2 {
         publish(&publisher, &message(topic, "a", n)).await;
         receipts.push(receive(&mut former).await.receipt);

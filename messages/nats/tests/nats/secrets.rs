@@ -46,12 +46,12 @@ async fn tls_authenticates_servers_and_clients() {
     let mut server = NatsServer::start(&fresh_folder(), &[]).unwrap();
     create_stream(&server.url(), "orders", Config::default()).await;
     make_certificates(server.folder()).unwrap();
-    let folder_of_all = server.folder().to_owned();
+    let root_folder = server.folder().to_owned();
     let port = server.address().split_off("127.0.0.1:".len());
     let tls = "{ cert_file: server.crt, key_file: server.key, ca_file: root.crt, verify: VERIFY }";
     let publish = async |url: &str, folder: &str| {
         let publisher = NatsPublisher::new(NatsOptions {
-            certificates: Some(folder_of_all.join(folder)),
+            certificates: Some(root_folder.join(folder)),
             ..options(&format!("{url}:{port}"))
         });
         let outcome = publisher.publish(&message("orders", "a", 1)).await;

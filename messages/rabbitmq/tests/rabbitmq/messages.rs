@@ -158,6 +158,22 @@ async fn unacknowledged_messages_are_redelivered_in_order() {
 }
 
 #[tokio::test]
+async fn a_prefetch_of_zero_counts_as_one() {
+    let server = SERVER.read().await;
+    let admin = Admin::connect(&server).await;
+    admin.declare("zero", &[]).await;
+    let publisher = publisher(&server);
+    for number in 0..3 {
+        publisher.publish(&message("zero", "a", number)).await.unwrap();
+    }
+    let mut options = options(&server);
+    options.prefetch = 0;
+    let mut subscriber = RabbitMqSubscriber::new(options, "zero").unwrap();
+    receive(&mut subscriber).await;
+    assert_eq!(admin.take_all("zero").await, ["zero-a-1", "zero-a-2"]);
+}
+
+#[tokio::test]
 async fn hundreds_of_publishes_are_in_flight() {
     let server = SERVER.read().await;
     let admin = Admin::connect(&server).await;

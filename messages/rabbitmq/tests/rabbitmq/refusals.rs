@@ -122,7 +122,7 @@ async fn a_full_queue_takes_messages_when_it_has_room() {
     admin.declare("full", &limits).await;
     let publisher = publisher(&server);
     let (mut stored, mut number) = (Vec::new(), 0);
-    // A full queue may still accept single messages.
+    // A full queue may still accept a few messages.
     let reason = loop {
         let message = message("full", "a", number);
         match publisher.publish(&message).await {

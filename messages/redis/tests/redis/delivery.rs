@@ -110,6 +110,19 @@ async fn a_dropped_receipt_causes_redelivery() {
 }
 
 #[tokio::test]
+async fn the_largest_options_deliver_beside_a_pending_message() {
+    let (topic, mut options) = ("largest", options(&SERVER.url()));
+    (options.prefetch, options.redeliver_after) = (usize::MAX, Duration::MAX);
+    let publisher = RedisPublisher::new(options.clone());
+    let mut subscriber = RedisSubscriber::new(options, topic, "billing");
+    let mut pending = Vec::new();
+    for n in 0..2 {
+        publish(&publisher, &message(topic, "a", n)).await;
+        pending.push(promises::receive_nth(n, &mut subscriber).await);
+    }
+}
+
+#[tokio::test]
 async fn prefetch_is_limited_by_bytes() {
     let (topic, options) = ("large", options(&SERVER.url()));
     let publisher = RedisPublisher::new(options.clone());

@@ -42,7 +42,7 @@ async fn a_key_of_the_wrong_type_is_reported() {
 async fn an_oversized_message_is_refused_without_blocking_others() {
     let limit = [("proto-max-bulk-len", "1048576")];
     let server = RedisServer::start(&fresh_folder(), &limit).unwrap();
-    // In this version of the protocol the server reports its limit in another format.
+    // The URL selects RESP3, in which the server would report its limit in another format.
     let publisher = RedisPublisher::new(options(&format!("{}?protocol=resp3", server.url())));
     for size in [1024 * 1024 + 1, 64 * 1024 * 1024] {
         let large = Message {
@@ -91,9 +91,9 @@ async fn a_new_group_on_a_nonempty_stream_needs_a_start_option() {
     let (url, topic) = (SERVER.url(), "guarded");
     let publisher = RedisPublisher::new(options(&url));
     publish(&publisher, &message(topic, "a", 1)).await;
-    let mut undecided = options(&url);
-    undecided.start = None;
-    let refused = refused_subscription(undecided, topic).await;
+    let mut without_start = options(&url);
+    without_start.start = None;
+    let refused = refused_subscription(without_start, topic).await;
     assert_failure(refused, (true, "Set the option `start`"));
 
     let mut subscriber = RedisSubscriber::new(options(&url), topic, "billing");

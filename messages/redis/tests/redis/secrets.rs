@@ -39,10 +39,10 @@ async fn a_changed_password_needs_no_restart() {
 async fn tls_verifies_server_and_client_certificates() {
     let mut server = RedisServer::start(&fresh_folder(), &[]).unwrap();
     make_certificates(server.folder()).unwrap();
-    let (folder_of_all, port) = (server.folder().to_owned(), server.tls_port());
+    let (root_folder, port) = (server.folder().to_owned(), server.tls_port());
     let publish = async |url: &str, folder: &str| {
         let publisher = RedisPublisher::new(RedisOptions {
-            certificates: Some(folder_of_all.join(folder)),
+            certificates: Some(root_folder.join(folder)),
             ..options(&format!("{url}:{port}"))
         });
         let outcome = publisher.publish(&message("orders", "a", 1)).await;

@@ -22,10 +22,10 @@ async fn a_message_arrives_as_it_was_sent() {
     let stored = attribute(&url, QueueAttributeName::ApproximateNumberOfMessages).await;
     assert_eq!(stored, "1");
 
-    let look = client(&address).receive_message().queue_url(url);
-    let seen = look.visibility_timeout(0).message_attribute_names("All").send();
-    let seen = seen.await.unwrap().messages.unwrap().remove(0);
-    let attributes = seen.message_attributes.unwrap();
+    let peek = client(&address).receive_message().queue_url(url);
+    let peeked = peek.visibility_timeout(0).message_attribute_names("All").send();
+    let peeked = peeked.await.unwrap().messages.unwrap().remove(0);
+    let attributes = peeked.message_attributes.unwrap();
     for (name, value) in [
         ("ce-specversion", "1.0"),
         ("ce-type", "OrderPlaced"),

@@ -89,10 +89,13 @@ fn start(world: &World, broker: &Broker) -> JoinHandle<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_effect_happens_once_and_in_order() {
     let [postgres, mariadb] = World::both("storm").await;
-    tokio::join!(survive(postgres), survive(mariadb));
+    tokio::join!(
+        check_effects_under_faults(postgres),
+        check_effects_under_faults(mariadb)
+    );
 }
 
-async fn survive(world: World) {
+async fn check_effects_under_faults(world: World) {
     const KEYS: u64 = 20;
     const OF_EACH: u64 = 15;
     world.expect_keys(0..KEYS).await;
@@ -100,11 +103,11 @@ async fn survive(world: World) {
     broker.send((1..=KEYS * OF_EACH).map(|number| message(number, number % KEYS)));
     let mut processes = vec![start(&world, &broker), start(&world, &broker)];
     // Each of the two processes is killed once, at any point of its work.
-    for place in [0, 1] {
+    for index in [0, 1] {
         let left = broker.len();
         wait_until("progress", async || broker.len() < left || left == 0).await;
-        processes[place].abort();
-        processes[place] = start(&world, &broker);
+        processes[index].abort();
+        processes[index] = start(&world, &broker);
     }
     until_empty(&broker).await;
     world

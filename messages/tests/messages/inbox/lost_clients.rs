@@ -29,7 +29,7 @@ async fn a_process_that_dies_while_its_statement_waits_frees_its_mark() {
     holder.begin().await.unwrap();
     holder.run("update effects set handled = 1").await.unwrap();
 
-    // Shutting down its runtime closes its connections immediately, like the end of a process.
+    // A separate runtime simulates the process: shutting it down closes its connections immediately.
     let process = Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()

@@ -36,11 +36,11 @@ async fn a_message_is_new_until_its_effects_are_committed() {
         let day = Duration::from_secs(24 * 60 * 60);
         let mut old = message(2, 1);
         old.time -= 100 * day;
-        let mut of_no_time = message(3, 1);
-        of_no_time.time = SystemTime::UNIX_EPOCH;
+        let mut without_time = message(3, 1);
+        without_time.time = SystemTime::UNIX_EPOCH;
         let mut from_the_future = message(4, 1);
         from_the_future.time += 5 * day;
-        for message in [message(1, 1), old, of_no_time, from_the_future] {
+        for message in [message(1, 1), old, without_time, from_the_future] {
             session.begin().await.unwrap();
             assert!(billing.once(&mut session, &message).await.unwrap());
             session.run("rollback").await.unwrap();
@@ -162,7 +162,7 @@ async fn a_commit_directly_after_the_preparation_of_a_statement_succeeds() {
     connection.commit().await.unwrap();
 }
 
-/// How a first delivery ends, and whether the message is still new then.
+/// How a first delivery ends, and whether the second delivery finds the message new.
 const ENDS: [(End, bool); 4] = [
     (End::Commit, false),
     (End::Rollback, true),
@@ -206,8 +206,8 @@ async fn a_second_delivery_waits_for_the_end_of_the_first() {
             if is_prepared {
                 first.run(prepare).await.unwrap();
             }
-            let (mut second, also) = (world.connect().await, inbox.clone());
-            let second = tokio::spawn(async move { deliver(&also, &mut second, &message).await });
+            let (mut second, second_inbox) = (world.connect().await, inbox.clone());
+            let second = tokio::spawn(async move { deliver(&second_inbox, &mut second, &message).await });
             let waiting = match world.dialect {
                 Dialect::Postgres => {
                     "select count(*) from pg_stat_activity where wait_event_type = 'Lock' and datname = 'in_doubt'"

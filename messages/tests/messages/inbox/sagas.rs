@@ -23,7 +23,7 @@ use super::consumers::quick;
 use super::crashing_database::{CrashingDatabase, CrashingSession};
 use super::session::Service;
 use super::world::{World, wait_until};
-use crate::servers::connected;
+use crate::servers::connect_with_retry;
 
 /// A broker for each topic.
 #[derive(Clone, Default)]
@@ -72,7 +72,7 @@ impl Shop {
         let topics = Topics::default();
         let options = RelayOptions::new(&world.url, "shop");
         Self {
-            _relay: connected(|| Relay::start(options.clone(), topics.clone()))
+            _relay: connect_with_retry(|| Relay::start(options.clone(), topics.clone()))
                 .await
                 .unwrap(),
             world,
@@ -153,17 +153,20 @@ fn failing_checkout(name: &str, calls: &Calls) -> Checkout {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_crash_after_any_call_to_the_database_leaves_each_effect_once() {
     let [postgres, mariadb] = Shop::both("saga_crashes").await;
-    tokio::join!(survive(postgres), survive(mariadb));
+    tokio::join!(
+        check_effects_after_crashes(postgres),
+        check_effects_after_crashes(mariadb)
+    );
 }
 
-async fn survive(shop: Shop) {
+async fn check_effects_after_crashes(shop: Shop) {
     let steps = "create table steps (number bigint not null, step varchar(20) not null)";
     shop.world.run(steps).await;
     let calls = Calls::default();
     let all = crash(&shop, &calls, 0, u32::MAX).await;
     assert!(all > 30, "{all}");
-    let deaths = stream::iter(1..=all).map(|last| crash(&shop, &calls, last, last));
-    deaths.buffer_unordered(8).collect::<Vec<u32>>().await;
+    let crashes = stream::iter(1..=all).map(|last| crash(&shop, &calls, last, last));
+    crashes.buffer_unordered(8).collect::<Vec<u32>>().await;
 
     let sagas = i64::from(all) + 1;
     let query = "select count(*), count(case when step = 'ship' then 1 end) from steps";

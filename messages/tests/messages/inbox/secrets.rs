@@ -68,7 +68,7 @@ impl Access {
 }
 
 /// Makes the server demand TLS and a password from a user, who may use all tables.
-async fn guard(world: &World) {
+async fn require_tls_and_password(world: &World) {
     if world.dialect == Dialect::MariaDb {
         let create = "create user secure_user@'%' identified by 'first' require ssl; \
                       grant all on secrets.* to secure_user@'%'";
@@ -129,16 +129,16 @@ async fn relay_and_consumer_verify_the_server_and_use_a_rotated_password() {
     for world in World::both("secrets").await {
         Outbox::create_tables(&mut world.connect().await).await.unwrap();
         world.expect_keys(0..1).await;
-        guard(&world).await;
+        require_tls_and_password(&world).await;
         let file = folder.path().join("password");
         fs::write(&file, "first\n").unwrap();
         let broker = Broker::default();
 
-        let strange = Access::new(&world, "strange/ca.crt", &file);
-        let error = strange.database().await.err().unwrap();
+        let untrusted = Access::new(&world, "strange/ca.crt", &file);
+        let error = untrusted.database().await.err().unwrap();
         let error = error_chain(&*error);
         assert!(error.contains("invalid peer certificate"), "{error}");
-        let error = strange.relay(&broker).await.unwrap_err().to_string();
+        let error = untrusted.relay(&broker).await.unwrap_err().to_string();
         assert!(error.contains("invalid peer certificate"), "{error}");
 
         let access = Access::new(&world, "root.crt", &file);

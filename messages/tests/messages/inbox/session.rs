@@ -6,7 +6,7 @@ use unanimo_messages::{
     PostgresConnector, Row, Sql, Value,
 };
 
-use crate::servers::connected;
+use crate::servers::connect_with_retry;
 
 /// A service's database.
 #[derive(Clone)]
@@ -36,7 +36,7 @@ impl Database for Service {
     async fn connect(&self) -> Result<Session, BoxError> {
         Ok(match self {
             Self::Postgres(database) => Session::Postgres(database.connect().await?),
-            Self::MariaDb(database) => Session::MariaDb(connected(|| database.connect()).await?),
+            Self::MariaDb(database) => Session::MariaDb(connect_with_retry(|| database.connect()).await?),
         })
     }
 }

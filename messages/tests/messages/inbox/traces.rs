@@ -82,9 +82,9 @@ fn caller(trace: u128) -> Context {
 }
 
 /// Whether the transaction's span at this path and all spans below it were exported.
-fn are_complete(ways: &BTreeSet<String>, transaction: &str) -> bool {
+fn are_complete(paths: &BTreeSet<String>, transaction: &str) -> bool {
     let below = BELOW.map(|below| format!("{transaction}{below}"));
-    ways.contains(transaction) && below.iter().all(|way| ways.contains(way))
+    paths.contains(transaction) && below.iter().all(|path| paths.contains(path))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -156,9 +156,9 @@ async fn a_trace_goes_through_all_nodes_participants_and_messages() {
                 let flushed = tokio::task::spawn_blocking(move || provider.force_flush());
                 // The exporter retries after a failure.
                 let _ = flushed.await.unwrap();
-                let ways = collector.span_paths(trace);
-                let is_by_follower = are_complete(&ways, by_follower);
-                if is_by_follower || are_complete(&ways, direct) {
+                let paths = collector.span_paths(trace);
+                let is_by_follower = are_complete(&paths, by_follower);
+                if is_by_follower || are_complete(&paths, direct) {
                     return is_by_follower;
                 }
                 sleep(Duration::from_millis(5)).await;

@@ -8,7 +8,7 @@ use unanimo_postgres::{Postgres, PostgresOptions};
 
 use super::broker::RefusingBroker;
 use super::support::{TestOutbox, event};
-use crate::servers::{TIMEOUT, connected};
+use crate::servers::{TIMEOUT, connect_with_retry};
 
 fn transaction(n: u64) -> TransactionId {
     let time = Timestamp::from_unix_ms(1_700_000_000_000 + n);
@@ -62,10 +62,10 @@ async fn test(world: &TestOutbox, manager: &impl ResourceManager) {
     world.commit("a6 b7").await;
     let messages = broker.messages(5).await;
     let texts: Vec<&[u8]> = messages.iter().map(|message| &*message.payload).collect();
-    let place = |text: &str| texts.iter().position(|other| *other == text.as_bytes()).unwrap();
-    assert!(place("a1") < place("a6"), "{texts:?}");
+    let position = |text: &str| texts.iter().position(|other| *other == text.as_bytes()).unwrap();
+    assert!(position("a1") < position("a6"), "{texts:?}");
     assert!(texts.contains(&b"b7".as_slice()));
-    let sent_by = &messages[place("a1")].transaction;
+    let sent_by = &messages[position("a1")].transaction;
     assert_eq!(*sent_by, Some(transaction(1).to_string()));
 }
 
@@ -89,7 +89,7 @@ async fn a_branch_on_mariadb_sends_with_its_decision() {
     let mut options = MariaDbOptions::new(&world.url, &participant(&world));
     options.operation_timeout = TIMEOUT;
     let connect = || async { MariaDb::connect_with(options.clone()).await?.xa().await };
-    let manager = connected(connect).await.unwrap();
+    let manager = connect_with_retry(connect).await.unwrap();
     let manager = manager.operation(async |mut sql: unanimo_mariadb::Sql, text: String| {
         Outbox::new("orders").send(&mut sql, event(&text)).await?;
         Ok(unanimo_mariadb::Vote::Yes)

@@ -14,7 +14,7 @@ use unanimo_messages::{
 use super::broker::RefusingBroker;
 use super::support::{TestOutbox, event, wait_for_log};
 use crate::log;
-use crate::servers::{TIMEOUT, connected, folder};
+use crate::servers::{TIMEOUT, connect_with_retry, folder};
 
 async fn start(name: &'static str, settings: &'static [(&'static str, &'static str)]) -> MariaDbServer {
     let start = move || MariaDbServer::start(&folder(name), settings);
@@ -43,7 +43,7 @@ async fn statements_commit_on_a_server_without_autocommit() {
     let broker = RefusingBroker::default();
     let _relay = world.relay(&broker).await;
     let consumers = MariaDbConnector::new(&world.url, None, None).unwrap();
-    let mut consumer = connected(|| consumers.connect()).await.unwrap();
+    let mut consumer = connect_with_retry(|| consumers.connect()).await.unwrap();
     for statement in ["create table notes (number int)", "insert into notes values (1)"] {
         consumer.execute(statement, &[]).await.unwrap();
     }
@@ -87,7 +87,7 @@ async fn a_crash_undoes_no_transaction_whose_message_was_sent() {
         server: Arc::new(Mutex::new(server)),
         has_message: Arc::default(),
     };
-    let relay = connected(|| Relay::start(world.options(), broker.clone()))
+    let relay = connect_with_retry(|| Relay::start(world.options(), broker.clone()))
         .await
         .unwrap();
     timeout(TIMEOUT, broker.has_message.notified()).await.unwrap();
@@ -134,7 +134,7 @@ async fn a_relay_that_cannot_delete_sends_nothing() {
         sql.run(wrong).await;
         let mut options = world.options();
         options.url = options.url.replace("root@", user);
-        let relay = connected(|| Relay::start(options.clone(), broker.clone()))
+        let relay = connect_with_retry(|| Relay::start(options.clone(), broker.clone()))
             .await
             .unwrap();
         wait_for_log(&["relay session failed", remedy]).await;

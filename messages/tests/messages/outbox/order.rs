@@ -75,10 +75,10 @@ async fn the_broker_gets_the_messages_of_a_key_in_commit_order() {
     let committed = "select id from sent order by pg_xact_commit_timestamp(written_by)";
     let committed = postgres(&world.url).await.query(committed, &[]).await.unwrap();
     let committed: Vec<String> = committed.iter().map(|row| row.get(0)).collect();
-    let places: HashMap<&[u8], usize> = committed.iter().map(String::as_bytes).zip(0..).collect();
+    let positions: HashMap<&[u8], usize> = committed.iter().map(String::as_bytes).zip(0..).collect();
     for key in KEYS {
         let of_key = messages.iter().filter(|message| message.key == key);
-        let arrived: Vec<usize> = of_key.map(|message| places[&*message.payload]).collect();
+        let arrived: Vec<usize> = of_key.map(|message| positions[&*message.payload]).collect();
         assert!(arrived.is_sorted(), "{key}: {arrived:?}");
     }
 }

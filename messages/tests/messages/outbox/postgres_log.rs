@@ -23,13 +23,13 @@ fn options(world: &TestOutbox) -> RelayOptions {
 /// Waits until logical replication is active, and the relay has stopped polling.
 async fn wait_until_idle(world: &TestOutbox) {
     // Checks the slot first, because on a busy machine the relay may also be idle for 0.3 s between two polls.
-    let follows = format!("{SLOTS} and confirmed_flush_lsn is not null");
-    world.wait_for(&follows, 1).await;
-    let rests = format!(
+    let confirmed_slots = format!("{SLOTS} and confirmed_flush_lsn is not null");
+    world.wait_for(&confirmed_slots, 1).await;
+    let idle_relays = format!(
         "select count(*) from pg_stat_activity where state = 'idle' \
          and state_change < clock_timestamp() - interval '0.3 s' and pid in ({RELAY})"
     );
-    world.wait_for(&rests, 1).await;
+    world.wait_for(&idle_relays, 1).await;
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@ use unanimo_messages::{Dialect, Event, Outbox, Refusals, Relay, RelayOptions, Se
 
 use super::broker::RefusingBroker;
 use crate::log;
-use crate::servers::{TIMEOUT, connected, folder, url};
+use crate::servers::{TIMEOUT, connect_with_retry, folder, url};
 
 /// A server with logical replication. A separate one, because a replication slot waits for all running transactions of its server,
 /// including those of other tests.
@@ -106,12 +106,12 @@ impl TestOutbox {
 
     pub(crate) async fn relay(&self, broker: &RefusingBroker) -> Relay {
         let start = || Relay::start(self.options(), broker.clone());
-        connected(start).await.unwrap()
+        connect_with_retry(start).await.unwrap()
     }
 
     pub(crate) async fn refusals(&self) -> Refusals {
         let options = self.options();
-        connected(|| Refusals::connect(&options)).await.unwrap()
+        connect_with_retry(|| Refusals::connect(&options)).await.unwrap()
     }
 
     /// Sends messages in one transaction.
