@@ -321,7 +321,7 @@ fn list() -> Result<ExitCode, AnyError> {
 }
 
 /// The faults with these names, in the order of the full list.
-fn named(mut faults: Vec<Box<dyn Fault>>, asked: &[String]) -> Result<Vec<Box<dyn Fault>>, AnyError> {
+fn select_faults(mut faults: Vec<Box<dyn Fault>>, asked: &[String]) -> Result<Vec<Box<dyn Fault>>, AnyError> {
     for name in asked.iter().filter(|name| *name != "none") {
         if !faults.iter().any(|fault| fault.name() == name) {
             let error = format!(
@@ -441,8 +441,8 @@ impl CommonArguments {
     fn plan(&self, workload: &str, seed: u64, folder: PathBuf) -> Result<Plan, AnyError> {
         let all = workload::all();
         let workloads = all.len();
-        let mut places = all.into_iter().enumerate();
-        let (place, workload) = places
+        let mut numbered = all.into_iter().enumerate();
+        let (index, workload) = numbered
             .find(|(_, known)| known.name() == workload)
             .ok_or_else(|| format!("unknown workload {workload:?}"))?;
         let seeded = Seed(seed);
@@ -458,8 +458,8 @@ impl CommonArguments {
             faults.extend(nemesis::of_databases());
         }
         let faults = match self.nemesis.iter().any(|asked| asked == "all") {
-            true => nemesis::draw(faults, seeded, (place, workloads), self.seconds),
-            false => named(faults, &self.nemesis)?,
+            true => nemesis::draw(faults, seeded, (index, workloads), self.seconds),
+            false => select_faults(faults, &self.nemesis)?,
         };
         Ok(Plan {
             seed: seeded,

@@ -462,8 +462,8 @@ impl FaultInjector {
         let again = match cluster.restart_exited() {
             Ok(ended) if ended.is_empty() => return,
             Ok(ended) => {
-                for (error, might) in ended {
-                    match might {
+                for (error, is_excused) in ended {
+                    match is_excused {
                         true => tracing::warn!(%error, when, "expected exit"),
                         false => self.problems.push(format!("{when}: {error}, {UNEXPLAINED}")),
                     }

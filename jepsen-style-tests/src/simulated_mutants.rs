@@ -24,24 +24,24 @@ pub struct SimulatedMutants {
 /// # Errors
 ///
 /// Cargo cannot be started.
-pub fn run(asked: &SimulatedMutants) -> io::Result<ExitStatus> {
-    command(asked).status()
+pub fn run(options: &SimulatedMutants) -> io::Result<ExitStatus> {
+    command(options).status()
 }
 
 /// Alias of [`run`], for backward compatibility.
 pub use run as hunt;
 
-fn command(asked: &SimulatedMutants) -> Command {
+fn command(options: &SimulatedMutants) -> Command {
     let mut command = cargo::run("unanimo-simulation");
     command
         .args(["--features", "mutants", "--target-dir"])
         .arg(cargo::target().join("mutants"))
         .args(["--", "mutants"])
-        .args(["--seeds", &asked.seeds.to_string()]);
-    if !asked.only.is_empty() {
-        command.args(["--only", &asked.only.join(",")]);
+        .args(["--seeds", &options.seeds.to_string()]);
+    if !options.only.is_empty() {
+        command.args(["--only", &options.only.join(",")]);
     }
-    if asked.json {
+    if options.json {
         command.arg("--json");
     }
     command
@@ -53,18 +53,21 @@ mod tests {
 
     #[test]
     fn options_are_passed_to_the_simulator() {
-        let asked = SimulatedMutants {
+        let options = SimulatedMutants {
             only: vec!["M1".to_owned(), "M4".to_owned()],
             seeds: 7,
             json: true,
         };
-        let command = command(&asked);
+        let command = command(&options);
         let arguments: Vec<_> = command.get_args().map(|text| text.to_str().unwrap()).collect();
-        let behind = arguments.iter().position(|text| *text == "--").unwrap();
+        let separator = arguments.iter().position(|text| *text == "--").unwrap();
         assert_eq!(
-            arguments[behind + 1..],
+            arguments[separator + 1..],
             ["mutants", "--seeds", "7", "--only", "M1,M4", "--json"]
         );
-        assert!(arguments[..behind].contains(&"mutants"), "the feature is missing");
+        assert!(
+            arguments[..separator].contains(&"mutants"),
+            "the feature is missing"
+        );
     }
 }

@@ -14,7 +14,7 @@ use crate::report::{ReportError, StoredRun, Summary};
 use crate::run::{Plan, RunError, run};
 
 /// Files that are deleted after a successful run, because they would fill a disk within an hour.
-const LARGE: [&str; 3] = ["history.jsonl", "history.edn", "evidence.json"];
+const LARGE_FILES: [&str; 3] = ["history.jsonl", "history.edn", "evidence.json"];
 
 /// The result of a soak.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -72,12 +72,12 @@ pub enum SoakError {
 
 /// Executes plans for this long, and stops at the first failure. `plans` creates the next plan, with a folder of its own.
 pub async fn soak(
-    lasting: Duration,
+    duration: Duration,
     mut plans: impl FnMut(u64) -> Result<Plan, Box<dyn std::error::Error>>,
     mut print: impl FnMut(&Summary),
 ) -> Result<SoakResult, SoakError> {
-    let deadline = Instant::now() + lasting;
-    let mut soaked = SoakResult::default();
+    let deadline = Instant::now() + duration;
+    let mut totals = SoakResult::default();
     for number in 0.. {
         let plan = plans(number).map_err(SoakError::Plan)?;
         let folder = plan.folder.clone();
@@ -88,7 +88,7 @@ pub async fn soak(
         })?;
         let summary = StoredRun::new(&folder, result)?.write()?;
         print(&summary);
-        soaked.add(&summary);
+        totals.add(&summary);
         if summary.verdict != Verdict::Valid {
             break;
         }
@@ -97,11 +97,11 @@ pub async fn soak(
             break;
         }
     }
-    Ok(soaked)
+    Ok(totals)
 }
 
 fn clean_up(folder: &Path) -> Result<(), SoakError> {
-    for path in LARGE.map(|name| folder.join(name)) {
+    for path in LARGE_FILES.map(|name| folder.join(name)) {
         std::fs::remove_file(&path).map_err(|source| SoakError::CleanUp { path, source })?;
     }
     let path = folder.join("data");
@@ -197,23 +197,23 @@ mod tests {
 
     #[test]
     fn the_result_is_the_worst_verdict_with_the_failed_run() {
-        let mut soaked = SoakResult::default();
-        soaked.add(&summary(Verdict::Valid, "bank", 3, Some(50)));
-        soaked.add(&summary(Verdict::Valid, "append", 4, None));
+        let mut totals = SoakResult::default();
+        totals.add(&summary(Verdict::Valid, "bank", 3, Some(50)));
+        totals.add(&summary(Verdict::Valid, "append", 4, None));
         assert_eq!(
-            (soaked.verdict, soaked.failed.is_none()),
+            (totals.verdict, totals.failed.is_none()),
             (Some(Verdict::Valid), true)
         );
-        soaked.add(&summary(Verdict::Unknown, "bank", 5, Some(20)));
-        assert_eq!(soaked.verdict, Some(Verdict::Unknown));
-        assert_eq!(soaked.seeds, Some((3, 5)));
+        totals.add(&summary(Verdict::Unknown, "bank", 5, Some(20)));
+        assert_eq!(totals.verdict, Some(Verdict::Unknown));
+        assert_eq!(totals.seeds, Some((3, 5)));
         assert_eq!(
-            [soaked.operations, soaked.ok, soaked.fail, soaked.info],
+            [totals.operations, totals.ok, totals.fail, totals.info],
             [30, 21, 6, 3]
         );
-        assert_eq!((soaked.faults["kill-leader"], soaked.runs["bank"]), (6, 2));
-        assert_eq!((soaked.in_doubt_ms_max, soaked.recovery_ms_max), (Some(50), None));
-        let text = soaked.to_string();
+        assert_eq!((totals.faults["kill-leader"], totals.runs["bank"]), (6, 2));
+        assert_eq!((totals.in_doubt_ms_max, totals.recovery_ms_max), (Some(50), None));
+        let text = totals.to_string();
         assert!(
             text.starts_with("unknown: 3 runs (append 1, bank 2)") && text.ends_with("run --seed 5"),
             "{text}"

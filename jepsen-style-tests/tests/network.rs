@@ -29,10 +29,10 @@ const ONE: Host = Host::Member(Member::Coordinator(1));
 const TWO: Host = Host::Member(Member::Participant(1));
 
 /// Serialises the tests: they inspect the threads of this process and resources of the whole machine.
-fn alone() -> MutexGuard<'static, ()> {
-    static ALONE: Mutex<()> = Mutex::new(());
+fn serialise() -> MutexGuard<'static, ()> {
+    static SERIAL: Mutex<()> = Mutex::new(());
     assert_eq!(network::unavailable(), None);
-    ALONE.lock().unwrap_or_else(PoisonError::into_inner)
+    SERIAL.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Two hosts, the second with an echo server.
@@ -56,7 +56,7 @@ fn echo(mut connection: TcpStream) -> io::Result<()> {
 }
 
 /// Sends a message from the first host to the second and back, if they can connect in time. Returns the duration.
-fn ask(network: &Network, timeout: Duration) -> io::Result<Duration> {
+fn round_trip(network: &Network, timeout: Duration) -> io::Result<Duration> {
     network.at(ONE, || {
         let begun = Instant::now();
         let mut connection = TcpStream::connect_timeout(&(TWO.address(), 7000).into(), timeout)?;
@@ -81,20 +81,20 @@ fn send_under(network: &Network, rule: Rule) -> (io::Result<Duration>, network::
     network.set(&both_directions(), rule);
     // Counts only after the rule is set, because packets of earlier connections may pass until it takes effect.
     let before = network.counts(&both_directions());
-    let asked = ask(network, if rule.cut { CUT_TIMEOUT } else { TIMEOUT });
+    let result = round_trip(network, if rule.cut { CUT_TIMEOUT } else { TIMEOUT });
     let counts = || network.counts(&both_directions()) - before;
-    until("the router has seen a packet", || counts().sent > 0);
+    wait_until("the router has seen a packet", || counts().sent > 0);
     let counts = counts();
     network.set(&both_directions(), Rule::default());
-    (asked, counts)
+    (result, counts)
 }
 
 #[test]
 fn rules_apply_to_connections_through_the_router() {
-    let _alone = alone();
+    let _serial = serialise();
     let network = two_hosts();
-    let (asked, counts) = send_under(&network, Rule::default());
-    asked.unwrap();
+    let (result, counts) = send_under(&network, Rule::default());
+    result.unwrap();
     assert!(counts.sent > 200, "every packet is seen: {counts}");
     let nothing_happened = network::Counts {
         sent: counts.sent,
@@ -102,64 +102,64 @@ fn rules_apply_to_connections_through_the_router() {
     };
     assert_eq!(counts, nothing_happened);
 
-    let (asked, counts) = send_under(&network, Rule::cut());
-    assert_eq!(asked.unwrap_err().kind(), io::ErrorKind::TimedOut);
+    let (result, counts) = send_under(&network, Rule::cut());
+    assert_eq!(result.unwrap_err().kind(), io::ErrorKind::TimedOut);
     assert!(counts.cut > 0 && counts.cut == counts.sent, "{counts}");
-    ask(&network, TIMEOUT).unwrap();
+    round_trip(&network, TIMEOUT).unwrap();
 
     // A cut in one direction is enough to break a connection.
     let [there, back] = both_directions();
     let before = network.counts(&[back]);
     network.set(&[back], Rule::cut());
-    let asked = ask(&network, CUT_TIMEOUT);
-    assert_eq!(asked.unwrap_err().kind(), io::ErrorKind::TimedOut);
-    until("a reply is cut", || (network.counts(&[back]) - before).cut > 0);
+    let result = round_trip(&network, CUT_TIMEOUT);
+    assert_eq!(result.unwrap_err().kind(), io::ErrorKind::TimedOut);
+    wait_until("a reply is cut", || (network.counts(&[back]) - before).cut > 0);
     network.set(&[there, back], Rule::default());
 
     let delay = Duration::from_millis(60);
-    let (asked, counts) = send_under(
+    let (result, counts) = send_under(
         &network,
         Rule {
             delay,
             ..Rule::default()
         },
     );
-    assert!(asked.unwrap() >= delay * 4, "two round trips at least");
+    assert!(result.unwrap() >= delay * 4, "two round trips at least");
     assert_eq!(counts.delayed, counts.sent);
 
-    let (asked, counts) = send_under(
+    let (result, counts) = send_under(
         &network,
         Rule {
             loss: 0.05,
             ..Rule::default()
         },
     );
-    asked.unwrap();
+    result.unwrap();
     assert!(counts.lost > 0, "{counts}");
 
-    let (asked, counts) = send_under(
+    let (result, counts) = send_under(
         &network,
         Rule {
             duplication: 0.5,
             ..Rule::default()
         },
     );
-    asked.unwrap();
+    result.unwrap();
     assert!(counts.duplicated > 20, "{counts}");
 
     let held = Duration::from_millis(5);
     let reordering = Some(Reordering { share: 0.2, held });
     let before = network.counts(&both_directions());
-    let (asked, _) = send_under(
+    let (result, _) = send_under(
         &network,
         Rule {
             reordering,
             ..Rule::default()
         },
     );
-    asked.unwrap();
+    result.unwrap();
     // TCP retransmits held packets, so the exchange may end before the first of them arrives.
-    until("a packet is overtaken", || {
+    wait_until("a packet is overtaken", || {
         (network.counts(&both_directions()) - before).overtaken > 0
     });
 
@@ -185,17 +185,17 @@ fn rules_apply_to_connections_through_the_router() {
 
 #[test]
 fn an_idle_router_does_not_spin() {
-    let _alone = alone();
+    let _serial = serialise();
     let network = two_hosts();
-    ask(&network, TIMEOUT).unwrap();
+    round_trip(&network, TIMEOUT).unwrap();
     // The router sleeps until a delayed packet is due.
     let rule = Rule {
         delay: Duration::from_millis(200),
         ..Rule::default()
     };
     let before = router_ticks();
-    let (asked, _) = send_under(&network, rule);
-    asked.unwrap();
+    let (result, _) = send_under(&network, rule);
+    result.unwrap();
     // In clock ticks of 10 ms: the router needs a few for two hundred packets, and none while it sleeps.
     assert!(router_ticks() - before < 30, "{} ticks", router_ticks() - before);
 }
@@ -266,7 +266,7 @@ fn start(folder: &std::path::Path) -> Cluster {
 
 #[test]
 fn nothing_is_left_behind_after_a_success_or_a_panic() {
-    let _alone = alone();
+    let _serial = serialise();
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().to_str().unwrap().to_owned();
     let cluster = start(folder.path());
@@ -286,7 +286,7 @@ fn nothing_is_left_behind_after_a_success_or_a_panic() {
 
 #[test]
 fn a_disk_keeps_its_data_and_can_be_unmounted_and_made_read_only() {
-    let _alone = alone();
+    let _serial = serialise();
     assert_eq!(disks_unavailable(), None);
     let folder = tempfile::tempdir().unwrap();
     let mut cluster = start(folder.path());
@@ -316,7 +316,7 @@ fn a_disk_keeps_its_data_and_can_be_unmounted_and_made_read_only() {
 
 #[test]
 fn an_interrupted_or_killed_run_is_cleaned_up() {
-    let _alone = alone();
+    let _serial = serialise();
     let folder = tempfile::tempdir().unwrap();
     let run = |name: &str, signal: &str| {
         let path = folder.path().join(name);
@@ -334,7 +334,7 @@ fn an_interrupted_or_killed_run_is_cleaned_up() {
             .spawn()
             .unwrap();
         let log = folder.path().join(name).join("data/c1.log");
-        until("one of its processes serves", || {
+        wait_until("one of its processes serves", || {
             std::fs::read_to_string(&log).is_ok_and(|log| log.contains("serving"))
         });
         output(Command::new("kill").args([signal, &run.id().to_string()]));
@@ -345,15 +345,15 @@ fn an_interrupted_or_killed_run_is_cleaned_up() {
     wait_for_cleanup(&interrupted);
     // SIGKILL prevents a cleanup: the processes end with their parent, and the next run unmounts the disks.
     let killed = run("killed", "-KILL");
-    until("its processes are gone", || {
+    wait_until("its processes are gone", || {
         jepsen_style_tests::cluster::sweep_disks();
         left_behind(&killed).is_empty()
     });
 }
 
-fn until(what: &str, mut happened: impl FnMut() -> bool) {
+fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
-    while !happened() {
+    while !condition() {
         assert!(Instant::now() < deadline, "timed out waiting until {what}");
         thread::sleep(Duration::from_millis(20));
     }

@@ -17,10 +17,10 @@ fn node(node: u64) -> Host {
 }
 
 /// Both directions between a node and the other two.
-fn around(alone: u64) -> Vec<Link> {
-    let others = (1..=3).filter(|other| *other != alone);
+fn links_of(isolated: u64) -> Vec<Link> {
+    let others = (1..=3).filter(|other| *other != isolated);
     let links = others.flat_map(|other| {
-        let (from, to) = (node(alone), node(other));
+        let (from, to) = (node(isolated), node(other));
         [Link { from, to }, Link { from: to, to: from }]
     });
     links.collect()
@@ -37,7 +37,7 @@ async fn a_leader_without_a_quorum_is_replaced_though_clients_reach_it() {
     let executable = Path::new(env!("CARGO_BIN_EXE_jepsen-style-tests"));
     let mut cluster = Cluster::start(executable, folder.path(), layout).unwrap();
     let old = cluster.wait_for_leader(ELECTION).await.unwrap();
-    let links = around(old);
+    let links = links_of(old);
     let before = cluster.network().counts(&links);
     cluster.network().set(&links, Rule::cut());
     let deadline = Instant::now() + ELECTION;
@@ -48,14 +48,14 @@ async fn a_leader_without_a_quorum_is_replaced_though_clients_reach_it() {
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     };
-    // If another node was already the leader when the links were cut, no cut traffic may be counted until its next heartbeat.
+    // If another node was already the leader when the links were cut, the `cut` counter may stay 0 until that leader's next heartbeat.
     loop {
-        let happened = cluster.network().counts(&links) - before;
-        assert!(happened.cut <= happened.sent, "{happened}");
-        if happened.cut > 0 {
+        let counts = cluster.network().counts(&links) - before;
+        assert!(counts.cut <= counts.sent, "{counts}");
+        if counts.cut > 0 {
             break;
         }
-        assert!(Instant::now() < deadline, "{happened}");
+        assert!(Instant::now() < deadline, "{counts}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let reached = cluster.wait_for_status(old, ELECTION).await;

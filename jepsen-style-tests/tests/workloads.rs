@@ -103,21 +103,24 @@ fn judge(name: &str, history: &History, had_election: bool) {
     let mut completed: BTreeMap<&str, usize> = BTreeMap::new();
     for (invoked, event) in history.operations() {
         let event = event.unwrap_or_else(|| panic!("{name}: {invoked:?} did not complete"));
-        let left = says(event, "went away");
+        let left = error_contains(event, "went away");
         let what = match event.kind {
             _ if left => "left",
             // One node did not answer in time, and the cluster refused the retry.
-            Kind::Info if may_fail(invoked, history) && says(event, "; then it was refused: ") => "refused",
+            Kind::Info if may_fail(invoked, history) && error_contains(event, "; then it was refused: ") => {
+                "refused"
+            }
             Kind::Info => panic!("{name}: unknown outcome of {event:?}"),
             Kind::Ok => "ok",
             Kind::Fail if is_refused(event) || may_fail(invoked, history) => "refused",
             // The query goes to a single node, with a short timeout.
             Kind::Fail
-                if matches!(invoked.call, Call::Query { .. }) && says(event, "no coordinator answered") =>
+                if matches!(invoked.call, Call::Query { .. })
+                    && error_contains(event, "no coordinator answered") =>
             {
                 "unanswered"
             }
-            Kind::Fail if had_election && says(event, UNREACHED) => "unreached",
+            Kind::Fail if had_election && error_contains(event, UNREACHED) => "unreached",
             Kind::Fail => "failed",
             Kind::Invoke => unreachable!("an invocation is not a completion"),
         };
@@ -144,10 +147,10 @@ fn is_refused(event: &Event) -> bool {
     let error = event.error.as_deref().unwrap_or_default();
     [answer, error]
         .iter()
-        .any(|said| said.contains("is locked by another") || said.contains("would leave less than"))
+        .any(|text| text.contains("is locked by another") || text.contains("would leave less than"))
 }
 
-fn says(event: &Event, what: &str) -> bool {
+fn error_contains(event: &Event, what: &str) -> bool {
     event.error.as_ref().is_some_and(|error| error.contains(what))
 }
 
@@ -158,8 +161,8 @@ fn may_fail(invoked: &Event, history: &History) -> bool {
     };
     history.events.iter().any(|event| match &event.call {
         Call::Abort {
-            transaction: asked, ..
-        } => *transaction == Some(*asked),
+            transaction: aborted, ..
+        } => *transaction == Some(*aborted),
         Call::Transact {
             transaction: same_id,
             key: same_key,

@@ -89,7 +89,9 @@ impl Certificates {
 
 fn cert(arguments: &[&str], folder: &Path) -> Result<(), CertificatesError> {
     let arguments = ["cert"].iter().chain(arguments).map(OsString::from);
-    let place = [OsString::from("--folder"), folder.into()];
-    Cert::try_parse_from(arguments.chain(place))?.command.run()?;
+    let folder_option = [OsString::from("--folder"), folder.into()];
+    Cert::try_parse_from(arguments.chain(folder_option))?
+        .command
+        .run()?;
     Ok(())
 }

@@ -55,12 +55,12 @@ pub enum ProcessError {
 #[derive(Debug, Error)]
 pub enum ServerError {
     /// The server's program is not installed.
-    #[error("{program} is not installed in {places}. Debian's package is {package}")]
+    #[error("{program} is not installed in {searched}. Debian's package is {package}")]
     NotInstalled {
         /// The name of the executable that was searched for.
         program: &'static str,
         /// The folders that were searched.
-        places: String,
+        searched: String,
         /// The package that contains the program.
         package: &'static str,
     },

@@ -61,18 +61,18 @@ impl PortBlock {
     }
 
     /// The address `host:port` of a port, by its index from 0.
-    pub fn address(&self, place: u16) -> String {
-        format!("127.0.0.1:{}", self.port(place))
+    pub fn address(&self, index: u16) -> String {
+        format!("127.0.0.1:{}", self.port(index))
     }
 
     /// A port, by its index from 0.
-    pub fn port(&self, place: u16) -> u16 {
+    pub fn port(&self, index: u16) -> u16 {
         assert!(
-            place < Self::PORTS,
+            index < Self::PORTS,
             "a block has only {} usable ports",
             Self::PORTS
         );
-        self.first + 1 + place
+        self.first + 1 + index
     }
 
     /// Returns the listener that reserves the block, for an owner that serves on it. The block's other ports follow the listener's port.

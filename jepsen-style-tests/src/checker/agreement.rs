@@ -100,72 +100,72 @@ mod tests {
 
     #[test]
     fn a_node_that_has_another_decision_is_found() {
-        let mut made = SyntheticRun::with_transfers();
+        let mut run = SyntheticRun::with_transfers();
         let aborted = Answer::Aborted("presumed".to_owned());
-        made.evidence.outcomes.get_mut(&3).unwrap().insert(tx(1), aborted);
-        made.assert(&Agreement, &["two_decisions"]);
+        run.evidence.outcomes.get_mut(&3).unwrap().insert(tx(1), aborted);
+        run.assert(&Agreement, &["two_decisions"]);
     }
 
     #[test]
     fn a_participant_with_another_decision_is_found() {
-        let mut made = SyntheticRun::with_transfers();
+        let mut run = SyntheticRun::with_transfers();
         let ends = vec![Answer::Aborted("timeout".to_owned())];
-        made.participant("p2").terminal.insert(tx(1), ends);
-        made.assert(&Agreement, &["two_decisions"]);
+        run.participant("p2").terminal.insert(tx(1), ends);
+        run.assert(&Agreement, &["two_decisions"]);
     }
 
     #[test]
     fn an_effect_of_an_abort_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        let effect = made.participant("p1").effects[0].clone();
-        let aborted = made.aborted();
-        made.participant("p1")
+        let mut run = SyntheticRun::with_transfers();
+        let effect = run.participant("p1").effects[0].clone();
+        let aborted = run.aborted();
+        run.participant("p1")
             .effects
             .push(crate::evidence::EffectEvidence {
                 transaction: aborted,
                 ..effect
             });
-        made.assert(&Agreement, &["two_decisions"]);
+        run.assert(&Agreement, &["two_decisions"]);
     }
 
     #[test]
     fn a_journal_with_two_decisions_is_found_without_other_evidence() {
-        let mut made = SyntheticRun::with_transfers();
+        let mut run = SyntheticRun::with_transfers();
         let ends = vec![Answer::Aborted("no".to_owned()), Answer::Committed];
-        made.participant("p2").terminal.insert(tx(777), ends);
-        made.assert(&Agreement, &["decision_changed"]);
+        run.participant("p2").terminal.insert(tx(777), ends);
+        run.assert(&Agreement, &["decision_changed"]);
     }
 
     #[test]
     fn journals_that_differ_are_found_without_an_answer_to_a_client() {
-        let mut made = SyntheticRun::with_transfers();
+        let mut run = SyntheticRun::with_transfers();
         for (name, end) in [
             ("p1", Answer::Committed),
             ("p2", Answer::Aborted("no".to_owned())),
         ] {
-            made.participant(name).terminal.insert(tx(777), vec![end]);
+            run.participant(name).terminal.insert(tx(777), vec![end]);
         }
-        made.assert(&Agreement, &["two_decisions"]);
-        made.participant("p2")
+        run.assert(&Agreement, &["two_decisions"]);
+        run.participant("p2")
             .terminal
             .insert(tx(777), vec![Answer::Committed]);
-        made.assert(&Agreement, &[]);
+        run.assert(&Agreement, &[]);
     }
 
     #[test]
     fn two_answers_to_clients_are_found_in_the_history_alone() {
-        let mut made = SyntheticRun::with_transfers();
-        made.query(tx(1), 1, Answer::Aborted("no".to_owned()));
-        let findings = made.assert(&Agreement, &["two_decisions"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.query(tx(1), 1, Answer::Aborted("no".to_owned()));
+        let findings = run.assert(&Agreement, &["two_decisions"]);
         assert_eq!(
             findings.violations[0].event,
-            Some(made.history.events.len() as u64 - 1)
+            Some(run.history.events.len() as u64 - 1)
         );
     }
 
     #[test]
     fn without_evidence_the_verdict_is_unknown() {
-        let made = SyntheticRun::new();
-        assert_eq!(made.check(&Agreement).verdict, Verdict::Unknown);
+        let run = SyntheticRun::new();
+        assert_eq!(run.check(&Agreement).verdict, Verdict::Unknown);
     }
 }

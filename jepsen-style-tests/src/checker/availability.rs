@@ -49,8 +49,8 @@ impl Checker for Availability {
         let commits = commits(case);
         findings.count("commits", commits.len() as u64);
         let nodes = needs::layout(case, &mut findings).map_or(0, |layout| layout.coordinators);
-        let takes_one_node = |fault: &&InjectedFault| nodes >= 3 && takes_one_node(fault);
-        for fault in case.faults.iter().filter(takes_one_node) {
+        let affects_one_node = |fault: &&InjectedFault| nodes >= 3 && affects_one_node(fault);
+        for fault in case.faults.iter().filter(affects_one_node) {
             check_progress(fault, case, &commits, &mut findings);
         }
         check_recovery(case, &commits, &mut findings);
@@ -73,7 +73,7 @@ fn commits(case: &Case<'_>) -> Vec<u64> {
 }
 
 /// Whether a fault affects a single coordinator node, and no participant or client.
-fn takes_one_node(fault: &InjectedFault) -> bool {
+fn affects_one_node(fault: &InjectedFault) -> bool {
     is_one_of(fault, &["kill", "pause", "partition"])
         && is_one_of(fault, &["leader", "follower", "node", "coordinator"])
         && !is_one_of(
@@ -186,11 +186,11 @@ fn check_recovery(case: &Case<'_>, commits: &[u64], findings: &mut Findings) {
         }
     }
     findings.count("recoveries", times.len() as u64);
-    for (place, ms) in ["ms p50", "ms p99", "ms max"]
+    for (percentile, ms) in ["ms p50", "ms p99", "ms max"]
         .iter()
         .zip(quantiles(times).into_iter().flatten())
     {
-        findings.count(place, ms);
+        findings.count(percentile, ms);
     }
 }
 
@@ -203,108 +203,108 @@ mod tests {
     use crate::store::LOCKED;
 
     /// One commit in each tenth of a second of this interval.
-    fn busy(made: &mut SyntheticRun, tenths: std::ops::Range<u64>) {
+    fn add_commits(run: &mut SyntheticRun, tenths: std::ops::Range<u64>) {
         for tenth in tenths {
-            made.now = tenth * 100 * MS;
-            made.commit(tx(tenth), transfer(0));
+            run.now = tenth * 100 * MS;
+            run.commit(tx(tenth), transfer(0));
         }
     }
 
     #[test]
     fn continuous_commits_pass() {
-        let mut made = SyntheticRun::new();
-        busy(&mut made, 0..200);
-        assert!(!Availability.applies(&made.case()));
-        made.fault("kill-leader", 1_000, 9_000, Some("killed"));
-        let findings = made.assert(&Availability, &[]);
+        let mut run = SyntheticRun::new();
+        add_commits(&mut run, 0..200);
+        assert!(!Availability.applies(&run.case()));
+        run.fault("kill-leader", 1_000, 9_000, Some("killed"));
+        let findings = run.assert(&Availability, &[]);
         assert_eq!(findings.counted["intervals with one node down"], 1);
         assert!(findings.counted["ms max"] < 100);
     }
 
     #[test]
     fn an_outage_while_one_node_is_down_is_found() {
-        let mut made = SyntheticRun::new();
-        busy(&mut made, 0..30);
-        busy(&mut made, 95..200);
-        made.fault("pause-leader", 1_000, 9_000, Some("paused"));
-        made.assert(&Availability, &["unavailable"]);
+        let mut run = SyntheticRun::new();
+        add_commits(&mut run, 0..30);
+        add_commits(&mut run, 95..200);
+        run.fault("pause-leader", 1_000, 9_000, Some("paused"));
+        run.assert(&Availability, &["unavailable"]);
         // Branches in doubt may hold locks; the resulting refusals are not an outage.
-        made.now = 6_000 * MS;
+        run.now = 6_000 * MS;
         let locked = Answer::Aborted(format!("p1 voted No: {LOCKED}"));
-        made.fail(Some(tx(5_000)), transfer(0), Some(locked));
-        made.assert(&Availability, &[]);
+        run.fail(Some(tx(5_000)), transfer(0), Some(locked));
+        run.assert(&Availability, &[]);
         // With all nodes down nothing can commit.
-        made.faults.clear();
-        made.fault("kill-all", 1_000, 9_000, Some("killed"));
-        made.assert(&Availability, &[]);
+        run.faults.clear();
+        run.fault("kill-all", 1_000, 9_000, Some("killed"));
+        run.assert(&Availability, &[]);
     }
 
     #[test]
     fn missing_answers_while_one_node_is_down_are_found() {
-        let mut made = SyntheticRun::new();
-        busy(&mut made, 0..200);
-        made.now = 5_000 * MS;
+        let mut run = SyntheticRun::new();
+        add_commits(&mut run, 0..200);
+        run.now = 5_000 * MS;
         for number in 0..60 {
-            made.info(Some(tx(1000 + number)), transfer(1));
-            made.commit(tx(2000 + number), transfer(0));
+            run.info(Some(tx(1000 + number)), transfer(1));
+            run.commit(tx(2000 + number), transfer(0));
         }
-        made.fault("kill-leader", 1_000, 9_000, Some("killed"));
-        made.assert(&Availability, &["unavailable"]);
+        run.fault("kill-leader", 1_000, 9_000, Some("killed"));
+        run.assert(&Availability, &["unavailable"]);
         // Operations that were cancelled, or refused by a second node, do not count as unanswered.
         for text in [
             "the client went away without waiting for an answer",
             "the outcome is unknown; then it was refused: the key belongs to another request",
         ] {
-            for event in &mut made.history.events {
+            for event in &mut run.history.events {
                 if event.kind == Kind::Info {
                     event.error = Some(text.to_owned());
                 }
             }
-            made.assert(&Availability, &[]);
+            run.assert(&Availability, &[]);
         }
     }
 
     #[test]
     fn a_slow_recovery_is_found() {
-        let mut made = SyntheticRun::new();
-        busy(&mut made, 0..10);
-        busy(&mut made, 150..160);
-        made.fault("kill-all", 1_000, 2_000, Some("killed"));
-        made.assert(&Availability, &["slow_recovery"]);
+        let mut run = SyntheticRun::new();
+        add_commits(&mut run, 0..10);
+        add_commits(&mut run, 150..160);
+        run.fault("kill-all", 1_000, 2_000, Some("killed"));
+        run.assert(&Availability, &["slow_recovery"]);
     }
 
     #[test]
     fn clients_that_hang_while_others_are_served_are_found() {
-        let run = |hanging: usize| {
-            let mut made = SyntheticRun::new();
-            busy(&mut made, 0..30);
-            made.now = 3_000 * MS;
+        let run_with_hanging = |hanging: usize| {
+            let mut run = SyntheticRun::new();
+            add_commits(&mut run, 0..30);
+            run.now = 3_000 * MS;
             // Operations that wait for a process that is down since the start of the fault.
             let open: Vec<_> = (0..hanging)
-                .map(|_| made.invoke(Some(tx(5000)), transfer(0)))
+                .map(|_| run.invoke(Some(tx(5000)), transfer(0)))
                 .collect();
             let client = |number: usize| Process(900_000 + number as u32);
             for tenth in 31..90 {
-                made.now = tenth * 100 * MS;
-                let from = made.history.events.len();
-                made.commit(tx(tenth), transfer(0));
-                for event in &mut made.history.events[from..] {
+                run.now = tenth * 100 * MS;
+                let from = run.history.events.len();
+                run.commit(tx(tenth), transfer(0));
+                for event in &mut run.history.events[from..] {
                     event.process = client(tenth as usize % 6);
                 }
             }
-            made.now = 9_500 * MS;
+            run.now = 9_500 * MS;
             for open in open {
-                made.complete_ok(open, Answer::Committed);
+                run.complete_ok(open, Answer::Committed);
             }
-            made.fault("pause-leader", 1_000, 9_000, Some("paused"));
-            made
+            run.fault("pause-leader", 1_000, 9_000, Some("paused"));
+            run
         };
-        let findings = run(2).assert(&Availability, &[]);
+        let findings = run_with_hanging(2).assert(&Availability, &[]);
         assert_eq!(findings.counted["clients that hang with one node down"], 2);
-        let mut made = run(3);
-        made.assert(&Availability, &["unavailable"]);
+        let mut run = run_with_hanging(3);
+        run.assert(&Availability, &["unavailable"]);
         // A refusal because of a lock is an answer, too.
-        let mut locked = made.clone();
+        let mut locked = run.clone();
         for event in &mut locked.history.events {
             if event.kind == Kind::Ok && event.time_ns >= 9_500 * MS {
                 event.kind = Kind::Fail;
@@ -313,59 +313,59 @@ mod tests {
         }
         assert_eq!(locked.check(&Availability).violations, []);
         // The interval after the election is too short for a conclusion.
-        made.faults[0].healed_ns = Some(4_900 * MS);
-        made.assert(&Availability, &[]);
+        run.faults[0].healed_ns = Some(4_900 * MS);
+        run.assert(&Availability, &[]);
         // The harness took long to find the leader, so the fault started later.
-        made.faults[0].healed_ns = Some(9_000 * MS);
-        made.faults[0].in_force_ns = Some(6_000 * MS);
-        made.assert(&Availability, &[]);
+        run.faults[0].healed_ns = Some(9_000 * MS);
+        run.faults[0].in_force_ns = Some(6_000 * MS);
+        run.assert(&Availability, &[]);
     }
 
     #[test]
     fn recovery_starts_when_the_cause_is_removed() {
-        let mut made = SyntheticRun::new();
-        busy(&mut made, 0..10);
-        busy(&mut made, 200..210);
+        let mut run = SyntheticRun::new();
+        add_commits(&mut run, 0..10);
+        add_commits(&mut run, 200..210);
         // Killed at 1 s, restarted at 3 s; the harness saw a healthy cluster at 19.9 s, with a commit right after.
-        made.fault("kill-all", 1_000, 19_900, Some("killed"));
-        made.assert(&Availability, &[]);
-        made.faults[0].healed_ns = Some(3_000 * MS);
-        made.assert(&Availability, &["slow_recovery"]);
-        made.faults[0].healed_ns = Some(6_000 * MS);
-        let findings = made.assert(&Availability, &[]);
+        run.fault("kill-all", 1_000, 19_900, Some("killed"));
+        run.assert(&Availability, &[]);
+        run.faults[0].healed_ns = Some(3_000 * MS);
+        run.assert(&Availability, &["slow_recovery"]);
+        run.faults[0].healed_ns = Some(6_000 * MS);
+        let findings = run.assert(&Availability, &[]);
         assert_eq!(findings.counted["ms max"], 14_002);
         // The same recovery time is a violation if no process had to restart.
-        made.faults[0].has_restarts = Some(false);
-        made.assert(&Availability, &["slow_recovery"]);
-        made.faults[0].has_restarts = None;
-        made.faults[0].ended_ns = 6_000 * MS;
-        made.assert(&Availability, &["slow_recovery"]);
+        run.faults[0].has_restarts = Some(false);
+        run.assert(&Availability, &["slow_recovery"]);
+        run.faults[0].has_restarts = None;
+        run.faults[0].ended_ns = 6_000 * MS;
+        run.assert(&Availability, &["slow_recovery"]);
     }
 
     #[test]
     fn a_partition_without_a_commit_until_the_next_fault_is_found() {
-        let mut made = SyntheticRun::new();
-        busy(&mut made, 0..10);
-        busy(&mut made, 300..310);
-        made.fault("partition-halves", 1_000, 5_000, Some("cut"));
-        made.fault("packet-delay", 22_000, 29_000, Some("late"));
-        made.assert(&Availability, &["slow_recovery"]);
+        let mut run = SyntheticRun::new();
+        add_commits(&mut run, 0..10);
+        add_commits(&mut run, 300..310);
+        run.fault("partition-halves", 1_000, 5_000, Some("cut"));
+        run.fault("packet-delay", 22_000, 29_000, Some("late"));
+        run.assert(&Availability, &["slow_recovery"]);
     }
 
     #[test]
     fn without_the_heal_time_the_verdict_is_unknown() {
-        let mut made = SyntheticRun::new();
-        busy(&mut made, 0..200);
-        made.fault("kill-leader", 1_000, 9_000, Some("killed"));
-        made.faults[0].healed_ns = None;
-        assert_eq!(made.check(&Availability).verdict, Verdict::Unknown);
+        let mut run = SyntheticRun::new();
+        add_commits(&mut run, 0..200);
+        run.fault("kill-leader", 1_000, 9_000, Some("killed"));
+        run.faults[0].healed_ns = None;
+        assert_eq!(run.check(&Availability).verdict, Verdict::Unknown);
     }
 
     #[test]
     fn without_operations_after_a_fault_the_verdict_is_unknown() {
-        let mut made = SyntheticRun::new();
-        busy(&mut made, 0..10);
-        made.fault("kill-all", 1_000, 2_000, Some("killed"));
-        assert_eq!(made.check(&Availability).verdict, Verdict::Unknown);
+        let mut run = SyntheticRun::new();
+        add_commits(&mut run, 0..10);
+        run.fault("kill-all", 1_000, 2_000, Some("killed"));
+        assert_eq!(run.check(&Availability).verdict, Verdict::Unknown);
     }
 }

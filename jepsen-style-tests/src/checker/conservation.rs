@@ -196,61 +196,61 @@ mod tests {
 
     #[test]
     fn an_audit_with_half_a_transfer_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.commit(tx(8), audit(70, 125));
-        made.assert(&Conservation, &["money_lost"]);
-        let mut made = SyntheticRun::with_transfers();
-        made.commit(tx(8), audit(75, 130));
-        made.assert(&Conservation, &["money_created"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.commit(tx(8), audit(70, 125));
+        run.assert(&Conservation, &["money_lost"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.commit(tx(8), audit(75, 130));
+        run.assert(&Conservation, &["money_created"]);
     }
 
     #[test]
     fn an_aborted_audit_may_have_read_anything() {
-        let mut made = SyntheticRun::with_transfers();
-        made.fail(Some(tx(8)), audit(1, 2), None);
-        made.info(Some(tx(9)), audit(1, 2));
-        made.assert(&Conservation, &[]);
+        let mut run = SyntheticRun::with_transfers();
+        run.fail(Some(tx(8)), audit(1, 2), None);
+        run.info(Some(tx(9)), audit(1, 2));
+        run.assert(&Conservation, &[]);
     }
 
     #[test]
     fn missing_and_misplaced_money_in_the_final_state_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.participant("p2").cells.get_mut("b").unwrap().number -= 1;
-        made.assert(&Conservation, &["money_lost"]);
-        let mut made = SyntheticRun::with_transfers();
-        made.participant("p2")
+        let mut run = SyntheticRun::with_transfers();
+        run.participant("p2").cells.get_mut("b").unwrap().number -= 1;
+        run.assert(&Conservation, &["money_lost"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.participant("p2")
             .cells
             .entry("unheard-of".to_owned())
             .or_default()
             .number = 3;
-        made.assert(&Conservation, &["money_created"]);
+        run.assert(&Conservation, &["money_created"]);
     }
 
     #[test]
     fn an_account_below_its_floor_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.commit(tx(8), vec![read_number("p1", "a", -1)]);
-        made.assert(&Conservation, &["below_floor"]);
-        let mut made = SyntheticRun::with_transfers();
-        made.commit(tx(8), transfer(80));
-        made.assert(&Conservation, &["below_floor"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.commit(tx(8), vec![read_number("p1", "a", -1)]);
+        run.assert(&Conservation, &["below_floor"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.commit(tx(8), transfer(80));
+        run.assert(&Conservation, &["below_floor"]);
     }
 
     #[test]
     fn without_a_committed_audit_the_verdict_is_unknown() {
-        let mut made = SyntheticRun::new();
-        made.fail(Some(tx(8)), audit(100, 100), None);
-        assert_eq!(made.check(&Conservation).verdict, Verdict::Unknown);
+        let mut run = SyntheticRun::new();
+        run.fail(Some(tx(8)), audit(100, 100), None);
+        assert_eq!(run.check(&Conservation).verdict, Verdict::Unknown);
     }
 
     #[test]
     fn conservation_applies_to_transfers() {
-        let mut made = SyntheticRun::with_transfers();
-        assert!(Conservation.applies(&made.case()));
-        made.commit(tx(8), vec![add("p1", "a", 1)]);
-        assert!(!Conservation.applies(&made.case()));
-        made = SyntheticRun::with_transfers();
-        made.evidence.opening.clear();
-        assert!(!Conservation.applies(&made.case()));
+        let mut run = SyntheticRun::with_transfers();
+        assert!(Conservation.applies(&run.case()));
+        run.commit(tx(8), vec![add("p1", "a", 1)]);
+        assert!(!Conservation.applies(&run.case()));
+        run = SyntheticRun::with_transfers();
+        run.evidence.opening.clear();
+        assert!(!Conservation.applies(&run.case()));
     }
 }

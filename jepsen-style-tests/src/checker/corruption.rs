@@ -49,27 +49,27 @@ mod tests {
 
     #[test]
     fn refused_and_harmless_damage_passes() {
-        let mut made = SyntheticRun::with_transfers();
-        assert!(!Corruption.applies(&made.case()));
-        made.fault_with_response("bit-flip", 0, Response::Refused, "format not accepted");
-        made.fault_with_response("truncate", 2, Response::Served, "connection refused");
-        assert!(Corruption.applies(&made.case()));
-        let findings = made.assert(&Corruption, &[]);
+        let mut run = SyntheticRun::with_transfers();
+        assert!(!Corruption.applies(&run.case()));
+        run.fault_with_response("bit-flip", 0, Response::Refused, "format not accepted");
+        run.fault_with_response("truncate", 2, Response::Served, "connection refused");
+        assert!(Corruption.applies(&run.case()));
+        let findings = run.assert(&Corruption, &[]);
         assert_eq!(findings.counted["refused"], 1);
         assert_eq!(findings.counted["served"], 1);
     }
 
     #[test]
     fn a_refusal_that_names_no_file_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.fault_with_response("bit-flip", 0, Response::RefusedWithoutFile, "something is wrong");
-        made.assert(&Corruption, &["damage_without_place"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.fault_with_response("bit-flip", 0, Response::RefusedWithoutFile, "something is wrong");
+        run.assert(&Corruption, &["damage_without_place"]);
     }
 
     #[test]
     fn without_the_effect_of_damage_the_verdict_is_unknown() {
-        let mut made = SyntheticRun::with_transfers();
-        made.fault("bit-flip", 0, 1, Some("a bit was flipped"));
-        assert_eq!(made.check(&Corruption).verdict, Verdict::Unknown);
+        let mut run = SyntheticRun::with_transfers();
+        run.fault("bit-flip", 0, 1, Some("a bit was flipped"));
+        assert_eq!(run.check(&Corruption).verdict, Verdict::Unknown);
     }
 }

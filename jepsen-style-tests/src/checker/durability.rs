@@ -39,7 +39,7 @@ impl Checker for Durability {
                         .outcomes
                         .get(node)
                         .and_then(|outcomes| outcomes.get(tx));
-                    node_knows(*tx, reported, *node, answer, line, &mut findings);
+                    check_node_outcome(*tx, reported, *node, answer, line, &mut findings);
                 }
                 let members = match reported {
                     DecisionKind::Commit => transaction.members().unwrap_or_default(),
@@ -75,7 +75,7 @@ impl Checker for Durability {
     }
 }
 
-fn node_knows(
+fn check_node_outcome(
     tx: Tx,
     reported: DecisionKind,
     node: u64,
@@ -115,56 +115,56 @@ mod tests {
     #[test]
     fn a_decision_that_a_node_lost_is_found() {
         for tx in [tx(1), SyntheticRun::with_transfers().aborted()] {
-            let mut made = SyntheticRun::with_transfers();
-            made.evidence
+            let mut run = SyntheticRun::with_transfers();
+            run.evidence
                 .outcomes
                 .get_mut(&2)
                 .unwrap()
                 .insert(tx, Answer::Undecided);
-            made.assert(&Durability, &["acknowledged_lost"]);
+            run.assert(&Durability, &["acknowledged_lost"]);
         }
     }
 
     #[test]
     fn a_decision_that_a_node_forgot_too_early_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.evidence
+        let mut run = SyntheticRun::with_transfers();
+        run.evidence
             .outcomes
             .get_mut(&2)
             .unwrap()
             .insert(tx(1), Answer::Expired);
-        made.assert(&Durability, &["expired_too_early"]);
+        run.assert(&Durability, &["expired_too_early"]);
         // With a shorter retention `Expired` is correct, but only after the retention window has passed.
-        made.evidence.retention_ms = Some(20_000);
-        made.assert(&Durability, &[]);
-        made.evidence.asked_unix_ms = Some(18_000);
-        made.assert(&Durability, &["expired_too_early"]);
-        made.evidence.retention_ms = None;
-        assert_eq!(made.check(&Durability).verdict, Verdict::Unknown);
+        run.evidence.retention_ms = Some(20_000);
+        run.assert(&Durability, &[]);
+        run.evidence.asked_unix_ms = Some(18_000);
+        run.assert(&Durability, &["expired_too_early"]);
+        run.evidence.retention_ms = None;
+        assert_eq!(run.check(&Durability).verdict, Verdict::Unknown);
     }
 
     #[test]
     fn a_decision_that_a_node_changed_is_found() {
-        let mut made = SyntheticRun::with_transfers();
+        let mut run = SyntheticRun::with_transfers();
         let other = Answer::Aborted("presumed".to_owned());
-        made.evidence.outcomes.get_mut(&2).unwrap().insert(tx(1), other);
-        made.assert(&Durability, &["acknowledged_changed"]);
+        run.evidence.outcomes.get_mut(&2).unwrap().insert(tx(1), other);
+        run.assert(&Durability, &["acknowledged_changed"]);
     }
 
     #[test]
     fn a_commit_that_a_journal_lost_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.participant("p2").terminal.remove(&tx(1));
-        made.assert(&Durability, &["commit_lost_at_participant"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.participant("p2").terminal.remove(&tx(1));
+        run.assert(&Durability, &["commit_lost_at_participant"]);
     }
 
     #[test]
     fn without_a_nodes_answers_the_verdict_is_unknown() {
-        let mut made = SyntheticRun::with_transfers();
-        made.evidence.outcomes.get_mut(&2).unwrap().remove(&tx(1));
-        assert_eq!(made.check(&Durability).verdict, Verdict::Unknown);
-        let mut made = SyntheticRun::with_transfers();
-        made.evidence.outcomes.remove(&2);
-        assert_eq!(made.check(&Durability).verdict, Verdict::Unknown);
+        let mut run = SyntheticRun::with_transfers();
+        run.evidence.outcomes.get_mut(&2).unwrap().remove(&tx(1));
+        assert_eq!(run.check(&Durability).verdict, Verdict::Unknown);
+        let mut run = SyntheticRun::with_transfers();
+        run.evidence.outcomes.remove(&2);
+        assert_eq!(run.check(&Durability).verdict, Verdict::Unknown);
     }
 }

@@ -38,7 +38,7 @@ impl Checker for ExactlyOnce {
                     );
                     findings.violate("applied_again", what, None);
                 }
-                expected(name, effect, &transactions, &mut findings);
+                check_effect_was_requested(name, effect, &transactions, &mut findings);
             }
             if participant.in_doubt > 0 {
                 unresolved.insert(name);
@@ -50,9 +50,9 @@ impl Checker for ExactlyOnce {
         }
         let nameless = UnnamedEffects::of(case, &transactions, &participants);
         findings.count("effects of keys without an answer", nameless.accounted);
-        for (tx, places) in &nameless.unexplained {
+        for (tx, names) in &nameless.unexplained {
             let what = format!(
-                "{tx}: {places:?} have applied an unrequested transaction, or one more than its key allows"
+                "{tx}: {names:?} have applied an unrequested transaction, or one more than its key allows"
             );
             findings.violate("effect_without_request", what, None);
         }
@@ -64,8 +64,8 @@ impl Checker for ExactlyOnce {
         for (tx, transaction) in &transactions.known {
             findings.count("transactions", 1);
             let applied = applied.get(tx).unwrap_or(&none);
-            let concluded = |name: &&&str| present.contains(**name) && !unresolved.contains(**name);
-            judge(*tx, transaction, applied, concluded, &mut findings);
+            let is_conclusive = |name: &&&str| present.contains(**name) && !unresolved.contains(**name);
+            judge(*tx, transaction, applied, is_conclusive, &mut findings);
         }
         needs::something(&mut findings, "transactions");
         needs::something(&mut findings, "effects");
@@ -78,7 +78,7 @@ fn judge(
     tx: Tx,
     transaction: &Transaction<'_>,
     applied: &BTreeSet<&str>,
-    concluded: impl Fn(&&&str) -> bool,
+    is_conclusive: impl Fn(&&&str) -> bool,
     findings: &mut Findings,
 ) {
     let line = transaction.attempts.first().map(|attempt| attempt.line());
@@ -102,7 +102,7 @@ fn judge(
     let lacking: Vec<&&str> = members
         .iter()
         .filter(|name| !applied.contains(**name))
-        .filter(concluded)
+        .filter(is_conclusive)
         .collect();
     if lacking.is_empty() {
         return;
@@ -117,7 +117,12 @@ fn judge(
 }
 
 /// Checks that a request of the transaction contains this effect. Skips transactions that are not in the history.
-fn expected(name: &str, effect: &EffectEvidence, transactions: &Transactions<'_>, findings: &mut Findings) {
+fn check_effect_was_requested(
+    name: &str,
+    effect: &EffectEvidence,
+    transactions: &Transactions<'_>,
+    findings: &mut Findings,
+) {
     let asks = |steps: &[Step]| is_part(name, steps, &effect.steps);
     let tx = effect.transaction;
     let Some(transaction) = transactions.known.get(&tx) else {
@@ -148,61 +153,61 @@ mod tests {
 
     #[test]
     fn an_effect_applied_twice_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.effect("p1", tx(1)).times = 2;
-        made.assert(&ExactlyOnce, &["applied_again"]);
-        let mut made = SyntheticRun::with_transfers();
-        let again = made.effect("p1", tx(1)).clone();
-        made.participant("p1").effects.push(again);
-        made.assert(&ExactlyOnce, &["applied_again"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.effect("p1", tx(1)).times = 2;
+        run.assert(&ExactlyOnce, &["applied_again"]);
+        let mut run = SyntheticRun::with_transfers();
+        let again = run.effect("p1", tx(1)).clone();
+        run.participant("p1").effects.push(again);
+        run.assert(&ExactlyOnce, &["applied_again"]);
     }
 
     #[test]
     fn a_partial_commit_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.participant("p2")
+        let mut run = SyntheticRun::with_transfers();
+        run.participant("p2")
             .effects
             .retain(|effect| effect.transaction != tx(1));
-        made.assert(&ExactlyOnce, &["half_committed"]);
+        run.assert(&ExactlyOnce, &["half_committed"]);
     }
 
     #[test]
     fn a_commit_without_effects_is_found() {
-        let mut made = SyntheticRun::with_transfers();
+        let mut run = SyntheticRun::with_transfers();
         for name in ["p1", "p2"] {
-            made.participant(name)
+            run.participant(name)
                 .effects
                 .retain(|effect| effect.transaction != tx(1));
         }
-        made.assert(&ExactlyOnce, &["effect_lost"]);
+        run.assert(&ExactlyOnce, &["effect_lost"]);
     }
 
     #[test]
     fn an_aborted_transaction_that_was_applied_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        let aborted = made.aborted();
-        let mut effect = made.effect("p1", tx(1)).clone();
+        let mut run = SyntheticRun::with_transfers();
+        let aborted = run.aborted();
+        let mut effect = run.effect("p1", tx(1)).clone();
         effect.transaction = aborted;
         effect.steps = vec![add("", "a", -500)];
-        made.participant("p1").effects.push(effect);
-        made.assert(&ExactlyOnce, &["aborted_and_applied"]);
+        run.participant("p1").effects.push(effect);
+        run.assert(&ExactlyOnce, &["aborted_and_applied"]);
     }
 
     #[test]
     fn an_effect_unlike_its_request_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.effect("p1", tx(1)).steps = vec![add("", "a", -6)];
-        made.assert(&ExactlyOnce, &["wrong_effect"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.effect("p1", tx(1)).steps = vec![add("", "a", -6)];
+        run.assert(&ExactlyOnce, &["wrong_effect"]);
     }
 
     #[test]
     fn an_effect_without_a_request_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        let mut effect = made.effect("p1", tx(1)).clone();
+        let mut run = SyntheticRun::with_transfers();
+        let mut effect = run.effect("p1", tx(1)).clone();
         effect.transaction = tx(999);
         effect.steps = vec![add("", "a", 77)];
-        made.participant("p1").effects.push(effect);
-        made.assert(&ExactlyOnce, &["effect_without_request"]);
+        run.participant("p1").effects.push(effect);
+        run.assert(&ExactlyOnce, &["effect_without_request"]);
     }
 
     fn keyed(transaction: Option<Tx>, key: &str, cents: i64) -> Call {
@@ -216,73 +221,73 @@ mod tests {
 
     #[test]
     fn a_key_without_an_answer_explains_one_transaction() {
-        let mut made = SyntheticRun::with_transfers();
+        let mut run = SyntheticRun::with_transfers();
         for key in ["j", "k", "k"] {
-            let open = made.begin(keyed(None, key, 3));
-            made.complete_info(open);
+            let open = run.begin(keyed(None, key, 3));
+            run.complete_info(open);
         }
-        made.apply(tx(50), &transfer(3));
-        made.apply(tx(51), &transfer(3));
-        let findings = made.assert(&ExactlyOnce, &[]);
+        run.apply(tx(50), &transfer(3));
+        run.apply(tx(51), &transfer(3));
+        let findings = run.assert(&ExactlyOnce, &[]);
         assert_eq!(findings.counted["effects of keys without an answer"], 2);
-        made.apply(tx(52), &transfer(3));
-        made.assert(&ExactlyOnce, &["effect_without_request"]);
+        run.apply(tx(52), &transfer(3));
+        run.assert(&ExactlyOnce, &["effect_without_request"]);
     }
 
     #[test]
     fn a_key_with_an_answer_explains_no_other_transaction() {
-        let mut made = SyntheticRun::with_transfers();
-        let first = made.begin(keyed(None, "k", 3));
-        made.complete_info(first);
-        let again = made.begin(keyed(Some(tx(60_050)), "k", 3));
-        made.complete_ok(again, Answer::Committed);
-        made.apply(tx(60_050), &transfer(3));
-        made.assert(&ExactlyOnce, &[]);
-        made.apply(tx(70_051), &transfer(3));
-        made.assert(&ExactlyOnce, &["effect_without_request"]);
+        let mut run = SyntheticRun::with_transfers();
+        let first = run.begin(keyed(None, "k", 3));
+        run.complete_info(first);
+        let again = run.begin(keyed(Some(tx(60_050)), "k", 3));
+        run.complete_ok(again, Answer::Committed);
+        run.apply(tx(60_050), &transfer(3));
+        run.assert(&ExactlyOnce, &[]);
+        run.apply(tx(70_051), &transfer(3));
+        run.assert(&ExactlyOnce, &["effect_without_request"]);
         // The key's retention may have expired in between.
-        made.evidence.retention_ms = Some(10_000);
-        made.assert(&ExactlyOnce, &[]);
-        made.evidence.retention_ms = None;
-        assert_eq!(made.check(&ExactlyOnce).verdict, Verdict::Unknown);
+        run.evidence.retention_ms = Some(10_000);
+        run.assert(&ExactlyOnce, &[]);
+        run.evidence.retention_ms = None;
+        assert_eq!(run.check(&ExactlyOnce).verdict, Verdict::Unknown);
     }
 
     #[test]
     fn an_effect_of_a_refused_request_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        let refused = made.begin(keyed(None, "k", 3));
-        made.complete_fail(refused, None);
-        made.assert(&ExactlyOnce, &[]);
-        made.apply(tx(50), &transfer(3));
-        made.assert(&ExactlyOnce, &["effect_without_request"]);
+        let mut run = SyntheticRun::with_transfers();
+        let refused = run.begin(keyed(None, "k", 3));
+        run.complete_fail(refused, None);
+        run.assert(&ExactlyOnce, &[]);
+        run.apply(tx(50), &transfer(3));
+        run.assert(&ExactlyOnce, &["effect_without_request"]);
     }
 
     #[test]
     fn effects_mixed_from_two_requests_are_found() {
-        let mut made = SyntheticRun::with_transfers();
+        let mut run = SyntheticRun::with_transfers();
         let refused = Answer::Aborted("another request".to_owned());
-        made.fail(Some(tx(1)), transfer(6), Some(refused));
-        made.assert(&ExactlyOnce, &[]);
-        made.participant("p2")
+        run.fail(Some(tx(1)), transfer(6), Some(refused));
+        run.assert(&ExactlyOnce, &[]);
+        run.participant("p2")
             .effects
             .retain(|effect| effect.transaction != tx(1));
-        made.assert(&ExactlyOnce, &["half_committed"]);
+        run.assert(&ExactlyOnce, &["half_committed"]);
     }
 
     #[test]
     fn branches_in_doubt_leave_the_verdict_unknown() {
-        let mut made = SyntheticRun::with_transfers();
-        made.participant("p2")
+        let mut run = SyntheticRun::with_transfers();
+        run.participant("p2")
             .effects
             .retain(|effect| effect.transaction != tx(1));
-        made.participant("p2").in_doubt = 1;
-        assert_eq!(made.check(&ExactlyOnce).verdict, Verdict::Unknown);
+        run.participant("p2").in_doubt = 1;
+        assert_eq!(run.check(&ExactlyOnce).verdict, Verdict::Unknown);
     }
 
     #[test]
     fn without_a_participants_answer_the_verdict_is_unknown() {
-        let mut made = SyntheticRun::with_transfers();
-        made.participant("p2").answered = false;
-        assert_eq!(made.check(&ExactlyOnce).verdict, Verdict::Unknown);
+        let mut run = SyntheticRun::with_transfers();
+        run.participant("p2").answered = false;
+        assert_eq!(run.check(&ExactlyOnce).verdict, Verdict::Unknown);
     }
 }

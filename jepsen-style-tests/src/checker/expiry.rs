@@ -13,7 +13,7 @@ const SLACK_MS: u64 = 1_000;
 /// time is sound, because cluster time does not run ahead of it while at most one clock is wrong.
 pub(super) fn judge(
     tx: Tx,
-    whose: &str,
+    source: &str,
     at: Option<u64>,
     line: Option<u64>,
     case: &Case<'_>,
@@ -28,7 +28,7 @@ pub(super) fn judge(
         findings.count("expired", 1);
         return;
     }
-    let what = format!("{whose} answers Expired for {tx}, {age} ms after its start");
+    let what = format!("{source} answers Expired for {tx}, {age} ms after its start");
     findings.violate("expired_too_early", what, line);
 }
 

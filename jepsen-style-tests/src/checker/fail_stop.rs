@@ -42,26 +42,26 @@ mod tests {
 
     #[test]
     fn a_process_that_exits_passes() {
-        let mut made = SyntheticRun::with_transfers();
-        assert!(!FailStop.applies(&made.case()));
-        made.fault_with_response("fsync-error", 0, Response::Exited, "the write was not accepted");
-        assert!(FailStop.applies(&made.case()));
-        assert_eq!(made.assert(&FailStop, &[]).counted["ended"], 1);
+        let mut run = SyntheticRun::with_transfers();
+        assert!(!FailStop.applies(&run.case()));
+        run.fault_with_response("fsync-error", 0, Response::Exited, "the write was not accepted");
+        assert!(FailStop.applies(&run.case()));
+        assert_eq!(run.assert(&FailStop, &[]).counted["ended"], 1);
     }
 
     #[test]
     fn a_process_that_continues_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.fault_with_response("fsync-error", 0, Response::Accepted, "c1 continued");
-        made.assert(&FailStop, &["error_accepted"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.fault_with_response("fsync-error", 0, Response::Accepted, "c1 continued");
+        run.assert(&FailStop, &["error_accepted"]);
     }
 
     #[test]
     fn without_the_effect_of_an_error_the_verdict_is_unknown() {
-        for said in [None, Some("it failed")] {
-            let mut made = SyntheticRun::with_transfers();
-            made.fault("fsync-error", 0, 1, said);
-            assert_eq!(made.check(&FailStop).verdict, Verdict::Unknown);
+        for description in [None, Some("it failed")] {
+            let mut run = SyntheticRun::with_transfers();
+            run.fault("fsync-error", 0, 1, description);
+            assert_eq!(run.check(&FailStop).verdict, Verdict::Unknown);
         }
     }
 }

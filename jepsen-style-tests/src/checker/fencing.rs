@@ -51,7 +51,7 @@ impl Checker for Fencing {
 
 /// Classifies the reply to a misdirected message.
 fn judge(answers: &LateAnswers) -> Option<ReplyClass> {
-    let (reason, taken) = match answers.delivery {
+    let (reason, violation_if_served) = match answers.delivery {
         DeliveryKind::Misdirected => (Some(ErrorReason::WrongTarget), "wrong_target_served"),
         DeliveryKind::FromAnotherCluster => (Some(ErrorReason::WrongCluster), "other_cluster_served"),
         DeliveryKind::StaleGeneration => (None, "old_life_believed"),
@@ -74,7 +74,7 @@ fn judge(answers: &LateAnswers) -> Option<ReplyClass> {
         (Reaction::Refused(_), Some(_)) => ReplyClass::Violation("stranger_not_recognised"),
         (Reaction::Nothing(_), _) => ReplyClass::NoReply,
         (Reaction::Died, _) => ReplyClass::Violation("killed_by_a_message"),
-        (_, _) => ReplyClass::Violation(taken),
+        (_, _) => ReplyClass::Violation(violation_if_served),
     })
 }
 
@@ -94,58 +94,58 @@ mod tests {
 
     #[test]
     fn rising_generations_and_refused_restores_pass() {
-        let mut made = SyntheticRun::with_transfers();
-        made.participant("p1").starts = vec![1, 2, 5];
-        made.fault_with_response(
+        let mut run = SyntheticRun::with_transfers();
+        run.participant("p1").starts = vec![1, 2, 5];
+        run.fault_with_response(
             "restore-participant",
             0,
             Response::Refused,
             "registration not accepted",
         );
-        let findings = made.assert(&Fencing, &[]);
+        let findings = run.assert(&Fencing, &[]);
         assert_eq!(findings.counted["restores refused"], 1);
     }
 
     #[test]
     fn a_repeated_generation_is_found() {
         for starts in [vec![1, 2, 2], vec![1, 3, 2]] {
-            let mut made = SyntheticRun::with_transfers();
-            made.participant("p1").starts = starts;
-            made.assert(&Fencing, &["life_repeated"]);
+            let mut run = SyntheticRun::with_transfers();
+            run.participant("p1").starts = starts;
+            run.assert(&Fencing, &["life_repeated"]);
         }
     }
 
     #[test]
     fn an_accepted_restore_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.fault_with_response("stale-restore", 0, Response::Accepted, "p1 served");
-        made.assert(&Fencing, &["stale_restore_believed"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.fault_with_response("stale-restore", 0, Response::Accepted, "p1 served");
+        run.assert(&Fencing, &["stale_restore_believed"]);
     }
 
     #[test]
     fn an_accepted_empty_folder_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.fault_with_response("wiped-coordinator", 0, Response::Refused, "the folder is empty");
-        made.assert(&Fencing, &[]);
-        made.fault_with_response("wiped-participant", 2, Response::Accepted, "p1 served");
-        made.assert(&Fencing, &["stale_restore_believed"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.fault_with_response("wiped-coordinator", 0, Response::Refused, "the folder is empty");
+        run.assert(&Fencing, &[]);
+        run.fault_with_response("wiped-participant", 2, Response::Accepted, "p1 served");
+        run.assert(&Fencing, &["stale_restore_believed"]);
     }
 
     #[test]
     fn without_the_effect_of_a_restore_the_verdict_is_unknown() {
-        for said in [None, Some("it was copied")] {
-            let mut made = SyntheticRun::with_transfers();
-            made.fault("stale-restore", 0, 1, said);
-            assert_eq!(made.check(&Fencing).verdict, Verdict::Unknown);
+        for description in [None, Some("it was copied")] {
+            let mut run = SyntheticRun::with_transfers();
+            run.fault("stale-restore", 0, 1, description);
+            assert_eq!(run.check(&Fencing).verdict, Verdict::Unknown);
         }
     }
 
     #[test]
     fn a_misdirected_message_refused_with_the_right_reason_passes() {
-        let mut made = SyntheticRun::with_transfers();
+        let mut run = SyntheticRun::with_transfers();
         let mut add = |delivery, answer| {
             let late = answers("Commit", delivery, KnownOutcome::Open, answer);
-            made.evidence.late.push(late);
+            run.evidence.late.push(late);
         };
         let refused = |reason: &str| Reaction::Refused(reason.to_owned());
         add(DeliveryKind::Misdirected, refused("WRONG_TARGET"));
@@ -157,7 +157,7 @@ mod tests {
             Reaction::Nothing("Internal error".to_owned()),
         );
         add(DeliveryKind::Again, Reaction::Acknowledged);
-        let findings = made.assert(&Fencing, &[]);
+        let findings = run.assert(&Fencing, &[]);
         assert_eq!(findings.counted["late answers: refused as WRONG_CLUSTER"], 1);
         assert_eq!(findings.counted["late answers: none"], 2);
     }
@@ -185,11 +185,11 @@ mod tests {
             (DeliveryKind::Malformed, Reaction::Died, "killed_by_a_message"),
         ];
         for (delivery, answer, kind) in wrong {
-            let mut made = SyntheticRun::with_transfers();
-            made.evidence
+            let mut run = SyntheticRun::with_transfers();
+            run.evidence
                 .late
                 .push(answers("Commit", delivery, KnownOutcome::Open, answer));
-            made.assert(&Fencing, &[kind]);
+            run.assert(&Fencing, &[kind]);
         }
     }
 }

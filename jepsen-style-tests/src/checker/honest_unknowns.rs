@@ -79,9 +79,12 @@ impl Checker for HonestUnknowns {
                 }
             }
         }
-        let looked = ["unknown", "reported committed", "reported failed"];
-        let looked = looked.iter().filter_map(|what| findings.counted.get(*what)).sum();
-        findings.count("replies", looked);
+        let replies = ["unknown", "reported committed", "reported failed"];
+        let replies = replies
+            .iter()
+            .filter_map(|what| findings.counted.get(*what))
+            .sum();
+        findings.count("replies", replies);
         needs::something(&mut findings, "replies");
         findings
     }
@@ -111,81 +114,81 @@ mod tests {
 
     #[test]
     fn an_unknown_outcome_passes() {
-        let mut made = SyntheticRun::with_transfers();
-        made.info(Some(tx(50)), transfer(1));
-        made.apply(tx(50), &transfer(1));
-        let findings = made.assert(&HonestUnknowns, &[]);
+        let mut run = SyntheticRun::with_transfers();
+        run.info(Some(tx(50)), transfer(1));
+        run.apply(tx(50), &transfer(1));
+        let findings = run.assert(&HonestUnknowns, &[]);
         assert_eq!(findings.counted["unknown"], 1);
     }
 
     #[test]
     fn a_timeout_reported_as_an_abort_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.fail(
+        let mut run = SyntheticRun::with_transfers();
+        run.fail(
             Some(tx(50)),
             transfer(1),
             Some(Answer::Aborted("timeout".to_owned())),
         );
-        made.apply(tx(50), &transfer(1));
-        made.assert(&HonestUnknowns, &["failed_and_committed"]);
+        run.apply(tx(50), &transfer(1));
+        run.assert(&HonestUnknowns, &["failed_and_committed"]);
     }
 
     #[test]
     fn a_commit_without_a_request_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.fail(Some(tx(50)), transfer(1), Some(Answer::Committed));
-        made.apply(tx(50), &transfer(1));
-        made.assert(&HonestUnknowns, &["failed_and_committed"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.fail(Some(tx(50)), transfer(1), Some(Answer::Committed));
+        run.apply(tx(50), &transfer(1));
+        run.assert(&HonestUnknowns, &["failed_and_committed"]);
     }
 
     #[test]
     fn a_refused_transaction_that_committed_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.fail(Some(tx(50)), transfer(1), None);
-        made.evidence
+        let mut run = SyntheticRun::with_transfers();
+        run.fail(Some(tx(50)), transfer(1), None);
+        run.evidence
             .outcomes
             .get_mut(&1)
             .unwrap()
             .insert(tx(50), Answer::Committed);
-        made.assert(&HonestUnknowns, &["failed_and_committed"]);
+        run.assert(&HonestUnknowns, &["failed_and_committed"]);
     }
 
     #[test]
     fn a_refused_retry_says_nothing_about_the_first_call() {
-        let mut made = SyntheticRun::with_transfers();
-        made.fail(Some(tx(1)), transfer(5), None);
-        made.assert(&HonestUnknowns, &[]);
+        let mut run = SyntheticRun::with_transfers();
+        run.fail(Some(tx(1)), transfer(5), None);
+        run.assert(&HonestUnknowns, &[]);
     }
 
     #[test]
     fn a_commit_without_effects_is_reported() {
-        let mut made = SyntheticRun::with_transfers();
-        made.participant("p2")
+        let mut run = SyntheticRun::with_transfers();
+        run.participant("p2")
             .effects
             .retain(|effect| effect.transaction != tx(1));
-        made.assert(&HonestUnknowns, &["committed_without_effect"]);
+        run.assert(&HonestUnknowns, &["committed_without_effect"]);
     }
 
     #[test]
     fn a_requested_abort_with_effects_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.info(Some(tx(50)), transfer(1));
-        made.apply(tx(50), &transfer(1));
-        made.request_abort(tx(50), Answer::Aborted("requested".to_owned()));
-        made.assert(&HonestUnknowns, &["aborted_with_effect"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.info(Some(tx(50)), transfer(1));
+        run.apply(tx(50), &transfer(1));
+        run.request_abort(tx(50), Answer::Aborted("requested".to_owned()));
+        run.assert(&HonestUnknowns, &["aborted_with_effect"]);
     }
 
     #[test]
     fn an_ok_without_a_commit_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.ok(Some(tx(50)), transfer(1), Answer::Undecided);
-        made.assert(&HonestUnknowns, &["ok_without_commit"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.ok(Some(tx(50)), transfer(1), Answer::Undecided);
+        run.assert(&HonestUnknowns, &["ok_without_commit"]);
     }
 
     #[test]
     fn without_the_participants_state_the_verdict_is_unknown() {
-        let mut made = SyntheticRun::with_transfers();
-        made.evidence.participants.clear();
-        assert_eq!(made.check(&HonestUnknowns).verdict, Verdict::Unknown);
+        let mut run = SyntheticRun::with_transfers();
+        run.evidence.participants.clear();
+        assert_eq!(run.check(&HonestUnknowns).verdict, Verdict::Unknown);
     }
 }

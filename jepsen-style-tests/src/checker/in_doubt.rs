@@ -89,11 +89,11 @@ impl Checker for InDoubtTime {
                 times.extend(judge(&name, found, began, case, &mut findings));
             }
         }
-        for (place, ms) in ["ms p50", "ms p99", "ms max"]
+        for (percentile, ms) in ["ms p50", "ms p99", "ms max"]
             .iter()
             .zip(quantiles(times).into_iter().flatten())
         {
-            findings.count(place, ms);
+            findings.count(percentile, ms);
         }
         if !clocks_moved {
             needs::something(&mut findings, "branches");
@@ -112,13 +112,13 @@ fn judge(
 ) -> Vec<u64> {
     let mut times = Vec::new();
     for (tx, promised) in &found.promised {
-        let Some(heard) = found.decision_received_ms.get(tx) else {
+        let Some(decision_received) = found.decision_received_ms.get(tx) else {
             // The time is recorded without a sync, so a crash may lose it.
             findings.count("branches without the time of the decision", 1);
             continue;
         };
         findings.count("branches", 1);
-        let ms = heard.saturating_sub(*promised);
+        let ms = decision_received.saturating_sub(*promised);
         times.push(ms);
         let since = |unix_ms: u64| unix_ms.saturating_sub(began).saturating_mul(MS);
         if ms <= BOUND_MS {
@@ -129,8 +129,8 @@ fn judge(
         let spans = case
             .faults
             .iter()
-            .filter_map(|fault| excused(fault, name, members, layout));
-        let excused = Disturbances::during(spans).within(since(*promised), since(*heard)) / MS;
+            .filter_map(|fault| excused_interval(fault, name, members, layout));
+        let excused = Disturbances::during(spans).within(since(*promised), since(*decision_received)) / MS;
         if ms.saturating_sub(excused) > BOUND_MS {
             let what = format!("{tx} was in doubt at {name} for {ms} ms, of which {excused} ms are excused");
             findings.violate("in_doubt_too_long", what, None);
@@ -146,7 +146,7 @@ fn moves_clock_of(name: &str, fault: &InjectedFault) -> bool {
 }
 
 /// The time that a fault excuses for a transaction with these members.
-fn excused(
+fn excused_interval(
     fault: &InjectedFault,
     name: &str,
     members: Option<&[String]>,
@@ -197,30 +197,28 @@ mod tests {
 
     #[test]
     fn a_long_time_in_doubt_is_found_unless_excused() {
-        let mut made = SyntheticRun::with_transfers();
-        *made
-            .participant("p2")
+        let mut run = SyntheticRun::with_transfers();
+        *run.participant("p2")
             .decision_received_ms
             .get_mut(&tx(1))
             .unwrap() += 20_000;
-        made.assert(&InDoubtTime, &["in_doubt_too_long"]);
-        made.fault("partition-halves", 2_000, 12_000, Some("dropped"));
-        made.assert(&InDoubtTime, &[]);
-        made.fault("partition-halves", 60_000, 90_000, Some("dropped"));
-        made.assert(&InDoubtTime, &[]);
+        run.assert(&InDoubtTime, &["in_doubt_too_long"]);
+        run.fault("partition-halves", 2_000, 12_000, Some("dropped"));
+        run.assert(&InDoubtTime, &[]);
+        run.fault("partition-halves", 60_000, 90_000, Some("dropped"));
+        run.assert(&InDoubtTime, &[]);
     }
 
     /// A transaction of p1 and p2 that was in doubt at p2 for 20 s. The given fault covers 15 s of that time.
-    fn doubtful(fault: &str, what: &str) -> SyntheticRun {
-        let mut made = SyntheticRun::with_transfers();
-        *made
-            .participant("p2")
+    fn run_in_doubt(fault: &str, what: &str) -> SyntheticRun {
+        let mut run = SyntheticRun::with_transfers();
+        *run.participant("p2")
             .decision_received_ms
             .get_mut(&tx(1))
             .unwrap() += 20_000;
-        made.fault(fault, 2_000, 17_000, Some("it happened"));
-        made.faults[0].what = what.to_owned();
-        made
+        run.fault(fault, 2_000, 17_000, Some("it happened"));
+        run.faults[0].what = what.to_owned();
+        run
     }
 
     #[test]
@@ -234,15 +232,14 @@ mod tests {
             ("kill-several", "kill -9 of c1 p3"),
             ("kill-participant", "kill -9 of p3"),
         ] {
-            let mut made = doubtful(fault, what);
-            made.assert(&InDoubtTime, &["in_doubt_too_long"]);
-            *made
-                .participant("p2")
+            let mut run = run_in_doubt(fault, what);
+            run.assert(&InDoubtTime, &["in_doubt_too_long"]);
+            *run.participant("p2")
                 .decision_received_ms
                 .get_mut(&tx(1))
                 .unwrap() -= 8_000;
             if fault != "kill-participant" {
-                made.assert(&InDoubtTime, &[]);
+                run.assert(&InDoubtTime, &[]);
             }
         }
     }
@@ -262,49 +259,48 @@ mod tests {
             ("membership", "c4 added, c1 removed"),
             ("kill-leader", "kill -9"),
         ] {
-            doubtful(fault, what).assert(&InDoubtTime, &[]);
+            run_in_doubt(fault, what).assert(&InDoubtTime, &[]);
         }
     }
 
     #[test]
     fn only_participants_with_a_changed_wall_clock_are_skipped() {
-        let mut made = doubtful("clock-jump", "p2: its clock jumps by +20.000 s");
-        let findings = made.assert(&InDoubtTime, &[]);
+        let mut run = run_in_doubt("clock-jump", "p2: its clock jumps by +20.000 s");
+        let findings = run.assert(&InDoubtTime, &[]);
         assert_eq!(findings.counted["branches with moved clocks"], 7);
         assert_eq!(findings.counted["branches"], 7);
-        *made
-            .participant("p1")
+        *run.participant("p1")
             .decision_received_ms
             .get_mut(&tx(2))
             .unwrap() += 40_000;
-        made.assert(&InDoubtTime, &["in_doubt_too_long"]);
+        run.assert(&InDoubtTime, &["in_doubt_too_long"]);
         // p2 is still checked if the fault changes another process's clock, or only a monotonic clock.
-        let mut made = doubtful("clock-jump", "p3: its clock jumps by +20.000 s");
-        made.assert(&InDoubtTime, &["in_doubt_too_long"]);
-        made.faults[0].fault = "monotonic-offset".to_owned();
-        made.faults[0].what = "kill -9 of c2, back with a monotonic clock +99 s off".to_owned();
-        made.assert(&InDoubtTime, &["in_doubt_too_long"]);
+        let mut run = run_in_doubt("clock-jump", "p3: its clock jumps by +20.000 s");
+        run.assert(&InDoubtTime, &["in_doubt_too_long"]);
+        run.faults[0].fault = "monotonic-offset".to_owned();
+        run.faults[0].what = "kill -9 of c2, back with a monotonic clock +99 s off".to_owned();
+        run.assert(&InDoubtTime, &["in_doubt_too_long"]);
         // The fault does not name the process.
-        let made = doubtful("clock-jump", "a clock jumps");
-        made.assert(&InDoubtTime, &[]);
+        let run = run_in_doubt("clock-jump", "a clock jumps");
+        run.assert(&InDoubtTime, &[]);
     }
 
     #[test]
     fn an_unresolved_branch_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.participant("p2").in_doubt = 1;
-        made.assert(&InDoubtTime, &["never_resolved"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.participant("p2").in_doubt = 1;
+        run.assert(&InDoubtTime, &["never_resolved"]);
     }
 
     #[test]
     fn without_times_the_verdict_is_unknown() {
-        let mut made = SyntheticRun::with_transfers();
-        made.evidence.began_unix_ms = None;
-        assert_eq!(made.check(&InDoubtTime).verdict, Verdict::Unknown);
-        let mut made = SyntheticRun::with_transfers();
+        let mut run = SyntheticRun::with_transfers();
+        run.evidence.began_unix_ms = None;
+        assert_eq!(run.check(&InDoubtTime).verdict, Verdict::Unknown);
+        let mut run = SyntheticRun::with_transfers();
         for name in ["p1", "p2"] {
-            made.participant(name).decision_received_ms.clear();
+            run.participant(name).decision_received_ms.clear();
         }
-        assert_eq!(made.check(&InDoubtTime).verdict, Verdict::Unknown);
+        assert_eq!(run.check(&InDoubtTime).verdict, Verdict::Unknown);
     }
 }

@@ -112,7 +112,7 @@ fn check_one_transaction(
         let what = format!(
             "key {key} was answered with {} transactions: {}",
             ids.len(),
-            listed(&ids)
+            format_ids(&ids)
         );
         findings.violate("two_transactions", what, line);
     }
@@ -130,7 +130,7 @@ fn check_one_transaction(
         let what = format!(
             "key {key} has the effects of {} transactions: {}",
             effects.len(),
-            listed(&effects)
+            format_ids(&effects)
         );
         findings.violate("two_effects", what, line);
     }
@@ -178,7 +178,7 @@ fn key(call: &Call) -> Option<&str> {
     }
 }
 
-fn listed(ids: &BTreeSet<Tx>) -> String {
+fn format_ids(ids: &BTreeSet<Tx>) -> String {
     let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
     ids.join(", ")
 }
@@ -200,96 +200,96 @@ mod tests {
     }
 
     /// Two concurrent requests with the same key, and a later one with other content, which was refused.
-    fn made() -> SyntheticRun {
-        let mut made = SyntheticRun::new();
-        let [one, two] = [0, 1].map(|_| made.begin(keyed(Some(tx(1)), 5)));
-        made.complete_ok(one, Answer::Committed);
-        made.complete_ok(two, Answer::Committed);
-        made.apply(tx(1), &transfer(5));
-        let other = made.begin(keyed(None, 6));
-        made.complete_fail(other, None);
-        made
+    fn keyed_run() -> SyntheticRun {
+        let mut run = SyntheticRun::new();
+        let [one, two] = [0, 1].map(|_| run.begin(keyed(Some(tx(1)), 5)));
+        run.complete_ok(one, Answer::Committed);
+        run.complete_ok(two, Answer::Committed);
+        run.apply(tx(1), &transfer(5));
+        let other = run.begin(keyed(None, 6));
+        run.complete_fail(other, None);
+        run
     }
 
     #[test]
     fn one_key_is_one_transaction() {
-        let findings = made().assert(&Keys, &[]);
+        let findings = keyed_run().assert(&Keys, &[]);
         assert_eq!(findings.counted["keys"], 1);
     }
 
     #[test]
     fn a_key_that_became_two_transactions_is_found() {
-        let mut made = made();
-        let again = made.begin(keyed(Some(tx(2)), 5));
-        made.complete_ok(again, Answer::Committed);
-        made.assert(&Keys, &["two_transactions", "two_effects"]);
+        let mut run = keyed_run();
+        let again = run.begin(keyed(Some(tx(2)), 5));
+        run.complete_ok(again, Answer::Committed);
+        run.assert(&Keys, &["two_transactions", "two_effects"]);
     }
 
     #[test]
     fn a_key_can_be_reused_after_its_retention() {
-        let mut made = made();
-        let again = made.begin(keyed(Some(tx(20_001)), 6));
-        made.complete_ok(again, Answer::Committed);
-        made.apply(tx(20_001), &transfer(6));
-        made.assert(&Keys, &["two_transactions", "two_effects", "two_requests"]);
-        made.evidence.retention_ms = Some(20_000);
-        made.assert(&Keys, &[]);
+        let mut run = keyed_run();
+        let again = run.begin(keyed(Some(tx(20_001)), 6));
+        run.complete_ok(again, Answer::Committed);
+        run.apply(tx(20_001), &transfer(6));
+        run.assert(&Keys, &["two_transactions", "two_effects", "two_requests"]);
+        run.evidence.retention_ms = Some(20_000);
+        run.assert(&Keys, &[]);
     }
 
     #[test]
     fn the_effect_of_an_unanswered_retry_is_found() {
-        let mut made = made();
-        let again = made.begin(keyed(None, 5));
-        made.complete_info(again);
-        made.assert(&Keys, &[]);
+        let mut run = keyed_run();
+        let again = run.begin(keyed(None, 5));
+        run.complete_info(again);
+        run.assert(&Keys, &[]);
         // The effect of the retry is stored under the id that the retry had proposed, which only participants know.
-        made.apply(tx(2), &transfer(5));
-        made.assert(&Keys, &["effects_beside_the_key"]);
+        run.apply(tx(2), &transfer(5));
+        run.assert(&Keys, &["effects_beside_the_key"]);
     }
 
     #[test]
     fn the_effect_of_another_request_that_was_refused_is_found() {
-        let mut made = made();
-        made.apply(tx(2), &transfer(6));
-        made.assert(&Keys, &["effects_beside_the_key"]);
+        let mut run = keyed_run();
+        run.apply(tx(2), &transfer(6));
+        run.assert(&Keys, &["effects_beside_the_key"]);
     }
 
     #[test]
     fn two_outcomes_of_a_request_are_found_despite_id_reuse() {
-        let mut made = SyntheticRun::with_transfers();
+        let mut run = SyntheticRun::with_transfers();
         let no = || Some(Answer::Aborted("no".to_owned()));
-        made.fail(Some(tx(1)), transfer(6), no());
-        made.assert(&Keys, &[]);
-        made.fail(Some(tx(1)), transfer(5), no());
-        made.assert(&Keys, &["two_outcomes"]);
+        run.fail(Some(tx(1)), transfer(6), no());
+        run.assert(&Keys, &[]);
+        run.fail(Some(tx(1)), transfer(5), no());
+        run.assert(&Keys, &["two_outcomes"]);
     }
 
     #[test]
     fn another_request_that_was_accepted_is_found() {
-        let mut made = made();
-        let other = made.begin(keyed(Some(tx(1)), 6));
-        made.complete_ok(other, Answer::Committed);
-        made.assert(&Keys, &["two_requests"]);
+        let mut run = keyed_run();
+        let other = run.begin(keyed(Some(tx(1)), 6));
+        run.complete_ok(other, Answer::Committed);
+        run.assert(&Keys, &["two_requests"]);
     }
 
     #[test]
     fn another_request_under_the_same_id_that_was_accepted_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.ok(Some(tx(1)), transfer(6), Answer::Committed);
-        made.assert(&Keys, &["two_requests"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.ok(Some(tx(1)), transfer(6), Answer::Committed);
+        run.assert(&Keys, &["two_requests"]);
     }
 
     #[test]
     fn a_retry_with_another_outcome_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.fail(Some(tx(1)), transfer(5), Some(Answer::Aborted("no".to_owned())));
-        made.assert(&Keys, &["two_outcomes"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.fail(Some(tx(1)), transfer(5), Some(Answer::Aborted("no".to_owned())));
+        run.assert(&Keys, &["two_outcomes"]);
     }
 
     #[test]
     fn keys_applies_to_histories_with_retries() {
         assert!(!Keys.applies(&SyntheticRun::with_transfers().case()));
-        assert!(Keys.applies(&made().case()));
+        assert!(Keys.applies(&keyed_run().case()));
         let mut alone = SyntheticRun::new();
         let _ = alone.begin(keyed(None, 1));
         assert!(Keys.applies(&alone.case()));

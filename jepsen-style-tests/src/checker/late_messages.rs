@@ -67,7 +67,7 @@ impl Checker for LateMessages {
                 None => findings.miss(format!("whether {} happened", fault.fault)),
             }
         }
-        replays_expired_transactions(case, &mut findings);
+        check_expired_replays(case, &mut findings);
         for answers in &case.evidence.late {
             let Some(judged) = judge(answers) else { continue };
             judged.note(answers, &mut findings);
@@ -78,7 +78,7 @@ impl Checker for LateMessages {
 }
 
 /// If the run replayed messages of expired transactions, checks that at least one such message got a reply.
-fn replays_expired_transactions(case: &Case<'_>, findings: &mut Findings) {
+fn check_expired_replays(case: &Case<'_>, findings: &mut Findings) {
     let planned = |fault: &InjectedFault| is_one_of(fault, &["forgetting"]) && delays_messages(fault);
     if !case.faults.iter().any(planned) {
         return;
@@ -162,40 +162,40 @@ mod tests {
 
     #[test]
     fn transactions_that_stay_finished_pass() {
-        let mut made = SyntheticRun::with_transfers();
-        made.fault("replay-prepare", 0, 1, Some("refused: it was aborted"));
-        let findings = made.assert(&LateMessages, &[]);
+        let mut run = SyntheticRun::with_transfers();
+        run.fault("replay-prepare", 0, 1, Some("refused: it was aborted"));
+        let findings = run.assert(&LateMessages, &[]);
         assert_eq!(findings.counted["replays"], 1);
     }
 
     #[test]
     fn a_prepare_after_the_end_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        let aborted = made.aborted();
-        made.participant("p1").promised_after_end.insert(aborted);
-        made.assert(&LateMessages, &["promised_after_end"]);
+        let mut run = SyntheticRun::with_transfers();
+        let aborted = run.aborted();
+        run.participant("p1").promised_after_end.insert(aborted);
+        run.assert(&LateMessages, &["promised_after_end"]);
     }
 
     #[test]
     fn an_effect_of_an_aborted_transaction_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        let aborted = made.aborted();
-        made.effect("p1", tx(1)).transaction = aborted;
-        made.assert(&LateMessages, &["applied_after_abort"]);
+        let mut run = SyntheticRun::with_transfers();
+        let aborted = run.aborted();
+        run.effect("p1", tx(1)).transaction = aborted;
+        run.assert(&LateMessages, &["applied_after_abort"]);
     }
 
     #[test]
     fn leaked_locks_are_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.participant("p1").holding = 1;
-        made.assert(&LateMessages, &["locks_left"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.participant("p1").holding = 1;
+        run.assert(&LateMessages, &["locks_left"]);
     }
 
     #[test]
     fn without_replies_to_a_replay_the_verdict_is_unknown() {
-        let mut made = SyntheticRun::with_transfers();
-        made.fault("late-commit", 0, 1, None);
-        assert_eq!(made.check(&LateMessages).verdict, Verdict::Unknown);
+        let mut run = SyntheticRun::with_transfers();
+        run.fault("late-commit", 0, 1, None);
+        assert_eq!(run.check(&LateMessages).verdict, Verdict::Unknown);
     }
 
     #[test]
@@ -247,11 +247,11 @@ mod tests {
             ),
             ("Inquire", DeliveryKind::Again, KnownOutcome::Committed, Undecided),
         ];
-        let mut made = SyntheticRun::with_transfers();
+        let mut run = SyntheticRun::with_transfers();
         for (method, delivery, ended, answer) in right {
-            made.evidence.late.push(answers(method, delivery, ended, answer));
+            run.evidence.late.push(answers(method, delivery, ended, answer));
         }
-        let findings = made.assert(&LateMessages, &[]);
+        let findings = run.assert(&LateMessages, &[]);
         assert_eq!(findings.counted["late answers: the same"], 8);
         assert_eq!(findings.counted["late answers: refused as EXPIRED"], 1);
         assert_eq!(
@@ -329,58 +329,58 @@ mod tests {
             ),
         ];
         for (method, delivery, ended, answer, kind) in wrong {
-            let mut made = SyntheticRun::with_transfers();
-            made.evidence.late.push(answers(method, delivery, ended, answer));
-            made.assert(&LateMessages, &[kind]);
+            let mut run = SyntheticRun::with_transfers();
+            run.evidence.late.push(answers(method, delivery, ended, answer));
+            run.assert(&LateMessages, &[kind]);
         }
     }
 
     #[test]
     fn a_replay_without_expired_transactions_leaves_the_verdict_unknown() {
-        let mut made = SyntheticRun::with_transfers();
-        made.fault(
+        let mut run = SyntheticRun::with_transfers();
+        run.fault(
             "replay-after-forgetting",
             0,
             1,
             Some("1 Register refused as OUTDATED"),
         );
         let refused = || Reaction::Refused("EXPIRED".to_owned());
-        made.evidence.late.push(answers(
+        run.evidence.late.push(answers(
             "Prepare",
             DeliveryKind::Again,
             KnownOutcome::Committed,
             refused(),
         ));
-        assert_eq!(made.check(&LateMessages).verdict, Verdict::Unknown);
+        assert_eq!(run.check(&LateMessages).verdict, Verdict::Unknown);
         let mut late = answers("Prepare", DeliveryKind::Again, KnownOutcome::Committed, refused());
         late.forgotten = true;
-        made.evidence.late.push(late.clone());
+        run.evidence.late.push(late.clone());
         assert_eq!(
-            made.check(&LateMessages).verdict,
+            run.check(&LateMessages).verdict,
             Verdict::Unknown,
             "the reply belongs to another fault"
         );
         late.fault = "replay-after-forgetting".to_owned();
-        made.evidence.late.push(late);
-        made.assert(&LateMessages, &[]);
+        run.evidence.late.push(late);
+        run.assert(&LateMessages, &[]);
     }
 
     #[test]
     fn decisions_of_expired_transactions_are_acknowledged_without_effect() {
-        let made = |method, ended, answer| {
-            let mut made = SyntheticRun::with_transfers();
+        let run_with_reply = |method, ended, answer| {
+            let mut run = SyntheticRun::with_transfers();
             let mut late = answers(method, DeliveryKind::Again, ended, answer);
             late.forgotten = true;
-            made.evidence.late.push(late);
-            made
+            run.evidence.late.push(late);
+            run
         };
-        made("Abort", KnownOutcome::Committed, Reaction::Acknowledged).assert(&LateMessages, &[]);
-        made("Inquire", KnownOutcome::Committed, Reaction::Aborted).assert(&LateMessages, &[]);
-        made("Submit", KnownOutcome::Aborted, Reaction::Committed)
+        run_with_reply("Abort", KnownOutcome::Committed, Reaction::Acknowledged).assert(&LateMessages, &[]);
+        run_with_reply("Inquire", KnownOutcome::Committed, Reaction::Aborted).assert(&LateMessages, &[]);
+        run_with_reply("Submit", KnownOutcome::Aborted, Reaction::Committed)
             .assert(&LateMessages, &["outcome_changed"]);
-        made("Submit", KnownOutcome::Committed, Reaction::Aborted)
+        run_with_reply("Submit", KnownOutcome::Committed, Reaction::Aborted)
             .assert(&LateMessages, &["outcome_changed"]);
-        made("Prepare", KnownOutcome::Aborted, Reaction::Yes)
+        run_with_reply("Prepare", KnownOutcome::Aborted, Reaction::Yes)
             .assert(&LateMessages, &["promised_after_abort"]);
     }
 }

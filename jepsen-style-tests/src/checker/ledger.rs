@@ -101,47 +101,47 @@ mod tests {
     use crate::checker::Verdict;
     use crate::checker::synthetic_run::{SyntheticRun, step, tx};
 
-    fn made() -> SyntheticRun {
-        let mut made = SyntheticRun::with_transfers();
-        made.commit(tx(20), vec![step("p1", "list", Action::Append(7))]);
-        made
+    fn run_with_list() -> SyntheticRun {
+        let mut run = SyntheticRun::with_transfers();
+        run.commit(tx(20), vec![step("p1", "list", Action::Append(7))]);
+        run
     }
 
     #[test]
     fn cells_that_match_their_effects_pass() {
-        let findings = made().assert(&Ledger, &[]);
+        let findings = run_with_list().assert(&Ledger, &[]);
         assert_eq!(findings.counted["cells"], 3);
     }
 
     #[test]
     fn two_errors_do_not_cancel() {
-        let mut made = made();
-        made.participant("p1").cells.get_mut("a").unwrap().number += 1;
-        made.participant("p2").cells.get_mut("b").unwrap().number -= 1;
-        made.assert(&Ledger, &["number_differs"]);
+        let mut run = run_with_list();
+        run.participant("p1").cells.get_mut("a").unwrap().number += 1;
+        run.participant("p2").cells.get_mut("b").unwrap().number -= 1;
+        run.assert(&Ledger, &["number_differs"]);
     }
 
     #[test]
     fn an_effect_without_a_cell_is_found() {
-        let mut made = made();
-        made.participant("p1").cells.remove("list");
-        made.assert(&Ledger, &["cell_lost"]);
+        let mut run = run_with_list();
+        run.participant("p1").cells.remove("list");
+        run.assert(&Ledger, &["cell_lost"]);
     }
 
     #[test]
     fn lists_have_each_value_once() {
-        let mut lost = made();
+        let mut lost = run_with_list();
         lost.participant("p1").cells.get_mut("list").unwrap().list.clear();
         lost.assert(&Ledger, &["value_lost"]);
-        let mut twice = made();
+        let mut twice = run_with_list();
         twice.participant("p1").cells.get_mut("list").unwrap().list = vec![7, 7];
         twice.assert(&Ledger, &["value_added"]);
     }
 
     #[test]
     fn without_cells_the_verdict_is_unknown() {
-        let mut made = made();
-        made.evidence.participants.clear();
-        assert_eq!(made.check(&Ledger).verdict, Verdict::Unknown);
+        let mut run = run_with_list();
+        run.evidence.participants.clear();
+        assert_eq!(run.check(&Ledger).verdict, Verdict::Unknown);
     }
 }

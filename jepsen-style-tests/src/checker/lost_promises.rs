@@ -62,47 +62,47 @@ mod tests {
     use crate::checker::synthetic_run::{SyntheticRun, tx};
     use crate::evidence::LogLine;
 
-    fn lost(made: &mut SyntheticRun, transaction: Tx) {
-        made.evidence.lost_promises.push(LogLine {
+    fn log_loss(run: &mut SyntheticRun, transaction: Tx) {
+        run.evidence.lost_promises.push(LogLine {
             member: "p1".to_owned(),
             line: format!("ERROR a branch is set aside transaction={transaction} error=lost"),
         });
     }
 
     fn rolled_back(transaction: Tx, response: Response) -> SyntheticRun {
-        let mut made = SyntheticRun::with_transfers();
+        let mut run = SyntheticRun::with_transfers();
         let evidence = format!("p1 has lost {transaction}.");
-        made.fault_with_response("database-rollback", 0, response, &evidence);
-        made
+        run.fault_with_response("database-rollback", 0, response, &evidence);
+        run
     }
 
     #[test]
     fn a_manual_rollback_must_be_reported() {
-        let mut made = rolled_back(tx(7), Response::Settled);
-        made.assert(&LostPromises, &["loss_not_reported"]);
-        lost(&mut made, tx(7));
-        made.assert(&LostPromises, &[]);
+        let mut run = rolled_back(tx(7), Response::Settled);
+        run.assert(&LostPromises, &["loss_not_reported"]);
+        log_loss(&mut run, tx(7));
+        run.assert(&LostPromises, &[]);
     }
 
     #[test]
     fn any_other_loss_is_found() {
-        let mut made = rolled_back(tx(7), Response::Settled);
-        lost(&mut made, tx(7));
-        lost(&mut made, tx(8));
-        made.assert(&LostPromises, &["promise_lost"]);
+        let mut run = rolled_back(tx(7), Response::Settled);
+        log_loss(&mut run, tx(7));
+        log_loss(&mut run, tx(8));
+        run.assert(&LostPromises, &["promise_lost"]);
     }
 
     #[test]
     fn a_reported_loss_that_cannot_be_settled_is_found() {
-        let mut made = rolled_back(tx(7), Response::NotSettled);
-        lost(&mut made, tx(7));
-        made.assert(&LostPromises, &["loss_not_settled"]);
+        let mut run = rolled_back(tx(7), Response::NotSettled);
+        log_loss(&mut run, tx(7));
+        run.assert(&LostPromises, &["loss_not_settled"]);
     }
 
     #[test]
     fn an_acknowledged_loss_is_found() {
-        let mut made = rolled_back(tx(7), Response::Accepted);
-        lost(&mut made, tx(7));
-        made.assert(&LostPromises, &["loss_accepted"]);
+        let mut run = rolled_back(tx(7), Response::Accepted);
+        log_loss(&mut run, tx(7));
+        run.assert(&LostPromises, &["loss_accepted"]);
     }
 }

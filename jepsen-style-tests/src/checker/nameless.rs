@@ -56,7 +56,7 @@ impl<'a> UnnamedEffects<'a> {
         unknown.retain(|_, effects| !covers_effects(&case.evidence.opening, effects));
         let keys = keys(transactions);
         let window = case.evidence.retention_ms;
-        let (left, accounted) = account(&unknown, &keys, window.unwrap_or(u64::MAX));
+        let (left, accounted) = match_ids_to_keys(&unknown, &keys, window.unwrap_or(u64::MAX));
         let mut found = Self {
             unexplained: BTreeMap::new(),
             matching_keys: BTreeMap::new(),
@@ -66,7 +66,7 @@ impl<'a> UnnamedEffects<'a> {
         // The ids that are certainly unexplained. If the retention is unknown, assumes that every key expires immediately.
         let never_explained = match window {
             Some(_) => left.clone(),
-            None => account(&unknown, &keys, 0).0,
+            None => match_ids_to_keys(&unknown, &keys, 0).0,
         };
         for tx in left {
             if !never_explained.contains(&tx) {
@@ -74,8 +74,8 @@ impl<'a> UnnamedEffects<'a> {
                 continue;
             }
             let effects = &unknown[&tx];
-            let places = effects.iter().map(|(name, _)| *name).collect();
-            found.unexplained.insert(tx, places);
+            let participants = effects.iter().map(|(name, _)| *name).collect();
+            found.unexplained.insert(tx, participants);
             let under: BTreeSet<&str> = keys
                 .iter()
                 .filter(|(_, key)| {
@@ -130,7 +130,7 @@ fn key<'a>(attempt: &Attempt<'a>) -> Option<&'a str> {
 }
 
 /// Computes a maximum matching of ids to keys that can explain them. Returns the unmatched ids, and the number of matched ones.
-fn account(
+fn match_ids_to_keys(
     unknown: &BTreeMap<Tx, Effects<'_>>,
     keys: &[(Option<&str>, Key<'_>)],
     window_ms: u64,
@@ -161,11 +161,11 @@ fn account(
         let fitting = slots.iter().enumerate().filter(|(_, key)| fits(key));
         matching
             .candidates
-            .push(fitting.map(|(place, _)| place).collect());
+            .push(fitting.map(|(index, _)| index).collect());
     }
     let mut left = BTreeSet::new();
     for (number, tx) in unknown.keys().enumerate() {
-        if !matching.place(number) {
+        if !matching.assign(number) {
             left.insert(*tx);
         }
     }
@@ -188,7 +188,7 @@ struct Matching {
 
 impl Matching {
     /// Assigns a slot to an id, by a shortest augmenting path: earlier ids keep a slot, though perhaps a different slot.
-    fn place(&mut self, newcomer: usize) -> bool {
+    fn assign(&mut self, newcomer: usize) -> bool {
         let mut came_from: BTreeMap<usize, usize> = BTreeMap::new();
         let mut waiting = std::collections::VecDeque::from([newcomer]);
         while let Some(number) = waiting.pop_front() {
@@ -262,7 +262,7 @@ mod tests {
                 taken_by: vec![None; slots],
             };
             let placed = (0..candidates.len())
-                .filter(|number| matching.place(*number))
+                .filter(|number| matching.assign(*number))
                 .count();
             let owners = matching.taken_by.iter().flatten();
             assert_eq!(owners.clone().collect::<BTreeSet<_>>().len(), placed);

@@ -48,7 +48,7 @@ impl Checker for NonTriviality {
             let until = attempt.completed.map_or(u64::MAX, |event| event.time_ns);
             disturbed.is_quiet(attempt.invoked.time_ns, until)
         };
-        let left = excluded_keys(&transactions, is_quiet);
+        let excluded = excluded_keys(&transactions, is_quiet);
         let unnamed = Transaction::default();
         let named = transactions
             .known
@@ -58,7 +58,7 @@ impl Checker for NonTriviality {
             if !is_quiet(attempt) {
                 continue;
             }
-            match classify(transaction, attempt, &left) {
+            match classify(transaction, attempt, &excluded) {
                 AttemptResult::Committed => committed += 1,
                 AttemptResult::Refused => refused += 1,
                 AttemptResult::Excluded => {}
@@ -90,7 +90,7 @@ fn excluded_keys<'a>(
     transactions: &Transactions<'a>,
     is_quiet: impl Fn(&Attempt<'_>) -> bool,
 ) -> BTreeSet<&'a str> {
-    let mut left = BTreeSet::new();
+    let mut excluded = BTreeSet::new();
     let mut requests: BTreeMap<&str, &[Step]> = BTreeMap::new();
     let named = transactions.known.values().flat_map(|known| &known.attempts);
     for attempt in named.chain(&transactions.nameless) {
@@ -98,10 +98,10 @@ fn excluded_keys<'a>(
         let steps = attempt.call().steps();
         let first = requests.entry(key).or_insert(steps);
         if !same_request(first, steps) || attempt.was_cancelled() || !is_quiet(attempt) {
-            left.insert(key);
+            excluded.insert(key);
         }
     }
-    left
+    excluded
 }
 
 fn key<'a>(attempt: &Attempt<'a>) -> Option<&'a str> {
@@ -114,7 +114,7 @@ fn key<'a>(attempt: &Attempt<'a>) -> Option<&'a str> {
 fn classify(
     transaction: &Transaction<'_>,
     attempt: &Attempt<'_>,
-    keys_left: &BTreeSet<&str>,
+    excluded_keys: &BTreeSet<&str>,
 ) -> AttemptResult {
     if attempt.kind() == Kind::Ok {
         return AttemptResult::Committed;
@@ -124,13 +124,13 @@ fn classify(
         .questions
         .iter()
         .any(|question| matches!(question.call(), Call::Abort { .. }));
-    let left = match key(attempt) {
-        Some(key) => keys_left.contains(key),
+    let is_excluded = match key(attempt) {
+        Some(key) => excluded_keys.contains(key),
         None => transaction.attempts.len() > 1,
     };
     if reason.contains(LOCKED) || reason.contains(TOO_LITTLE) {
         AttemptResult::Refused
-    } else if to_be_aborted || left || attempt.was_cancelled() {
+    } else if to_be_aborted || is_excluded || attempt.was_cancelled() {
         AttemptResult::Excluded
     } else {
         AttemptResult::Failed
@@ -166,95 +166,99 @@ mod tests {
 
     #[test]
     fn commits_and_refusals_of_stores_pass() {
-        let mut made = SyntheticRun::new();
-        made.commit(tx(1), transfer(1));
-        made.fail(Some(tx(2)), transfer(1), no(LOCKED));
-        made.fail(Some(tx(3)), transfer(1), no(TOO_LITTLE));
-        made.info(Some(tx(4)), transfer(1));
-        made.history.events.last_mut().unwrap().error = Some("the client went away".to_owned());
-        made.info(Some(tx(5)), transfer(1));
-        made.request_abort(tx(5), Answer::Aborted("requested".to_owned()));
-        let findings = made.assert(&NonTriviality, &[]);
+        let mut run = SyntheticRun::new();
+        run.commit(tx(1), transfer(1));
+        run.fail(Some(tx(2)), transfer(1), no(LOCKED));
+        run.fail(Some(tx(3)), transfer(1), no(TOO_LITTLE));
+        run.info(Some(tx(4)), transfer(1));
+        run.history.events.last_mut().unwrap().error = Some("the client went away".to_owned());
+        run.info(Some(tx(5)), transfer(1));
+        run.request_abort(tx(5), Answer::Aborted("requested".to_owned()));
+        let findings = run.assert(&NonTriviality, &[]);
         assert_eq!(findings.counted["quiet operations"], 3);
     }
 
     #[test]
     fn an_abort_without_a_fault_is_found_and_one_during_a_fault_is_allowed() {
-        let mut made = SyntheticRun::with_transfers();
-        made.wait(10_000);
+        let mut run = SyntheticRun::with_transfers();
+        run.wait(10_000);
         let presumed = Some(Answer::Aborted("presumed".to_owned()));
-        made.fail(Some(tx(50)), transfer(1), presumed);
-        made.assert(&NonTriviality, &["failed_for_nothing"]);
-        made.fault("kill-leader", 9_000, 9_500, Some("killed"));
-        made.assert(&NonTriviality, &[]);
+        run.fail(Some(tx(50)), transfer(1), presumed);
+        run.assert(&NonTriviality, &["failed_for_nothing"]);
+        run.fault("kill-leader", 9_000, 9_500, Some("killed"));
+        run.assert(&NonTriviality, &[]);
     }
 
-    fn keyed(made: &mut SyntheticRun, cents: i64, completes: impl FnOnce(&mut SyntheticRun, OpenCall)) {
-        let open = made.begin(Call::Transact {
+    fn call_with_key(
+        run: &mut SyntheticRun,
+        cents: i64,
+        completes: impl FnOnce(&mut SyntheticRun, OpenCall),
+    ) {
+        let open = run.begin(Call::Transact {
             transaction: None,
             style: Style::OneShot,
             key: Some("k".to_owned()),
             steps: transfer(cents),
         });
-        completes(made, open);
+        completes(run, open);
     }
 
     #[test]
     fn a_failed_key_is_found_unless_it_is_excluded() {
-        let fails = |made: &mut SyntheticRun, open| {
-            made.complete_fail(open, Some(Answer::Aborted("presumed".to_owned())));
+        let fails = |run: &mut SyntheticRun, open| {
+            run.complete_fail(open, Some(Answer::Aborted("presumed".to_owned())));
         };
-        let leaves = |made: &mut SyntheticRun, open| {
-            made.complete_info(open);
-            made.history.events.last_mut().unwrap().error = Some("the client went away".to_owned());
+        let cancels = |run: &mut SyntheticRun, open| {
+            run.complete_info(open);
+            run.history.events.last_mut().unwrap().error = Some("the client went away".to_owned());
         };
-        let mut made = SyntheticRun::with_transfers();
-        made.wait(10_000);
-        keyed(&mut made, 1, fails);
-        keyed(&mut made, 1, fails);
-        let findings = made.assert(&NonTriviality, &["failed_for_nothing"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.wait(10_000);
+        call_with_key(&mut run, 1, fails);
+        call_with_key(&mut run, 1, fails);
+        let findings = run.assert(&NonTriviality, &["failed_for_nothing"]);
         assert_eq!(findings.counted["failed"], 2);
         // Excluded: cancelled by its client, used for another request, or used earlier during a fault.
-        let mut left = made.clone();
-        keyed(&mut left, 1, leaves);
-        left.assert(&NonTriviality, &[]);
-        let mut other = made.clone();
-        keyed(&mut other, 2, |made, open| made.complete_fail(open, None));
+        let mut excluded = run.clone();
+        call_with_key(&mut excluded, 1, cancels);
+        excluded.assert(&NonTriviality, &[]);
+        let mut other = run.clone();
+        call_with_key(&mut other, 2, |run, open| run.complete_fail(open, None));
         other.assert(&NonTriviality, &[]);
         let mut during = SyntheticRun::with_transfers();
         during.wait(10_000);
-        keyed(&mut during, 1, fails);
+        call_with_key(&mut during, 1, fails);
         during.fault("kill-leader", 9_000, 10_500, Some("killed"));
         during.wait(10_000);
-        keyed(&mut during, 1, fails);
+        call_with_key(&mut during, 1, fails);
         during.assert(&NonTriviality, &[]);
     }
 
     #[test]
     fn one_in_a_thousand_may_fail() {
-        let mut made = SyntheticRun::new();
+        let mut run = SyntheticRun::new();
         for number in 0..1000 {
-            made.commit(tx(number), transfer(0));
+            run.commit(tx(number), transfer(0));
         }
-        made.info(Some(tx(5000)), transfer(1));
-        made.assert(&NonTriviality, &[]);
-        made.info(Some(tx(5001)), transfer(1));
-        made.assert(&NonTriviality, &["failed_for_nothing"]);
+        run.info(Some(tx(5000)), transfer(1));
+        run.assert(&NonTriviality, &[]);
+        run.info(Some(tx(5001)), transfer(1));
+        run.assert(&NonTriviality, &["failed_for_nothing"]);
     }
 
     #[test]
     fn a_system_that_refuses_everything_is_found() {
-        let mut made = SyntheticRun::new();
+        let mut run = SyntheticRun::new();
         for number in 0..MIN_SAMPLE {
-            made.fail(Some(tx(number)), transfer(1), no(LOCKED));
+            run.fail(Some(tx(number)), transfer(1), no(LOCKED));
         }
-        made.assert(&NonTriviality, &["nothing_commits"]);
+        run.assert(&NonTriviality, &["nothing_commits"]);
     }
 
     #[test]
     fn without_an_undisturbed_interval_the_verdict_is_unknown() {
-        let mut made = SyntheticRun::with_transfers();
-        made.fault("kill-leader", 0, 100_000, Some("killed"));
-        assert_eq!(made.check(&NonTriviality).verdict, Verdict::Unknown);
+        let mut run = SyntheticRun::with_transfers();
+        run.fault("kill-leader", 0, 100_000, Some("killed"));
+        assert_eq!(run.check(&NonTriviality).verdict, Verdict::Unknown);
     }
 }

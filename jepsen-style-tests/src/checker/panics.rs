@@ -75,8 +75,8 @@ impl Checker for PanicFreedom {
 /// The lines of expected panics, and how often each may occur.
 fn expected_panics<'a>(case: &Case<'a>) -> BTreeMap<&'a str, u64> {
     let mut expected = BTreeMap::new();
-    for said in case.faults.iter().filter_map(|fault| fault.evidence.as_deref()) {
-        for line in said.split(EXPECTED_PANIC).skip(1) {
+    for description in case.faults.iter().filter_map(|fault| fault.evidence.as_deref()) {
+        for line in description.split(EXPECTED_PANIC).skip(1) {
             *expected.entry(line).or_default() += 1;
         }
     }
@@ -95,11 +95,11 @@ fn while_restored(case: &Case<'_>, line: &str) -> bool {
 /// Whether an alarm may have been logged during a fault that delayed or replayed messages, when refusals are expected.
 fn while_delayed(case: &Case<'_>, alarm: &LogLine) -> bool {
     let mut delays = case.faults.iter().filter(|fault| delays_messages(fault));
-    let untrue = |fault: &InjectedFault| {
+    let changes_its_clock = |fault: &InjectedFault| {
         let named = members_named(fault);
         moves_wall_clocks(fault) && (named.is_empty() || named.contains(alarm.member.as_str()))
     };
-    let at = unix_ms(&alarm.line).filter(|_| !case.faults.iter().any(untrue));
+    let at = unix_ms(&alarm.line).filter(|_| !case.faults.iter().any(changes_its_clock));
     let (Some(began), Some(at)) = (case.evidence.began_unix_ms, at) else {
         return delays.next().is_some();
     };
@@ -162,33 +162,33 @@ mod tests {
 
     #[test]
     fn a_panic_and_an_alarm_are_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.evidence.panics.push(line("c1"));
-        made.assert(&PanicFreedom, &["panic"]);
-        let mut made = SyntheticRun::with_transfers();
-        made.evidence.alarms.push(line("c1"));
-        made.assert(&PanicFreedom, &["alarm"]);
-        let mut made = SyntheticRun::with_transfers();
-        made.participant("p1").refused_messages = 1;
-        made.assert(&PanicFreedom, &["alarm"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.evidence.panics.push(line("c1"));
+        run.assert(&PanicFreedom, &["panic"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.evidence.alarms.push(line("c1"));
+        run.assert(&PanicFreedom, &["alarm"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.participant("p1").refused_messages = 1;
+        run.assert(&PanicFreedom, &["alarm"]);
     }
 
     #[test]
     fn an_alarm_is_allowed_after_a_replay_and_a_panic_is_not() {
-        let mut made = SyntheticRun::with_transfers();
-        made.evidence.alarms.push(line("p1"));
-        made.participant("p1").refused_messages = 1;
-        made.fault("replay-commit", 0, 1, Some("refused"));
-        made.assert(&PanicFreedom, &[]);
-        made.evidence.panics.push(line("p1"));
-        made.assert(&PanicFreedom, &["panic"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.evidence.alarms.push(line("p1"));
+        run.participant("p1").refused_messages = 1;
+        run.fault("replay-commit", 0, 1, Some("refused"));
+        run.assert(&PanicFreedom, &[]);
+        run.evidence.panics.push(line("p1"));
+        run.assert(&PanicFreedom, &["panic"]);
     }
 
     #[test]
     fn an_alarm_with_a_timestamp_is_allowed_only_near_a_replay() {
-        let mut made = SyntheticRun::with_transfers();
-        made.evidence.began_unix_ms = unix_ms("2026-11-21T13:54:27.702618Z x");
-        made.fault("hold-messages", 1_000, 2_000, Some("delivered"));
+        let mut run = SyntheticRun::with_transfers();
+        run.evidence.began_unix_ms = unix_ms("2026-11-21T13:54:27.702618Z x");
+        run.fault("hold-messages", 1_000, 2_000, Some("delivered"));
         for (second, right) in [
             ("28.702", true),
             ("34.702", true),
@@ -197,38 +197,38 @@ mod tests {
         ] {
             let mut alarm = line("p1");
             alarm.line = format!("2026-11-21T13:54:{second}618Z ERROR a message was refused");
-            made.evidence.alarms = vec![alarm];
+            run.evidence.alarms = vec![alarm];
             let wrong: &[&str] = if right { &[] } else { &["alarm"] };
-            made.assert(&PanicFreedom, wrong);
+            run.assert(&PanicFreedom, wrong);
         }
         // The participant's clock was changed, so the timestamp is meaningless.
-        made.fault("clock-jump", 9_000, 9_001, Some("it reported another time"));
-        made.faults[1].what = "p1: its clock jumps by +3.000 s".to_owned();
-        made.assert(&PanicFreedom, &[]);
-        made.faults[1].what = "p2: its clock jumps by +3.000 s".to_owned();
-        made.assert(&PanicFreedom, &["alarm"]);
+        run.fault("clock-jump", 9_000, 9_001, Some("it reported another time"));
+        run.faults[1].what = "p1: its clock jumps by +3.000 s".to_owned();
+        run.assert(&PanicFreedom, &[]);
+        run.faults[1].what = "p2: its clock jumps by +3.000 s".to_owned();
+        run.assert(&PanicFreedom, &["alarm"]);
     }
 
     #[test]
     fn expected_panics_are_allowed_up_to_their_count() {
-        let mut made = SyntheticRun::with_transfers();
+        let mut run = SyntheticRun::with_transfers();
         for member in ["c1", "c1"] {
-            made.evidence.panics.push(line(member));
+            run.evidence.panics.push(line(member));
         }
-        let said = "c1 served; expected panic: something else; expected panic: something is wrong";
-        made.fault("bit-flip", 0, 1, Some(said));
-        let findings = made.assert(&PanicFreedom, &["panic"]);
+        let description = "c1 served; expected panic: something else; expected panic: something is wrong";
+        run.fault("bit-flip", 0, 1, Some(description));
+        let findings = run.assert(&PanicFreedom, &["panic"]);
         assert_eq!(findings.counted["expected panics"], 1);
-        made.evidence.panics.pop();
-        made.assert(&PanicFreedom, &[]);
+        run.evidence.panics.pop();
+        run.assert(&PanicFreedom, &[]);
     }
 
     #[test]
     fn an_alarm_is_allowed_only_while_an_old_copy_runs() {
-        let mut made = SyntheticRun::with_transfers();
+        let mut run = SyntheticRun::with_transfers();
         let began = unix_ms("2026-11-21T13:54:27.702618Z").unwrap();
-        made.evidence.began_unix_ms = Some(began);
-        made.fault("old-copy-participant", 1_000, 2_000, Some("p1 was refused"));
+        run.evidence.began_unix_ms = Some(began);
+        run.fault("old-copy-participant", 1_000, 2_000, Some("p1 was refused"));
         for (second, right) in [
             ("28.702", true),
             ("29.702", true),
@@ -237,12 +237,12 @@ mod tests {
         ] {
             let mut alarm = line("p1");
             alarm.line = format!("2026-11-21T13:54:{second}618Z ERROR a message was refused");
-            made.evidence.alarms = vec![alarm];
+            run.evidence.alarms = vec![alarm];
             let wrong: &[&str] = if right { &[] } else { &["alarm"] };
-            made.assert(&PanicFreedom, wrong);
+            run.assert(&PanicFreedom, wrong);
         }
-        made.evidence.alarms = vec![line("p1")];
-        made.assert(&PanicFreedom, &["alarm"]);
+        run.evidence.alarms = vec![line("p1")];
+        run.assert(&PanicFreedom, &["alarm"]);
     }
 
     #[test]
@@ -267,30 +267,30 @@ mod tests {
 
     #[test]
     fn an_unreadable_log_of_a_second_process_counts_and_a_late_election_does_not() {
-        let mut made = SyntheticRun::with_transfers();
-        made.evidence
+        let mut run = SyntheticRun::with_transfers();
+        run.evidence
             .missing
             .push("an election did not happen within 60s".to_owned());
-        made.assert(&PanicFreedom, &[]);
+        run.assert(&PanicFreedom, &[]);
         let error = "p1: cannot read p1-second.log";
-        let mut stored = serde_json::to_value(&made.evidence).unwrap();
+        let mut stored = serde_json::to_value(&run.evidence).unwrap();
         stored["log_errors"] = serde_json::json!([error]);
-        made.evidence = serde_json::from_value(stored).unwrap();
-        let findings = made.check(&PanicFreedom);
+        run.evidence = serde_json::from_value(stored).unwrap();
+        let findings = run.check(&PanicFreedom);
         assert_eq!(findings.verdict, Verdict::Unknown);
         assert_eq!(findings.missing, [error]);
     }
 
     #[test]
     fn without_a_log_the_verdict_is_unknown() {
-        let mut made = SyntheticRun::with_transfers();
-        made.evidence.logs_read.remove("c2");
-        assert_eq!(made.check(&PanicFreedom).verdict, Verdict::Unknown);
-        made.evidence.layout = Some(Layout {
+        let mut run = SyntheticRun::with_transfers();
+        run.evidence.logs_read.remove("c2");
+        assert_eq!(run.check(&PanicFreedom).verdict, Verdict::Unknown);
+        run.evidence.layout = Some(Layout {
             coordinators: u64::MAX,
             participants: u64::MAX,
             replaced: u64::MAX,
         });
-        assert_eq!(made.check(&PanicFreedom).verdict, Verdict::Unknown);
+        assert_eq!(run.check(&PanicFreedom).verdict, Verdict::Unknown);
     }
 }

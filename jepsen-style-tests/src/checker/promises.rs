@@ -28,8 +28,8 @@ impl Checker for Promises {
             }
             findings.count("commits acknowledged", committed.len() as u64);
             // Skips transactions without a prepare: a participant also acknowledges expired transactions below the watermark.
-            let kept = committed.iter().filter(|tx| found.promised.contains_key(tx));
-            for tx in kept.filter(|tx| !found.terminal.contains_key(tx)) {
+            let prepared = committed.iter().filter(|tx| found.promised.contains_key(tx));
+            for tx in prepared.filter(|tx| !found.terminal.contains_key(tx)) {
                 let what = format!("{name} acknowledged the commit of {tx}; its journal has no end of it");
                 findings.violate("acknowledged_commit_lost", what, None);
             }
@@ -54,23 +54,23 @@ mod tests {
 
     #[test]
     fn a_yes_without_a_prepare_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        let found = made.participant("p2");
+        let mut run = SyntheticRun::with_transfers();
+        let found = run.participant("p2");
         found.voted_yes.get_or_insert_default().insert(tx(99));
-        made.assert(&Promises, &["promise_lost"]);
+        run.assert(&Promises, &["promise_lost"]);
     }
 
     #[test]
     fn an_acknowledged_commit_without_an_end_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.participant("p2").terminal.remove(&tx(1));
-        made.assert(&Promises, &["acknowledged_commit_lost"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.participant("p2").terminal.remove(&tx(1));
+        run.assert(&Promises, &["acknowledged_commit_lost"]);
     }
 
     #[test]
     fn without_recorded_replies_the_verdict_is_unknown() {
-        let mut made = SyntheticRun::with_transfers();
-        made.participant("p1").voted_yes = None;
-        assert_eq!(Promises.check(&made.case()).verdict, Verdict::Unknown);
+        let mut run = SyntheticRun::with_transfers();
+        run.participant("p1").voted_yes = None;
+        assert_eq!(Promises.check(&run.case()).verdict, Verdict::Unknown);
     }
 }

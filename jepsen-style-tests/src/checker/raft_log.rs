@@ -59,28 +59,28 @@ mod tests {
 
     #[test]
     fn every_contradiction_in_the_logs_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        let log = made.evidence.raft_logs.nodes.get_mut(&1).unwrap();
+        let mut run = SyntheticRun::with_transfers();
+        let log = run.evidence.raft_logs.nodes.get_mut(&1).unwrap();
         log.uncovered.push("entry 2 is of term 2".to_owned());
-        made.assert(&RaftLog, &["vote_not_written"]);
-        let mut made = SyntheticRun::with_transfers();
-        let log = made.evidence.raft_logs.nodes.get_mut(&2).unwrap();
+        run.assert(&RaftLog, &["vote_not_written"]);
+        let mut run = SyntheticRun::with_transfers();
+        let log = run.evidence.raft_logs.nodes.get_mut(&2).unwrap();
         log.repeated.push("votes for {1, 3} in term 2".to_owned());
-        made.assert(&RaftLog, &["voted_twice"]);
-        let mut made = SyntheticRun::with_transfers();
-        let log = made.evidence.raft_logs.nodes.get_mut(&2).unwrap();
+        run.assert(&RaftLog, &["voted_twice"]);
+        let mut run = SyntheticRun::with_transfers();
+        let log = run.evidence.raft_logs.nodes.get_mut(&2).unwrap();
         log.committed_cut.push("cut after entry 1".to_owned());
-        made.assert(&RaftLog, &["committed_cut"]);
-        let mut made = SyntheticRun::with_transfers();
-        made.evidence.raft_logs.disagree.push("entry 1".to_owned());
-        made.assert(&RaftLog, &["logs_disagree"]);
+        run.assert(&RaftLog, &["committed_cut"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.evidence.raft_logs.disagree.push("entry 1".to_owned());
+        run.assert(&RaftLog, &["logs_disagree"]);
     }
 
     #[test]
     fn without_logs_the_verdict_is_unknown() {
-        let mut made = SyntheticRun::with_transfers();
-        made.evidence.raft_logs.nodes.remove(&3);
-        let findings = RaftLog.check(&made.case());
+        let mut run = SyntheticRun::with_transfers();
+        run.evidence.raft_logs.nodes.remove(&3);
+        let findings = RaftLog.check(&run.case());
         assert_eq!(findings.verdict, Verdict::Unknown);
     }
 }

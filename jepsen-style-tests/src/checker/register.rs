@@ -26,18 +26,24 @@ impl Checker for Register {
     fn check(&self, case: &Case<'_>) -> Findings {
         let mut findings = Findings::new(self);
         let transactions = Transactions::of(case);
-        let named = transactions.nameless.is_empty();
+        let all_ids_known = transactions.nameless.is_empty();
         for (tx, transaction) in &transactions.known {
             findings.count("registers", 1);
-            judge(*tx, transaction, named, case, &mut findings);
+            judge(*tx, transaction, all_ids_known, case, &mut findings);
         }
         needs::something(&mut findings, "answers");
         findings
     }
 }
 
-/// Checks one transaction. `named` is true if every request in the history has a known transaction id.
-fn judge(tx: Tx, transaction: &Transaction<'_>, named: bool, case: &Case<'_>, findings: &mut Findings) {
+/// Checks one transaction. `all_ids_known` is true if every request in the history has a known transaction id.
+fn judge(
+    tx: Tx,
+    transaction: &Transaction<'_>,
+    all_ids_known: bool,
+    case: &Case<'_>,
+    findings: &mut Findings,
+) {
     let operations: Vec<Attempt<'_>> = transaction.operations();
     let mut read: Vec<(u64, DecisionKind)> = operations
         .iter()
@@ -53,8 +59,8 @@ fn judge(tx: Tx, transaction: &Transaction<'_>, named: bool, case: &Case<'_>, fi
     for operation in &operations {
         if let Some((Answer::Expired, event)) = operation.answer() {
             let at = expiry::unix_ms(case, event.time_ns);
-            let whose = format!("line {}", event.index);
-            expiry::judge(tx, &whose, at, Some(event.index), case, findings);
+            let source = format!("line {}", event.index);
+            expiry::judge(tx, &source, at, Some(event.index), case, findings);
         }
     }
     let Some(&(first, value)) = read.first() else {
@@ -80,7 +86,7 @@ fn judge(tx: Tx, transaction: &Transaction<'_>, named: bool, case: &Case<'_>, fi
         .attempts
         .iter()
         .any(|attempt| attempt.invoked.index < first);
-    if value == DecisionKind::Commit && named && !asked {
+    if value == DecisionKind::Commit && all_ids_known && !asked {
         let what = format!("{tx}: line {first} read commit before the transaction was requested");
         findings.violate("value_from_nowhere", what, Some(first));
     }
@@ -98,87 +104,87 @@ mod tests {
 
     #[test]
     fn undecided_then_one_decision_passes() {
-        let mut made = SyntheticRun::new();
-        let asked = made.invoke(Some(tx(1)), transfer(1));
-        made.query(tx(1), 1, Answer::Undecided);
-        made.query(tx(1), 2, Answer::Committed);
-        made.complete_ok(asked, Answer::Committed);
-        made.query(tx(1), 3, Answer::Committed);
-        made.request_abort(tx(1), Answer::Committed);
-        made.query(tx(1), 3, Answer::Expired);
-        made.assert(&Register, &["expired_too_early"]);
-        made.evidence.retention_ms = Some(20_000);
-        made.assert(&Register, &[]);
-        made.evidence.retention_ms = None;
-        assert_eq!(made.check(&Register).verdict, Verdict::Unknown);
+        let mut run = SyntheticRun::new();
+        let asked = run.invoke(Some(tx(1)), transfer(1));
+        run.query(tx(1), 1, Answer::Undecided);
+        run.query(tx(1), 2, Answer::Committed);
+        run.complete_ok(asked, Answer::Committed);
+        run.query(tx(1), 3, Answer::Committed);
+        run.request_abort(tx(1), Answer::Committed);
+        run.query(tx(1), 3, Answer::Expired);
+        run.assert(&Register, &["expired_too_early"]);
+        run.evidence.retention_ms = Some(20_000);
+        run.assert(&Register, &[]);
+        run.evidence.retention_ms = None;
+        assert_eq!(run.check(&Register).verdict, Verdict::Unknown);
     }
 
     #[test]
     fn the_owner_of_a_reused_id_is_still_checked() {
-        let mut made = SyntheticRun::new();
-        made.ok(Some(tx(1)), transfer(1), Answer::Committed);
-        made.fail(Some(tx(1)), transfer(2), Some(aborted()));
-        made.assert(&Register, &[]);
-        made.fail(Some(tx(1)), transfer(1), Some(aborted()));
-        made.assert(&Register, &["two_values"]);
+        let mut run = SyntheticRun::new();
+        run.ok(Some(tx(1)), transfer(1), Answer::Committed);
+        run.fail(Some(tx(1)), transfer(2), Some(aborted()));
+        run.assert(&Register, &[]);
+        run.fail(Some(tx(1)), transfer(1), Some(aborted()));
+        run.assert(&Register, &["two_values"]);
     }
 
     #[test]
     fn a_query_that_overlaps_the_first_read_may_find_nothing() {
-        let mut made = SyntheticRun::new();
-        let asked = made.invoke(Some(tx(1)), transfer(1));
-        let query = made.invoke_query(tx(1), 1);
-        made.complete_ok(asked, Answer::Committed);
-        made.complete_ok(query, Answer::Undecided);
-        made.assert(&Register, &[]);
+        let mut run = SyntheticRun::new();
+        let asked = run.invoke(Some(tx(1)), transfer(1));
+        let query = run.invoke_query(tx(1), 1);
+        run.complete_ok(asked, Answer::Committed);
+        run.complete_ok(query, Answer::Undecided);
+        run.assert(&Register, &[]);
     }
 
     #[test]
     fn undecided_after_a_decision_is_a_stale_read() {
-        let mut made = SyntheticRun::new();
-        made.info(Some(tx(1)), transfer(1));
-        made.query(tx(1), 1, Answer::Committed);
-        made.query(tx(1), 2, Answer::Undecided);
-        made.assert(&Register, &["stale_read"]);
+        let mut run = SyntheticRun::new();
+        run.info(Some(tx(1)), transfer(1));
+        run.query(tx(1), 1, Answer::Committed);
+        run.query(tx(1), 2, Answer::Undecided);
+        run.assert(&Register, &["stale_read"]);
     }
 
     #[test]
     fn two_values_are_found() {
-        let mut made = SyntheticRun::new();
-        made.info(Some(tx(1)), transfer(1));
-        made.query(tx(1), 1, Answer::Committed);
-        made.request_abort(tx(1), aborted());
-        made.assert(&Register, &["two_values"]);
+        let mut run = SyntheticRun::new();
+        run.info(Some(tx(1)), transfer(1));
+        run.query(tx(1), 1, Answer::Committed);
+        run.request_abort(tx(1), aborted());
+        run.assert(&Register, &["two_values"]);
     }
 
     #[test]
     fn a_commit_without_a_request_is_found_and_an_abort_is_allowed() {
-        let mut made = SyntheticRun::new();
-        made.query(tx(1), 1, Answer::Committed);
-        made.ok(Some(tx(1)), transfer(1), Answer::Committed);
-        made.assert(&Register, &["value_from_nowhere"]);
-        let mut made = SyntheticRun::new();
-        made.query(tx(1), 1, aborted());
-        made.assert(&Register, &[]);
+        let mut run = SyntheticRun::new();
+        run.query(tx(1), 1, Answer::Committed);
+        run.ok(Some(tx(1)), transfer(1), Answer::Committed);
+        run.assert(&Register, &["value_from_nowhere"]);
+        let mut run = SyntheticRun::new();
+        run.query(tx(1), 1, aborted());
+        run.assert(&Register, &[]);
     }
 
     #[test]
     fn a_refusal_of_another_request_under_the_same_id_is_not_a_value() {
-        let mut made = SyntheticRun::new();
-        made.ok(Some(tx(1)), transfer(1), Answer::Committed);
-        made.fail(Some(tx(1)), transfer(2), Some(aborted()));
-        made.query(tx(1), 1, Answer::Committed);
-        made.assert(&Register, &[]);
+        let mut run = SyntheticRun::new();
+        run.ok(Some(tx(1)), transfer(1), Answer::Committed);
+        run.fail(Some(tx(1)), transfer(2), Some(aborted()));
+        run.query(tx(1), 1, Answer::Committed);
+        run.assert(&Register, &[]);
     }
 
     #[test]
     fn register_applies_to_queries_and_needs_an_answer() {
-        let mut made = SyntheticRun::with_transfers();
-        assert!(!Register.applies(&made.case()));
-        let _ = made.invoke_query(tx(999), 1);
-        assert!(Register.applies(&made.case()));
-        let mut made = SyntheticRun::new();
-        let _ = made.invoke_query(tx(999), 1);
-        assert_eq!(made.check(&Register).verdict, Verdict::Unknown);
+        let mut run = SyntheticRun::with_transfers();
+        assert!(!Register.applies(&run.case()));
+        let _ = run.invoke_query(tx(999), 1);
+        assert!(Register.applies(&run.case()));
+        let mut run = SyntheticRun::new();
+        let _ = run.invoke_query(tx(999), 1);
+        assert_eq!(run.check(&Register).verdict, Verdict::Unknown);
     }
 }

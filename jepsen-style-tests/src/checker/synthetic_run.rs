@@ -110,7 +110,7 @@ impl SyntheticRun {
             },
             ..Evidence::default()
         };
-        let mut made = Self {
+        let mut run = Self {
             history: History::default(),
             evidence,
             faults: Vec::new(),
@@ -124,26 +124,26 @@ impl SyntheticRun {
                 starts: vec![1],
                 ..ParticipantEvidence::default()
             };
-            made.evidence.participants.insert(name.to_owned(), found);
+            run.evidence.participants.insert(name.to_owned(), found);
             let opening = vec![add(name, cell, 100)];
-            made.evidence.opening.extend(opening.clone());
-            made.apply(tx(10_000 + number as u64), &opening);
+            run.evidence.opening.extend(opening.clone());
+            run.apply(tx(10_000 + number as u64), &opening);
         }
-        made
+        run
     }
 
     /// Five committed transfers, an aborted one, and an audit.
     pub(super) fn with_transfers() -> Self {
-        let mut made = Self::new();
+        let mut run = Self::new();
         for number in 1..=5 {
-            made.commit(tx(number), transfer(5));
+            run.commit(tx(number), transfer(5));
         }
-        made.abort(tx(6), transfer(500));
-        made.commit(
+        run.abort(tx(6), transfer(500));
+        run.commit(
             tx(7),
             vec![read_number("p1", "a", 75), read_number("p2", "b", 125)],
         );
-        made
+        run
     }
 
     pub(super) fn aborted(&self) -> Tx {

@@ -238,18 +238,18 @@ proptest! {
 
 /// A consistent run with something to check for every checker.
 fn everything() -> SyntheticRun {
-    let mut made = SyntheticRun::new();
+    let mut run = SyntheticRun::new();
     for number in 1..=40 {
-        made.commit(tx(number), vec![add("p1", "a", -1), add("p2", "b", 1)]);
-        made.wait(250);
+        run.commit(tx(number), vec![add("p1", "a", -1), add("p2", "b", 1)]);
+        run.wait(250);
     }
     let audit = ["p1/a", "p2/b"].map(|account| {
         let (participant, cell) = account.split_once('/').unwrap();
-        let number = made.participant(participant).cells[cell].number;
+        let number = run.participant(participant).cells[cell].number;
         super::synthetic_run::read_number(participant, cell, number)
     });
-    made.commit(tx(41), audit.to_vec());
-    made.commit(
+    run.commit(tx(41), audit.to_vec());
+    run.commit(
         tx(42),
         vec![
             step("p1", "x", Action::Append(1)),
@@ -260,34 +260,34 @@ fn everything() -> SyntheticRun {
         number: Some(0),
         list: Some(vec![1]),
     };
-    made.commit(
+    run.commit(
         tx(43),
         vec![step("p1", "x", list), step("p1", "x", Action::Append(3))],
     );
-    made.query(tx(1), 2, Answer::Committed);
-    made.ok(
+    run.query(tx(1), 2, Answer::Committed);
+    run.ok(
         Some(tx(1)),
         vec![add("p1", "a", -1), add("p2", "b", 1)],
         Answer::Committed,
     );
-    made.fault("kill-leader", 3_000, 7_000, Some("killed"));
-    made.fault("replay-commit", 7_000, 7_100, Some("refused"));
-    made.fault_with_response("restore-participant", 7_200, Response::Refused, "");
-    made.fault_with_response("bit-flip", 7_400, Response::Refused, "");
-    made.fault_with_response("fsync-error", 7_600, Response::Exited, "");
+    run.fault("kill-leader", 3_000, 7_000, Some("killed"));
+    run.fault("replay-commit", 7_000, 7_100, Some("refused"));
+    run.fault_with_response("restore-participant", 7_200, Response::Refused, "");
+    run.fault_with_response("bit-flip", 7_400, Response::Refused, "");
+    run.fault_with_response("fsync-error", 7_600, Response::Exited, "");
     let lost = format!("p1 had set {} aside", tx(900));
-    made.fault_with_response("database-rollback", 7_800, Response::Settled, &lost);
-    made.evidence.lost_promises.push(LogLine {
+    run.fault_with_response("database-rollback", 7_800, Response::Settled, &lost);
+    run.evidence.lost_promises.push(LogLine {
         member: "p1".to_owned(),
         line: lost,
     });
-    made
+    run
 }
 
 #[test]
 fn a_consistent_run_passes_and_every_checker_applies() {
-    let made = everything();
-    let judged = judge(&made.case());
+    let run = everything();
+    let judged = judge(&run.case());
     assert_eq!(judged.len(), all().len());
     for findings in judged {
         assert_eq!(findings.verdict, Verdict::Valid, "{findings:#?}");
@@ -299,25 +299,25 @@ fn a_consistent_run_passes_and_every_checker_applies() {
 fn missing_evidence_is_never_a_pass() {
     type Strip = fn(&mut SyntheticRun);
     let strip: [(&str, Strip); 6] = [
-        ("participants", |made| made.evidence.participants.clear()),
-        ("journals", |made| {
-            for participant in made.evidence.participants.values_mut() {
+        ("participants", |run| run.evidence.participants.clear()),
+        ("journals", |run| {
+            for participant in run.evidence.participants.values_mut() {
                 participant.journal_whole = false;
             }
         }),
-        ("answers", |made| {
-            for participant in made.evidence.participants.values_mut() {
+        ("answers", |run| {
+            for participant in run.evidence.participants.values_mut() {
                 participant.answered = false;
             }
         }),
-        ("nodes", |made| made.evidence.outcomes.clear()),
-        ("logs", |made| made.evidence.logs_read.clear()),
-        ("layout", |made| made.evidence.layout = None),
+        ("nodes", |run| run.evidence.outcomes.clear()),
+        ("logs", |run| run.evidence.logs_read.clear()),
+        ("layout", |run| run.evidence.layout = None),
     ];
     for (what, strip) in strip {
-        let mut made = everything();
-        strip(&mut made);
-        let findings = judge(&made.case());
+        let mut run = everything();
+        strip(&mut run);
+        let findings = judge(&run.case());
         let unknown = findings
             .iter()
             .filter(|findings| findings.verdict == Verdict::Unknown);
@@ -330,10 +330,10 @@ fn missing_evidence_is_never_a_pass() {
         );
     }
     // Without a history only checkers that need nothing but evidence pass.
-    let mut made = everything();
-    made.history.events.clear();
+    let mut run = everything();
+    run.history.events.clear();
     for checker in all() {
-        let verdict = made.check(checker.as_ref()).verdict;
+        let verdict = run.check(checker.as_ref()).verdict;
         let by_evidence_alone = [
             "conservation",
             "ledger",

@@ -244,15 +244,15 @@ impl<'a> Transaction<'a> {
     /// If a client reuses an id for a different request, the answer says only that this second request can never commit. It says nothing
     /// about the request that owns the id. The owner is the request that was reported as committed.
     pub(super) fn operations(&self) -> Vec<Attempt<'a>> {
-        let won = match self.requests() {
+        let owners = match self.requests() {
             one if one.len() <= 1 => one,
             _ => self.committed_requests(),
         };
-        let about_it = |attempt: &&Attempt<'a>| {
+        let is_from_owner = |attempt: &&Attempt<'a>| {
             let steps = attempt.call().steps();
-            won.iter().any(|request| same_request(request, steps))
+            owners.iter().any(|request| same_request(request, steps))
         };
-        let attempts = self.attempts.iter().filter(about_it);
+        let attempts = self.attempts.iter().filter(is_from_owner);
         attempts.chain(&self.questions).copied().collect()
     }
 

@@ -17,7 +17,7 @@ impl Checker for Validity {
     }
 
     fn checks(&self) -> &'static str {
-        "V3: a commit has an earlier promise of every member in its journal, for the same request and members"
+        "V3: before a commit is reported, every member's journal has a promise for the same request and members"
     }
 
     fn check(&self, case: &Case<'_>) -> Findings {
@@ -38,7 +38,7 @@ impl Checker for Validity {
                 continue;
             }
             findings.count("committed", 1);
-            let promises = judge(*tx, transaction, &journals, &mut findings);
+            let promises = check_prepares_match(*tx, transaction, &journals, &mut findings);
             if !clocks_moved {
                 for (name, found) in promises {
                     check_prepare_precedes_commit(
@@ -58,7 +58,7 @@ impl Checker for Validity {
 }
 
 /// Checks that all prepares of a committed transaction match. Returns the participants that have one.
-fn judge<'a>(
+fn check_prepares_match<'a>(
     tx: Tx,
     transaction: &Transaction<'_>,
     journals: &'a [(String, &'a ParticipantEvidence)],
@@ -71,17 +71,17 @@ fn judge<'a>(
         .map(|(name, found)| (name.as_str(), *found))
         .collect();
     findings.count("promises", promised.len() as u64);
-    let mut alike: Vec<_> = promised
+    let mut distinct: Vec<_> = promised
         .iter()
         .filter_map(|(_, found)| found.promises.get(&tx))
         .collect();
-    alike.dedup();
-    if alike.len() > 1 {
-        let what = format!("{tx} committed with prepares of different requests or members: {alike:?}");
+    distinct.dedup();
+    if distinct.len() > 1 {
+        let what = format!("{tx} committed with prepares of different requests or members: {distinct:?}");
         findings.violate("promises_differ", what, line);
     }
     let asked = transaction.members().unwrap_or_default();
-    for promise in alike {
+    for promise in distinct {
         let named: std::collections::BTreeSet<&str> = promise.members.iter().map(String::as_str).collect();
         if !asked.is_empty() && named != asked {
             let what = format!("{tx} was requested for {asked:?} and prepared for {named:?}");
@@ -137,48 +137,48 @@ mod tests {
 
     #[test]
     fn a_missing_prepare_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.participant("p2").promised.remove(&tx(1));
-        made.assert(&Validity, &["promise_missing"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.participant("p2").promised.remove(&tx(1));
+        run.assert(&Validity, &["promise_missing"]);
     }
 
     #[test]
     fn a_commit_in_a_journal_without_a_prepare_is_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.participant("p2").committed_unpromised.insert(tx(1));
-        made.assert(&Validity, &["committed_unpromised"]);
+        let mut run = SyntheticRun::with_transfers();
+        run.participant("p2").committed_unpromised.insert(tx(1));
+        run.assert(&Validity, &["committed_unpromised"]);
     }
 
     #[test]
     fn prepares_of_another_request_or_other_members_are_found() {
-        let mut made = SyntheticRun::with_transfers();
-        made.participant("p2").promises.get_mut(&tx(1)).unwrap().request = "another".to_owned();
-        made.assert(&Validity, &["promises_differ"]);
-        let mut made = SyntheticRun::with_transfers();
+        let mut run = SyntheticRun::with_transfers();
+        run.participant("p2").promises.get_mut(&tx(1)).unwrap().request = "another".to_owned();
+        run.assert(&Validity, &["promises_differ"]);
+        let mut run = SyntheticRun::with_transfers();
         for name in ["p1", "p2"] {
-            made.participant(name)
+            run.participant(name)
                 .promises
                 .get_mut(&tx(1))
                 .unwrap()
                 .members
                 .pop();
         }
-        made.assert(&Validity, &["members_differ"]);
+        run.assert(&Validity, &["members_differ"]);
     }
 
     #[test]
     fn a_prepare_after_the_reported_commit_is_found_unless_clocks_were_changed() {
-        let mut made = SyntheticRun::with_transfers();
-        *made.participant("p2").promised.get_mut(&tx(1)).unwrap() += 1000;
-        made.assert(&Validity, &["promised_late"]);
-        made.fault("clock-jump", 0, 1, Some("it jumped"));
-        made.assert(&Validity, &[]);
+        let mut run = SyntheticRun::with_transfers();
+        *run.participant("p2").promised.get_mut(&tx(1)).unwrap() += 1000;
+        run.assert(&Validity, &["promised_late"]);
+        run.fault("clock-jump", 0, 1, Some("it jumped"));
+        run.assert(&Validity, &[]);
     }
 
     #[test]
     fn with_an_incomplete_journal_the_verdict_is_unknown() {
-        let mut made = SyntheticRun::with_transfers();
-        made.participant("p2").journal_whole = false;
-        assert_eq!(made.check(&Validity).verdict, Verdict::Unknown);
+        let mut run = SyntheticRun::with_transfers();
+        run.participant("p2").journal_whole = false;
+        assert_eq!(run.check(&Validity).verdict, Verdict::Unknown);
     }
 }

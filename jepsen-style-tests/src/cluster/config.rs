@@ -69,15 +69,15 @@ pub(super) fn participant_arguments(
     member: Member,
     (listen, address): (&str, &str),
     data: &Path,
-    said: &Path,
+    reply_log: &Path,
     addresses: &Addresses,
     (certificate, database): (Option<PathBuf>, Option<String>),
 ) -> Vec<String> {
     let (name, coordinators) = (member.to_string(), addresses.coordinators());
     let mut arguments =
         local_processes::participant_arguments("participant", &name, listen, &coordinators, data);
-    let said = said.display().to_string();
-    arguments.extend(["--address", address, "--said", &said].map(str::to_owned));
+    let reply_log = reply_log.display().to_string();
+    arguments.extend(["--address", address, "--said", &reply_log].map(str::to_owned));
     if let Some(folder) = certificate {
         arguments.extend(["--certificates".to_owned(), folder.display().to_string()]);
     }

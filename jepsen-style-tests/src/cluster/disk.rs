@@ -41,7 +41,7 @@ pub fn sweep() {
         let Ok(image) = fs::read_to_string(device.path().join(BACKING_FILE)) else {
             continue;
         };
-        if creator_pid(Path::new(image.trim())).is_some_and(|maker| !exists(maker)) {
+        if creator_pid(Path::new(image.trim())).is_some_and(|creator| !exists(creator)) {
             let device = Path::new("/dev").join(device.file_name());
             tracing::warn!(device = %device.display(), "unmounting a disk of an earlier run");
             if let Err(error) = unmount_lazily(&device) {
@@ -72,6 +72,14 @@ impl Disk {
         let disk = Self { image, folder };
         disk.mount()?;
         Ok(disk)
+    }
+
+    /// Allocates space after the end of a file on this disk, so that appends succeed while the disk is full.
+    pub fn reserve_appends(file: &Path, bytes: u64) -> io::Result<()> {
+        let length = fs::metadata(file)?.len() + bytes;
+        run(Command::new("fallocate")
+            .args(["--keep-size", "--length", &length.to_string()])
+            .arg(file))
     }
 
     /// Deletes the image. Its space is released when the disk is unmounted.
@@ -122,12 +130,12 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        let taken = match self.device() {
+        let unmounted = match self.device() {
             Ok(None) => Ok(()),
             Ok(Some(device)) => self.unmount().or_else(|_| unmount_lazily(&device)),
             Err(error) => Err(error),
         };
-        if let Err(error) = taken {
+        if let Err(error) = unmounted {
             tracing::error!(disk = %self.folder.display(), %error, "cannot unmount a disk");
         }
     }

@@ -68,10 +68,10 @@ impl Cluster {
                 None => return Some(format!("{} does not answer", Member::Coordinator(node))),
             }
         }
-        let Some((leader, said)) = answers.iter().find(|(_, answer)| answer.ready) else {
+        let Some((leader, leader_status)) = answers.iter().find(|(_, answer)| answer.ready) else {
             return Some("there is no leader".to_owned());
         };
-        let mut voters: Vec<u64> = said
+        let mut voters: Vec<u64> = leader_status
             .nodes
             .iter()
             .filter(|node| node.voter)
@@ -81,7 +81,7 @@ impl Cluster {
         if voters != self.layout().nodes().collect::<Vec<_>>() {
             return Some(format!("the voters are {voters:?}"));
         }
-        let target_index = *target_index.get_or_insert(said.last_log_index);
+        let target_index = *target_index.get_or_insert(leader_status.last_log_index);
         for (node, answer) in &answers {
             let follows = answer.leader == *leader && matches!(answer.role(), Role::Leader | Role::Follower);
             if !follows || answer.applied_index < target_index {

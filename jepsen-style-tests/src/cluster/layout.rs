@@ -34,7 +34,7 @@ impl Layout {
     pub fn nodes(self) -> impl Iterator<Item = u64> {
         // Saturates, because a damaged file may contain any number.
         let before = self.replaced;
-        (1..=self.coordinators).map(move |place| before.saturating_add(place))
+        (1..=self.coordinators).map(move |index| before.saturating_add(index))
     }
 
     /// The names of the participants.

@@ -158,8 +158,8 @@ impl Cluster {
         Ok(ended)
     }
 
-    /// Waits until a newly started node reports `waiting_to_form`. If it were added to the cluster earlier, it would conclude that it has
-    /// lost its disk, and exit.
+    /// Waits until a newly started node reports `waiting_to_form`. If the cluster adds the node earlier, the node concludes that it has
+    /// lost its disk, and exits.
     async fn wait_until_new(&self, node: u64, within: Duration) -> Result<(), ClusterError> {
         let deadline = Instant::now() + within;
         while !self

@@ -50,13 +50,16 @@ impl Cluster {
     /// process reads its clock at some point between the request and the reply.
     pub async fn clock_offset_ms(&self, member: Member) -> Option<RangeInclusive<i64>> {
         let asked = now_unix_ms()?;
-        let said = match member {
+        let reported = match member {
             Member::Coordinator(node) => self.status(node).await?.wall_clock_unix_ms,
             Member::Participant(number) => self.store_status(number).await?.wall_clock_unix_ms,
         };
-        let (said, answered) = (i64::try_from(said).ok()?, now_unix_ms()?);
+        let (reported, answered) = (i64::try_from(reported).ok()?, now_unix_ms()?);
         // Both times are truncated to whole milliseconds.
-        Some(said.saturating_sub(answered).saturating_sub(1)..=said.saturating_sub(asked).saturating_add(1))
+        Some(
+            reported.saturating_sub(answered).saturating_sub(1)
+                ..=reported.saturating_sub(asked).saturating_add(1),
+        )
     }
 
     /// Opens a new connection for each query, because a reused one would hide that the process has stopped accepting connections.

@@ -70,7 +70,7 @@ pub fn add_files(evidence: &mut Evidence, cluster: &mut Cluster) {
             Ok(replies) => {
                 if is_without_folder {
                     found.starts = replies.starts;
-                    journal::take_noted(replies.records, found);
+                    journal::add_logged_records(replies.records, found);
                 }
                 found.decision_received_ms = replies.decision_times;
                 found.voted_yes = Some(replies.yes);
@@ -84,7 +84,7 @@ pub fn add_files(evidence: &mut Evidence, cluster: &mut Cluster) {
             continue;
         }
         match read_decision_times(&data.join(CELLS)) {
-            Ok(heard) => found.decision_received_ms = heard,
+            Ok(times) => found.decision_received_ms = times,
             Err(error) => evidence
                 .missing
                 .push(format!("{member}: cannot read its cells: {error}")),
@@ -103,7 +103,7 @@ fn read_decision_times(cells: &Path) -> Result<BTreeMap<Tx, u64>, String> {
     if opened.set_aside.is_some() {
         return Err("the table is damaged".to_owned());
     }
-    let mut heard = BTreeMap::new();
+    let mut times = BTreeMap::new();
     let mut from = vec![DECISION_TIME];
     loop {
         let page = opened
@@ -111,12 +111,12 @@ fn read_decision_times(cells: &Path) -> Result<BTreeMap<Tx, u64>, String> {
             .scan(&from, Some(&[DECISION_TIME + 1]), PAGE)
             .map_err(|error| error.to_string())?;
         let Some((last, _)) = page.last() else {
-            return Ok(heard);
+            return Ok(times);
         };
         from = [last.as_slice(), &[0]].concat();
         for (key, value) in page {
             let (transaction, at) = entry(&key, &value).ok_or("malformed table entry")?;
-            heard.insert(transaction, at);
+            times.insert(transaction, at);
         }
     }
 }

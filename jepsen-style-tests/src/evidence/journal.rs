@@ -37,7 +37,7 @@ pub(crate) fn read(folder: &Path, found: &mut ParticipantEvidence) -> Result<(),
     // Opening a missing journal would create one.
     std::fs::metadata(folder).map_err(unreadable)?;
     let disk = RealDisk::open(folder).map_err(unreadable)?;
-    // Opened with the participant's options, and closed immediately.
+    // Opening the journal replays its records; the handle is dropped immediately.
     Journal::open(
         Arc::new(disk),
         Options {
@@ -55,7 +55,7 @@ pub(crate) fn read(folder: &Path, found: &mut ParticipantEvidence) -> Result<(),
 
 /// Adds the journal records of a participant without a data folder, which its processes copy to the reply log. Only a transaction's first
 /// prepare record counts, because another process may log the same prepare after the branch has ended.
-pub(super) fn take_noted(records: Vec<Record>, found: &mut ParticipantEvidence) {
+pub(super) fn add_logged_records(records: Vec<Record>, found: &mut ParticipantEvidence) {
     found.journal_whole = true;
     for record in records {
         match &record {
@@ -191,10 +191,10 @@ mod tests {
     fn a_prepare_recorded_by_two_processes_counts_once() {
         let mut found = ParticipantEvidence::default();
         let records = vec![prepared(1), committed(1), prepared(1), committed(1)];
-        take_noted(records, &mut found);
+        add_logged_records(records, &mut found);
         assert!(found.journal_whole && found.promised_after_end.is_empty());
         assert_eq!(found.terminal[&Tx(tx(1))], [Answer::Committed, Answer::Committed]);
-        take_noted(vec![aborted(2), prepared(2)], &mut found);
+        add_logged_records(vec![aborted(2), prepared(2)], &mut found);
         assert_eq!(found.promised_after_end, [Tx(tx(2))].into());
     }
 

@@ -40,20 +40,20 @@ pub(super) fn read(evidence: &mut Evidence, member: Member, log: &Path) -> io::R
     // Not necessarily UTF-8: a killed process may have written half a character.
     while lines.read_until(b'\n', &mut line)? > 0 {
         let text = String::from_utf8_lossy(&line);
-        let kept = || LogLine {
+        let log_line = || LogLine {
             member: member.to_string(),
             line: quote(&text),
         };
         if text.contains(PANIC) && panics < MAX_LINES {
             panics += 1;
-            evidence.panics.push(kept());
+            evidence.panics.push(log_line());
         }
         if ALARMS.iter().any(|alarm| text.contains(alarm)) && alarms < MAX_LINES {
             alarms += 1;
-            evidence.alarms.push(kept());
+            evidence.alarms.push(log_line());
         }
         if LOST.iter().any(|message| text.contains(message)) {
-            let (line, known) = (kept(), named.len());
+            let (line, known) = (log_line(), named.len());
             named.extend(Tx::all_in(&line.line));
             // Each transaction's first line is exempt from the limit, because the checker expects a report of every planned loss.
             if lost < MAX_LINES || named.len() > known {

@@ -115,8 +115,8 @@ impl NodeLog {
     fn save(&mut self, vote: Vote) {
         self.found.votes += 1;
         if let Some(before) = self.vote.as_ref().filter(|before| before.term > vote.term) {
-            let fell = format!("a vote of term {} after one of term {}", vote.term, before.term);
-            note(&mut self.found.repeated, || fell);
+            let regression = format!("a vote of term {} after one of term {}", vote.term, before.term);
+            note(&mut self.found.repeated, || regression);
         }
         self.check_double_vote(&vote);
         self.vote = Some(vote);
@@ -270,8 +270,11 @@ mod tests {
         assert_eq!(twice.found.repeated, ["votes for {1, 3} in term 2"]);
         let leaders = log([vote(2, 1), vote(2, 3)]);
         assert_eq!(leaders.found.repeated, ["leaders {1, 3} in term 2"]);
-        let fell = log([vote(3, 1), vote(2, 1)]);
-        assert_eq!(fell.found.repeated, ["a vote of term 2 after one of term 3"]);
+        let regression = log([vote(3, 1), vote(2, 1)]);
+        assert_eq!(
+            regression.found.repeated,
+            ["a vote of term 2 after one of term 3"]
+        );
     }
 
     #[test]

@@ -209,8 +209,8 @@ impl History {
                     operations.push((event, None));
                 }
                 Kind::Ok | Kind::Fail | Kind::Info => {
-                    if let Some(place) = open.remove(&event.process) {
-                        operations[place].1 = Some(event);
+                    if let Some(position) = open.remove(&event.process) {
+                        operations[position].1 = Some(event);
                     }
                 }
             }

@@ -19,7 +19,7 @@ const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(300);
 const QUIET: Duration = Duration::from_secs(10);
 const POLL_EVERY: Duration = Duration::from_millis(500);
 
-/// Query whether every order has been billed, which is its last effect, and no message or prepared transaction is pending.
+/// True if every order has been billed (its last effect), and no message or prepared transaction is pending.
 const IS_QUIET: &str = "select (select sum(number) from sent) = (select count(*) from (select distinct key, number from billed) effect) \
      and not exists (select from unanimo_outbox) and not exists (select from unanimo_blocked_keys) \
      and not exists (select from pg_prepared_xacts)";

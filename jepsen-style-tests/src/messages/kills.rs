@@ -80,8 +80,8 @@ impl World {
         let mut restarts = JoinSet::new();
         let mut next = Instant::now() + every;
         for turn in 0.. {
-            let (round, place) = (turn / victims.len(), turn % victims.len());
-            if place == 0 {
+            let (round, index) = (turn / victims.len(), turn % victims.len());
+            if index == 0 {
                 victims.shuffle(&mut random);
             }
             if next >= until {
@@ -93,7 +93,7 @@ impl World {
                 restarted??;
             }
             self.check()?;
-            let victim = victims[place];
+            let victim = victims[index];
             let downtime = Duration::from_millis(random.random_range(500..1500));
             let fault = match (victim, &self.network) {
                 (Victim::Broker, Some(_)) => "connections cut",

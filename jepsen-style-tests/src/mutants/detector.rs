@@ -355,18 +355,18 @@ mod tests {
             judged(Mutant::M1, invalid),
             "Caught(\"agreement: two_decisions, agreement: other\")"
         );
-        let mut troubled = result("invalid", &["two_decisions"], &[]);
-        troubled["problems"] = json!(["a process did not come up again"]);
-        assert!(judged(Mutant::M1, troubled.clone()).starts_with("Unclear"));
-        troubled["problems"] = json!([format!(
+        let mut with_problems = result("invalid", &["two_decisions"], &[]);
+        with_problems["problems"] = json!(["a process did not come up again"]);
+        assert!(judged(Mutant::M1, with_problems.clone()).starts_with("Unclear"));
+        with_problems["problems"] = json!([format!(
             "at the end: c1 exited on its own: signal: 6, {UNEXPLAINED}"
         )]);
-        assert!(judged(Mutant::M1, troubled.clone()).starts_with("Caught"));
+        assert!(judged(Mutant::M1, with_problems.clone()).starts_with("Caught"));
         // A process that does not restart explains delays, but not a second decision.
-        troubled["problems"] = json!(["kill-participant: p3 exited on its own: exit status: 1"]);
-        assert!(judged(Mutant::M1, troubled.clone()).starts_with("Caught"));
-        troubled["findings"][0]["checker"] = json!("in-doubt");
-        assert!(judged(Mutant::M1, troubled).starts_with("Unclear"));
+        with_problems["problems"] = json!(["kill-participant: p3 exited on its own: exit status: 1"]);
+        assert!(judged(Mutant::M1, with_problems.clone()).starts_with("Caught"));
+        with_problems["findings"][0]["checker"] = json!("in-doubt");
+        assert!(judged(Mutant::M1, with_problems).starts_with("Unclear"));
         assert_eq!(judged(Mutant::M1, result("valid", &[], &[])), "Escaped");
         let missing = result("unknown", &[], &["kill-leader"]);
         assert!(judged(Mutant::M1, missing.clone()).starts_with("Unclear"));

@@ -90,8 +90,10 @@ impl Campaign {
         let name = mutant.map_or_else(|| "no-bug".to_owned(), Mutant::name);
         loop {
             row.attempts += 1;
-            let place = detector.to_string().replace([' ', ',', ':', '(', ')'], "-");
-            let folder = self.folder.join(format!("{name}-{place}-{}", row.attempts));
+            let detector_name = detector.to_string().replace([' ', ',', ':', '(', ')'], "-");
+            let folder = self
+                .folder
+                .join(format!("{name}-{detector_name}-{}", row.attempts));
             let attempt = detector
                 .attempt(mutant, row.attempts, &self.executable, &folder)
                 .await?;
@@ -112,12 +114,12 @@ impl Campaign {
                 }
                 DetectorOutcome::Unclear(why) => row.note = Some(why),
             }
-            let enough = match mutant {
+            let is_at_limit = match mutant {
                 // A control run that is still inconclusive after these attempts fails the campaign.
                 None => row.attempts >= CONTROL_ATTEMPTS,
                 Some(_) => started.elapsed() >= self.timeout,
             };
-            if !detector.is_real() || enough {
+            if !detector.is_real() || is_at_limit {
                 return Ok(row);
             }
         }

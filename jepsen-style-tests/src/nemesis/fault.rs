@@ -66,7 +66,7 @@ pub trait Fault: Send {
         None
     }
 
-    /// Whether the fault may have no visible effect, because the affected processes were idle. The run then repeats it.
+    /// Whether the fault may have no visible effect, for example because the affected processes were idle. The run then repeats it.
     fn may_pass_unnoticed(&self) -> bool {
         false
     }
@@ -82,7 +82,7 @@ pub trait Fault: Send {
         Box::pin(async {})
     }
 
-    /// The replies to all messages that it sent.
+    /// The replies to all messages that this fault has sent.
     fn answers(&self) -> Vec<LateAnswers> {
         Vec::new()
     }

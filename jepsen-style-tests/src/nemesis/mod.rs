@@ -28,28 +28,28 @@ pub use fault::{Fault, InjectedFault};
 
 /// All faults, except database faults.
 pub fn all() -> Vec<Box<dyn Fault>> {
-    unless_idle(real())
+    apply_idle_mutant(non_database_faults())
 }
 
 /// All faults of database servers, for runs in which a participant has one.
 pub fn of_databases() -> Vec<Box<dyn Fault>> {
-    unless_idle(database::all())
+    apply_idle_mutant(database::all())
 }
 
 /// The faults for runs in which participants have no data folders: database faults and kills. A kill affects only
 /// the first of a participant's two processes.
 pub fn without_folders() -> Vec<Box<dyn Fault>> {
-    unless_idle(process::kills().into_iter().chain(database::all()).collect())
+    apply_idle_mutant(process::kills().into_iter().chain(database::all()).collect())
 }
 
-fn unless_idle(faults: Vec<Box<dyn Fault>>) -> Vec<Box<dyn Fault>> {
+fn apply_idle_mutant(faults: Vec<Box<dyn Fault>>) -> Vec<Box<dyn Fault>> {
     match mutants::is_on(Mutant::M30) {
         true => faults.into_iter().map(idle::IdleFault::instead_of).collect(),
         false => faults,
     }
 }
 
-fn real() -> Vec<Box<dyn Fault>> {
+fn non_database_faults() -> Vec<Box<dyn Fault>> {
     let mut faults = process::signals();
     faults.push(Box::new(transfer::LeaderTransfer::new()));
     faults.push(Box::new(membership::Membership::new()));

@@ -245,9 +245,9 @@ fn both_ways(some: &BTreeSet<Host>, others: &BTreeSet<Host>) -> Vec<Link> {
 fn not_neighbours(ring: &[Host]) -> Vec<Link> {
     let mut links = Vec::new();
     let closed = ring.len() > 3;
-    for (place, one) in ring.iter().enumerate() {
-        for (other_place, other) in ring.iter().enumerate().skip(place + 2) {
-            let around = place == 0 && other_place == ring.len() - 1;
+    for (index, one) in ring.iter().enumerate() {
+        for (other_index, other) in ring.iter().enumerate().skip(index + 2) {
+            let around = index == 0 && other_index == ring.len() - 1;
             if !(closed && around) {
                 links.extend(both_ways(&BTreeSet::from([*one]), &BTreeSet::from([*other])));
             }

@@ -29,10 +29,10 @@ impl Diallers {
             return Some(Host::Clients);
         }
         // A participant's second process listens at the next port.
-        let places = hosts.iter().flat_map(|(host, behind)| {
+        let addresses = hosts.iter().flat_map(|(host, behind)| {
             [0, 1].map(|next| (*host, SocketAddr::new(behind.ip(), behind.port() + next)))
         });
-        let listeners = places.filter_map(|(host, place)| Some((listener(place)?, host)));
+        let listeners = addresses.filter_map(|(host, address)| Some((listener(address)?, host)));
         let listeners: BTreeMap<u64, Host> = listeners.collect();
         let host_in = |process: &str| {
             let inodes = inodes(process);

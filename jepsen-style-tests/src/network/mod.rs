@@ -33,7 +33,7 @@ pub use rule::{Counts, Flapping, Reordering, Rule};
 
 /// The hosts and their links. Dropping the value removes the network; processes in it lose their connections.
 pub struct Network {
-    between: NetworkBackend,
+    backend: NetworkBackend,
 }
 
 enum NetworkBackend {
@@ -64,11 +64,11 @@ pub fn packets_unavailable() -> Option<String> {
 impl Network {
     /// A network of these hosts and the clients. Random effects of rules come from the seed.
     pub fn new(hosts: impl IntoIterator<Item = Host>, seed: Seed) -> io::Result<Self> {
-        let between = NetworkBackend::Router {
+        let backend = NetworkBackend::Router {
             router: Router::start(Traffic::new(seed))?,
             namespaces: BTreeMap::new(),
         };
-        let mut network = Self { between };
+        let mut network = Self { backend };
         network.add(Host::Clients)?;
         for host in hosts {
             network.add(host)?;
@@ -78,13 +78,13 @@ impl Network {
 
     /// A network of proxies, without hosts. The clients are in this process.
     pub fn of_proxies(seed: Seed) -> io::Result<Self> {
-        let between = NetworkBackend::Proxies(Proxies::start(seed)?);
-        Ok(Self { between })
+        let backend = NetworkBackend::Proxies(Proxies::start(seed)?);
+        Ok(Self { backend })
     }
 
     /// Adds a host. Idempotent.
     pub fn add(&mut self, host: Host) -> io::Result<()> {
-        let NetworkBackend::Router { router, namespaces } = &mut self.between else {
+        let NetworkBackend::Router { router, namespaces } = &mut self.backend else {
             return Err(io::Error::other(format!("{host} needs a proxy")));
         };
         if namespaces.contains_key(&host) {
@@ -99,7 +99,7 @@ impl Network {
 
     /// Adds a host that listens at `behind` and is reached through this listener.
     pub fn add_proxy(&self, host: Host, listener: TcpListener, behind: SocketAddr) -> io::Result<()> {
-        match &self.between {
+        match &self.backend {
             NetworkBackend::Router { .. } => Err(io::Error::other(format!("{host} needs a namespace"))),
             NetworkBackend::Proxies(proxies) => proxies.add(host, listener, behind),
         }
@@ -107,7 +107,7 @@ impl Network {
 
     /// All hosts.
     pub fn hosts(&self) -> impl Iterator<Item = Host> {
-        let hosts: Vec<Host> = match &self.between {
+        let hosts: Vec<Host> = match &self.backend {
             NetworkBackend::Router { namespaces, .. } => namespaces.keys().copied().collect(),
             NetworkBackend::Proxies(proxies) => proxies.hosts().into_iter().chain([Host::Clients]).collect(),
         };
@@ -116,13 +116,13 @@ impl Network {
 
     /// Whether each host has its own network namespace.
     pub fn has_namespaces(&self) -> bool {
-        matches!(self.between, NetworkBackend::Router { .. })
+        matches!(self.backend, NetworkBackend::Router { .. })
     }
 
     /// Runs a function in a host's namespace, on a new thread. Its connections and child processes belong to the host. With proxies,
     /// runs it on this thread.
     pub fn at<T: Send>(&self, host: Host, act: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
-        match &self.between {
+        match &self.backend {
             NetworkBackend::Router { .. } => self.namespace(host)?.inside(act),
             NetworkBackend::Proxies(_) => act(),
         }
@@ -130,7 +130,7 @@ impl Network {
 
     /// A function that moves the calling thread into a host's namespace permanently. With proxies, it does nothing.
     pub fn entrance(&self, host: Host) -> io::Result<impl Fn() -> io::Result<()> + Send + Sync + use<>> {
-        let namespace = match &self.between {
+        let namespace = match &self.backend {
             NetworkBackend::Router { .. } => Some(Arc::clone(self.namespace(host)?)),
             NetworkBackend::Proxies(_) => None,
         };
@@ -139,7 +139,7 @@ impl Network {
 
     /// Replaces the rule of these links.
     pub fn set(&self, links: &[Link], rule: Rule) {
-        match &self.between {
+        match &self.backend {
             NetworkBackend::Router { router, .. } => {
                 let now = Instant::now();
                 let mut traffic = router.traffic();
@@ -178,7 +178,7 @@ impl Network {
     pub fn counts(&self, links: &[Link]) -> Counts {
         let mut sum = Counts::default();
         for link in links {
-            sum += match &self.between {
+            sum += match &self.backend {
                 NetworkBackend::Router { router, .. } => router.traffic().counts(*link),
                 NetworkBackend::Proxies(proxies) => proxies.counts(*link),
             };
@@ -187,7 +187,7 @@ impl Network {
     }
 
     fn namespace(&self, host: Host) -> io::Result<&Arc<Namespace>> {
-        let namespace = match &self.between {
+        let namespace = match &self.backend {
             NetworkBackend::Router { namespaces, .. } => namespaces.get(&host),
             NetworkBackend::Proxies(_) => None,
         };

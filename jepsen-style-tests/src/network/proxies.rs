@@ -35,7 +35,7 @@ struct ProxyState {
     links: Mutex<BTreeMap<Link, ProxiedLinkState>>,
     /// The listen address of each host, behind its proxy.
     hosts: Mutex<BTreeMap<Host, SocketAddr>>,
-    /// Notifies of changed rules.
+    /// Wakes the tasks that wait for a link when a rule changes.
     changed: watch::Sender<()>,
     /// Finds the host that opened a connection. The mutex allows one lookup at a time, because each reads the open files of several
     /// processes, and a burst would delay those processes' replies.

@@ -37,14 +37,14 @@ impl Router {
         let (devices, new_devices) = channel();
         let (wake, woken) = UnixStream::pair()?;
         woken.set_nonblocking(true)?;
-        let carrier = RouterThread {
+        let router_thread = RouterThread {
             traffic: Arc::clone(&traffic),
             new_devices,
             woken,
             devices: BTreeMap::new(),
         };
         let thread = thread::Builder::new().name("router".to_owned()).spawn(|| {
-            if let Err(error) = carrier.carry() {
+            if let Err(error) = router_thread.run() {
                 tracing::error!(%error, "the router failed");
             }
         })?;
@@ -93,14 +93,14 @@ struct RouterThread {
 }
 
 impl RouterThread {
-    fn carry(mut self) -> io::Result<()> {
+    fn run(mut self) -> io::Result<()> {
         loop {
             let (woken, ready) = self.wait()?;
-            if woken && !self.take_devices() {
+            if woken && !self.add_new_devices() {
                 return Ok(());
             }
             for host in ready {
-                self.take(host)?;
+                self.receive_from(host)?;
             }
             self.deliver();
         }
@@ -113,11 +113,11 @@ impl RouterThread {
             None => PollTimeout::NONE,
             Some(due) => {
                 // Rounded up, to avoid repeated wake-ups directly before a packet is due.
-                let late = due
+                let timeout_ms = due
                     .saturating_duration_since(Instant::now())
                     .as_micros()
                     .div_ceil(1000);
-                u16::try_from(late).map_or(PollTimeout::MAX, PollTimeout::from)
+                u16::try_from(timeout_ms).map_or(PollTimeout::MAX, PollTimeout::from)
             }
         };
         let mut polled = vec![PollFd::new(self.woken.as_fd(), PollFlags::POLLIN)];
@@ -135,7 +135,7 @@ impl RouterThread {
     }
 
     /// Adds new devices. False once the router is dropped.
-    fn take_devices(&mut self) -> bool {
+    fn add_new_devices(&mut self) -> bool {
         let mut wakes = [0; 64];
         // The result of the read does not matter: poll reports remaining data again.
         let _ = self.woken.read(&mut wakes);
@@ -150,7 +150,7 @@ impl RouterThread {
         }
     }
 
-    fn take(&self, from: Host) -> io::Result<()> {
+    fn receive_from(&self, from: Host) -> io::Result<()> {
         let Some(device) = self.devices.get(&from) else {
             return Ok(());
         };

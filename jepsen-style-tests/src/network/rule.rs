@@ -98,22 +98,22 @@ pub struct Counts {
 }
 
 impl Counts {
-    fn each(self, other: Self, join: impl Fn(u64, u64) -> u64) -> Self {
+    fn combine(self, other: Self, operation: impl Fn(u64, u64) -> u64) -> Self {
         Self {
-            sent: join(self.sent, other.sent),
-            cut: join(self.cut, other.cut),
-            lost: join(self.lost, other.lost),
-            delayed: join(self.delayed, other.delayed),
-            duplicated: join(self.duplicated, other.duplicated),
-            overtaken: join(self.overtaken, other.overtaken),
-            overflowed: join(self.overflowed, other.overflowed),
+            sent: operation(self.sent, other.sent),
+            cut: operation(self.cut, other.cut),
+            lost: operation(self.lost, other.lost),
+            delayed: operation(self.delayed, other.delayed),
+            duplicated: operation(self.duplicated, other.duplicated),
+            overtaken: operation(self.overtaken, other.overtaken),
+            overflowed: operation(self.overflowed, other.overflowed),
         }
     }
 }
 
 impl AddAssign for Counts {
     fn add_assign(&mut self, other: Self) {
-        *self = self.each(other, |ours, theirs| ours + theirs);
+        *self = self.combine(other, |ours, theirs| ours + theirs);
     }
 }
 
@@ -121,14 +121,14 @@ impl Sub for Counts {
     type Output = Self;
 
     fn sub(self, earlier: Self) -> Self {
-        self.each(earlier, |now, then| now - then)
+        self.combine(earlier, |now, then| now - then)
     }
 }
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "of {} packets", self.sent)?;
-        let happened = [
+        let counters = [
             (self.cut, "were cut off"),
             (self.lost, "were lost"),
             (self.delayed, "were late"),
@@ -136,7 +136,7 @@ impl fmt::Display for Counts {
             (self.overtaken, "were overtaken"),
             (self.overflowed, "were dropped by a full queue"),
         ];
-        for (number, what) in happened.iter().filter(|(number, _)| *number > 0) {
+        for (number, what) in counters.iter().filter(|(number, _)| *number > 0) {
             write!(f, ", {number} {what}")?;
         }
         Ok(())

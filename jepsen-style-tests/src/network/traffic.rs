@@ -68,9 +68,9 @@ impl Traffic {
     pub(super) fn arrive(&mut self, link: Link, packet: &[u8], now: Instant) {
         let number = self.next;
         self.next += 1;
-        let room = self.in_transit.len() < QUEUE_LIMIT;
+        let has_room = self.in_transit.len() < QUEUE_LIMIT;
         let state = self.state(link, now);
-        for due in state.delivery_times(now, room) {
+        for due in state.delivery_times(now, has_room) {
             self.in_transit.push(Reverse(PacketInTransit {
                 due,
                 number,
@@ -116,26 +116,26 @@ impl Traffic {
 
 impl LinkState {
     /// Delivery times of a packet's copies: none if it is dropped.
-    fn delivery_times(&mut self, now: Instant, room: bool) -> Vec<Instant> {
+    fn delivery_times(&mut self, now: Instant, has_room: bool) -> Vec<Instant> {
         self.counts.sent += 1;
         if self.rule.is_down(now.saturating_duration_since(self.since)) {
             self.counts.cut += 1;
             return Vec::new();
         }
-        if self.chance(self.rule.loss) {
+        if self.draw_event(self.rule.loss) {
             self.counts.lost += 1;
             return Vec::new();
         }
-        if !room {
+        if !has_room {
             self.counts.overflowed += 1;
             return Vec::new();
         }
-        let late = self.lateness();
-        if late > Duration::ZERO {
+        let delay = self.draw_delay();
+        if delay > Duration::ZERO {
             self.counts.delayed += 1;
         }
-        let due = self.place(now + late);
-        if self.chance(self.rule.duplication) {
+        let due = self.schedule(now + delay);
+        if self.draw_event(self.rule.duplication) {
             self.counts.duplicated += 1;
             vec![due, due]
         } else {
@@ -144,9 +144,9 @@ impl LinkState {
     }
 
     /// Moves a delivery time behind that of earlier packets, or holds the packet back for reordering.
-    fn place(&mut self, due: Instant) -> Instant {
+    fn schedule(&mut self, due: Instant) -> Instant {
         if let Some(Reordering { share, held }) = self.rule.reordering
-            && self.chance(share)
+            && self.draw_event(share)
         {
             return due + held;
         }
@@ -154,7 +154,7 @@ impl LinkState {
         self.tail
     }
 
-    fn lateness(&mut self) -> Duration {
+    fn draw_delay(&mut self) -> Duration {
         let jitter = self.rule.jitter;
         if jitter > Duration::ZERO {
             self.rule.delay + jitter.mul_f64(self.random.random::<f64>())
@@ -164,8 +164,8 @@ impl LinkState {
     }
 
     /// Draws only if the event is possible, so that links without a rule do not consume the random stream.
-    fn chance(&mut self, share: f64) -> bool {
-        share > 0.0 && self.random.random::<f64>() < share
+    fn draw_event(&mut self, probability: f64) -> bool {
+        probability > 0.0 && self.random.random::<f64>() < probability
     }
 }
 

@@ -29,7 +29,7 @@ fn send(traffic: &mut Traffic, start: Instant, packets: u8) {
 }
 
 /// Delivers all packets, and returns their numbers in order.
-fn delivered(traffic: &mut Traffic, start: Instant) -> Vec<u8> {
+fn deliver_all(traffic: &mut Traffic, start: Instant) -> Vec<u8> {
     let end = start + Duration::from_secs(3600);
     std::iter::from_fn(|| traffic.deliver(end))
         .map(|(to, packet)| {
@@ -63,7 +63,7 @@ fn without_a_rule_packets_pass_immediately_and_in_order() {
 fn a_cut_link_drops_packets_in_one_direction() {
     let (mut traffic, start) = traffic(Rule::cut());
     send(&mut traffic, start, 10);
-    assert_eq!(delivered(&mut traffic, start), Vec::<u8>::new());
+    assert_eq!(deliver_all(&mut traffic, start), Vec::<u8>::new());
     assert_eq!(traffic.counts(link()).cut, 10);
     let back = Link {
         from: link().to,
@@ -79,7 +79,7 @@ fn a_removed_rule_has_no_effect_and_its_counters_remain() {
     send(&mut traffic, start, 5);
     traffic.set(link(), Rule::default(), start + MS * 5);
     traffic.arrive(link(), &[9], start + MS * 6);
-    assert_eq!(delivered(&mut traffic, start), [9]);
+    assert_eq!(deliver_all(&mut traffic, start), [9]);
     assert_eq!(traffic.counts(link()).cut, 5);
     assert_eq!(traffic.counts(link()).sent, 6);
 }
@@ -95,7 +95,7 @@ fn a_flapping_link_alternates_and_starts_down() {
         ..Rule::default()
     });
     send(&mut traffic, start, 12);
-    assert_eq!(delivered(&mut traffic, start), [3, 4, 8, 9]);
+    assert_eq!(deliver_all(&mut traffic, start), [3, 4, 8, 9]);
     assert_eq!(traffic.counts(link()).cut, 8);
 }
 
@@ -137,7 +137,7 @@ fn packets_are_lost_with_the_probability_of_the_rule() {
     send(&mut traffic, start, 250);
     let counts = traffic.counts(link());
     assert!((50..100).contains(&counts.lost), "{counts}");
-    let order = delivered(&mut traffic, start);
+    let order = deliver_all(&mut traffic, start);
     assert_eq!(order.len() as u64, 250 - counts.lost);
     assert!(order.is_sorted());
 }
@@ -149,7 +149,7 @@ fn duplicates_are_delivered_twice_and_counted() {
         ..Rule::default()
     });
     send(&mut traffic, start, 200);
-    let order = delivered(&mut traffic, start);
+    let order = deliver_all(&mut traffic, start);
     let counts = traffic.counts(link());
     assert_eq!(order.len() as u64, 200 + counts.duplicated);
     assert!((60..140).contains(&counts.duplicated), "{counts}");
@@ -168,7 +168,7 @@ fn packets_that_are_held_back_count_only_if_overtaken() {
     };
     let (mut busy, start) = traffic(rule);
     send(&mut busy, start, 200);
-    let order = delivered(&mut busy, start);
+    let order = deliver_all(&mut busy, start);
     assert_eq!(order.len(), 200, "no packet is lost");
     assert!(!order.is_sorted());
     let counts = busy.counts(link());
@@ -183,7 +183,7 @@ fn packets_that_are_held_back_count_only_if_overtaken() {
     for number in 0..200 {
         idle.arrive(link(), &[number], start + MS * 10 * u32::from(number));
     }
-    assert!(delivered(&mut idle, start).is_sorted());
+    assert!(deliver_all(&mut idle, start).is_sorted());
     assert_eq!(idle.counts(link()).overtaken, 0);
 }
 
@@ -198,7 +198,7 @@ fn random_effects_depend_on_the_seed() {
         };
         traffic.set(link(), rule, start);
         send(&mut traffic, start, 100);
-        delivered(&mut traffic, start)
+        deliver_all(&mut traffic, start)
     };
     assert_eq!(lost(7), lost(7));
     assert_ne!(lost(7), lost(8));
@@ -214,5 +214,5 @@ fn packets_above_the_queue_limit_are_dropped() {
         traffic.arrive(link(), &[0], start);
     }
     assert_eq!(traffic.counts(link()).overflowed, 1);
-    assert_eq!(delivered(&mut traffic, start).len(), QUEUE_LIMIT);
+    assert_eq!(deliver_all(&mut traffic, start).len(), QUEUE_LIMIT);
 }

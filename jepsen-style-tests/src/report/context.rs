@@ -6,7 +6,7 @@ use super::markup::Markup;
 use super::plot::{Axis, Plot, Size};
 use super::plots::Drawing;
 use super::run_view::RunView;
-use super::shapes::{ENDS, Shapes};
+use super::shapes::{OUTCOMES, Shapes};
 use super::words;
 use crate::checker::{Findings, Violation};
 use crate::history::{Event, Tx};
@@ -21,9 +21,9 @@ pub(super) struct Context<'a> {
 }
 
 pub(super) struct RelatedOperation<'a> {
-    pub(super) asked: &'a Event,
-    pub(super) done: Option<&'a Event>,
-    pub(super) why: Relation,
+    pub(super) invocation: &'a Event,
+    pub(super) completion: Option<&'a Event>,
+    pub(super) relation: Relation,
 }
 
 /// The relation of an operation to the bad operation.
@@ -45,10 +45,10 @@ const MAX_SHARING: usize = 20;
 const MAX_NAMED: usize = 20;
 
 /// The first operation that a violation refers to, if any.
-pub(super) fn first_bad<'a>(seen: &RunView<'a>, findings: &'a [Findings]) -> Option<Context<'a>> {
+pub(super) fn first_bad<'a>(view: &RunView<'a>, findings: &'a [Findings]) -> Option<Context<'a>> {
     let located = findings.iter().flat_map(|findings| {
         let located = findings.violations.iter().filter_map(|violation| {
-            let bad = locate(seen, violation)?;
+            let bad = locate(view, violation)?;
             Some((bad, findings.checker.as_str(), violation))
         });
         located.collect::<Vec<_>>()
@@ -57,30 +57,31 @@ pub(super) fn first_bad<'a>(seen: &RunView<'a>, findings: &'a [Findings]) -> Opt
     Some(Context {
         checker,
         violation,
-        around: around(seen, bad, violation),
+        around: around(view, bad, violation),
     })
 }
 
 /// The index of the operation that shows a violation. If the violation refers to no event, this is the last operation of the first
 /// transaction that its text names.
-fn locate(seen: &RunView<'_>, violation: &Violation) -> Option<usize> {
+fn locate(view: &RunView<'_>, violation: &Violation) -> Option<usize> {
     let at = |index: u64| {
-        let is_it = |event: &Event| event.index == index;
-        let mut operations = seen.operations.iter();
-        operations.position(|(asked, done)| is_it(asked) || done.is_some_and(is_it))
+        let has_index = |event: &Event| event.index == index;
+        let mut operations = view.operations.iter();
+        operations
+            .position(|(invocation, completion)| has_index(invocation) || completion.is_some_and(has_index))
     };
     let of = |tx: Tx| {
-        seen.operations
+        view.operations
             .iter()
             .rposition(|operation| transaction(operation) == Some(tx))
     };
-    let pointed = violation.event.and_then(at);
-    pointed.or_else(|| named(&violation.what).into_iter().find_map(of))
+    let by_event = violation.event.and_then(at);
+    by_event.or_else(|| named(&violation.what).into_iter().find_map(of))
 }
 
-fn transaction((asked, done): &(&Event, Option<&Event>)) -> Option<Tx> {
-    let completed = done.and_then(|done| done.call.transaction());
-    completed.or_else(|| asked.call.transaction())
+fn transaction((invocation, completion): &(&Event, Option<&Event>)) -> Option<Tx> {
+    let completed = completion.and_then(|completion| completion.call.transaction());
+    completed.or_else(|| invocation.call.transaction())
 }
 
 /// The transactions in a text, in order.
@@ -90,12 +91,12 @@ fn named(text: &str) -> Vec<Tx> {
         .collect()
 }
 
-fn cells((asked, _): &(&Event, Option<&Event>)) -> BTreeSet<String> {
-    asked.call.steps().iter().map(words::cell).collect()
+fn cells((invocation, _): &(&Event, Option<&Event>)) -> BTreeSet<String> {
+    invocation.call.steps().iter().map(words::cell).collect()
 }
 
-fn around<'a>(seen: &RunView<'a>, bad: usize, violation: &Violation) -> Vec<RelatedOperation<'a>> {
-    let operations = &seen.operations;
+fn around<'a>(view: &RunView<'a>, bad: usize, violation: &Violation) -> Vec<RelatedOperation<'a>> {
+    let operations = &view.operations;
     let mut txs: BTreeSet<Tx> = named(&violation.what).into_iter().collect();
     txs.extend(transaction(&operations[bad]));
     let is_named = |operation| transaction(operation).is_some_and(|tx| txs.contains(&tx));
@@ -105,24 +106,24 @@ fn around<'a>(seen: &RunView<'a>, bad: usize, violation: &Violation) -> Vec<Rela
         let own = operations.iter().filter(|operation| is_named(operation));
         own_cells = own.flat_map(cells).collect();
     }
-    let bad_span = span(seen, &operations[bad]);
+    let bad_span = span(view, &operations[bad]);
     let mut found: Vec<(u64, usize, Relation)> = Vec::new();
-    for (place, operation) in operations.iter().enumerate() {
+    for (index, operation) in operations.iter().enumerate() {
         let shared: Vec<String> = cells(operation).intersection(&own_cells).cloned().collect();
-        let why = match () {
-            () if place == bad => Relation::Bad,
+        let relation = match () {
+            () if index == bad => Relation::Bad,
             () if is_named(operation) => Relation::SameTransaction,
             () if !shared.is_empty() => Relation::SharedCells(shared),
             () => continue,
         };
-        let (from, until) = span(seen, operation);
-        let apart = from.saturating_sub(bad_span.1) + bad_span.0.saturating_sub(until);
-        found.push((apart, place, why));
+        let (from, until) = span(view, operation);
+        let distance = from.saturating_sub(bad_span.1) + bad_span.0.saturating_sub(until);
+        found.push((distance, index, relation));
     }
     // For each relation, keeps the operations closest in time to the bad one.
-    found.sort_by_key(|(apart, place, _)| (*apart, *place));
+    found.sort_by_key(|(distance, index, _)| (*distance, *index));
     let (mut sharing, mut named) = (0, 0);
-    found.retain(|(_, _, why)| match why {
+    found.retain(|(_, _, relation)| match relation {
         Relation::Bad => true,
         Relation::SameTransaction => {
             named += 1;
@@ -133,64 +134,71 @@ fn around<'a>(seen: &RunView<'a>, bad: usize, violation: &Violation) -> Vec<Rela
             sharing <= MAX_SHARING
         }
     });
-    found.sort_by_key(|(_, place, _)| *place);
-    let near = found.into_iter().map(|(_, place, why)| {
-        let (asked, done) = operations[place];
-        RelatedOperation { asked, done, why }
+    found.sort_by_key(|(_, index, _)| *index);
+    let related = found.into_iter().map(|(_, index, relation)| {
+        let (invocation, completion) = operations[index];
+        RelatedOperation {
+            invocation,
+            completion,
+            relation,
+        }
     });
-    near.collect()
+    related.collect()
 }
 
-fn span(seen: &RunView<'_>, (asked, done): &(&Event, Option<&Event>)) -> (u64, u64) {
-    (asked.time_ns, done.map_or(seen.end_ns, |done| done.time_ns))
+fn span(view: &RunView<'_>, (invocation, completion): &(&Event, Option<&Event>)) -> (u64, u64) {
+    (
+        invocation.time_ns,
+        completion.map_or(view.end_ns, |completion| completion.time_ns),
+    )
 }
 
 impl Context<'_> {
     /// Draws these operations, one per row, with the faults.
-    pub(super) fn drawing(&self, seen: &RunView<'_>) -> Drawing {
+    pub(super) fn drawing(&self, view: &RunView<'_>) -> Drawing {
         Drawing {
             name: NAME,
             caption: "The bad operation and related ones, in the order of their invocations. \
                       The numbers are those of the table."
                 .to_owned(),
-            wide: self.draw(seen, Size::Wide),
-            narrow: self.draw(seen, Size::Narrow),
+            wide: self.draw(view, Size::Wide),
+            narrow: self.draw(view, Size::Narrow),
         }
     }
 
-    fn draw(&self, seen: &RunView<'_>, size: Size) -> Markup {
+    fn draw(&self, view: &RunView<'_>, size: Size) -> Markup {
         let spans: Vec<(u64, u64)> = self
             .around
             .iter()
-            .map(|near| span(seen, &(near.asked, near.done)))
+            .map(|related| span(view, &(related.invocation, related.completion)))
             .collect();
         let from = spans.iter().map(|span| span.0).min().unwrap_or_default();
-        let until = spans.iter().map(|span| span.1).max().unwrap_or(seen.end_ns);
-        let room = (until - from) / 20;
-        let shown = (from.saturating_sub(room), until.saturating_add(room));
+        let until = spans.iter().map(|span| span.1).max().unwrap_or(view.end_ns);
+        let margin = (until - from) / 20;
+        let shown = (from.saturating_sub(margin), until.saturating_add(margin));
         let row = 16.0;
         let height = self.around.len() as f64 * row;
         let title = "Around the first bad operation";
-        let mut plot = Plot::new(size, title, shown, seen.case.faults, height, Axis::none());
-        for (_, class, text) in ENDS {
+        let mut plot = Plot::new(size, title, shown, view.case.faults, height, Axis::none());
+        for (_, class, text) in OUTCOMES {
             plot.explain(class, text);
         }
         plot.explain("bad", "bad operation");
-        for (place, near) in self.around.iter().enumerate() {
-            let y = plot.top() + (place as f64 + 0.5) * row;
-            plot.name_row(y + 4.0, &(place + 1).to_string());
-            let (from, until) = spans[place];
-            let ended = words::ended(near.done);
-            let class = ENDS
+        for (index, related) in self.around.iter().enumerate() {
+            let y = plot.top() + (index as f64 + 0.5) * row;
+            plot.name_row(y + 4.0, &(index + 1).to_string());
+            let (from, until) = spans[index];
+            let outcome = words::outcome_kind(related.completion);
+            let class = OUTCOMES
                 .iter()
-                .find(|(kind, ..)| *kind == ended)
+                .find(|(kind, ..)| *kind == outcome)
                 .map_or("info", |(_, class, _)| class);
             let mut drawn = Markup::default();
             drawn.open(
                 "g",
                 &[(
                     "class",
-                    &if near.why == Relation::Bad {
+                    &if related.relation == Relation::Bad {
                         "bars halo"
                     } else {
                         "bars"
@@ -210,15 +218,18 @@ impl Context<'_> {
 
 impl Context<'_> {
     /// The faults during the bad operation, or the last one before it.
-    pub(super) fn describe_faults(&self, seen: &RunView<'_>) -> Option<String> {
-        let bad = self.around.iter().find(|near| near.why == Relation::Bad)?;
-        let (from, until) = span(seen, &(bad.asked, bad.done));
-        let named = |(place, fault): (usize, &InjectedFault)| format!("{} {}", place + 1, fault.fault);
-        let faults = || seen.case.faults.iter().enumerate();
-        let meanwhile = faults().filter(|(_, fault)| fault.begun_ns <= until && fault.ended_ns >= from);
-        let meanwhile: Vec<String> = meanwhile.map(named).collect();
-        if !meanwhile.is_empty() {
-            return Some(format!("The operation ran during: {}.", meanwhile.join(", ")));
+    pub(super) fn describe_faults(&self, view: &RunView<'_>) -> Option<String> {
+        let bad = self
+            .around
+            .iter()
+            .find(|related| related.relation == Relation::Bad)?;
+        let (from, until) = span(view, &(bad.invocation, bad.completion));
+        let named = |(index, fault): (usize, &InjectedFault)| format!("{} {}", index + 1, fault.fault);
+        let faults = || view.case.faults.iter().enumerate();
+        let overlapping = faults().filter(|(_, fault)| fault.begun_ns <= until && fault.ended_ns >= from);
+        let overlapping: Vec<String> = overlapping.map(named).collect();
+        if !overlapping.is_empty() {
+            return Some(format!("The operation ran during: {}.", overlapping.join(", ")));
         }
         let before = faults().filter(|(_, fault)| fault.ended_ns < from);
         let last = before.max_by_key(|(_, fault)| fault.ended_ns)?;

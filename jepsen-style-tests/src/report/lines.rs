@@ -88,9 +88,9 @@ fn relevant(
         let same = known
             .get(&shape)
             .copied()
-            .filter(|place| close(&lines[*place], &line));
+            .filter(|index| is_mergeable(&lines[*index], &line));
         match same {
-            Some(place) => lines[place].times += 1,
+            Some(index) => lines[index].times += 1,
             None if lines.len() < MAX_LINES => {
                 known.insert(shape, lines.len());
                 lines.push(line);
@@ -139,7 +139,7 @@ fn shape(line: &Line) -> String {
 }
 
 /// Whether a line follows a similar one closely enough to be merged.
-fn close(known: &Line, line: &Line) -> bool {
+fn is_mergeable(known: &Line, line: &Line) -> bool {
     match (known.at_ns, line.at_ns) {
         (Some(known), Some(at)) => at - known < 5 * AROUND_NS,
         _ => false,
@@ -151,7 +151,7 @@ fn is_near(at_ns: Option<i128>, faults: &[InjectedFault]) -> bool {
     faults.iter().any(|fault| {
         [fault.begun_ns, fault.ended_ns]
             .into_iter()
-            .any(|moment| (at - i128::from(moment)).abs() <= AROUND_NS)
+            .any(|edge_ns| (at - i128::from(edge_ns)).abs() <= AROUND_NS)
     })
 }
 

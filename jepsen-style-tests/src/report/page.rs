@@ -8,7 +8,7 @@ use super::plots::Drawing;
 use super::run_view::RunView;
 use super::style;
 use super::summary::{Quantiles, Summary, missing};
-use super::words::{self, many, millis, moment, number};
+use super::words::{self, elapsed_seconds, millis, number, pluralize};
 use crate::checker::{self, Findings, Verdict};
 use crate::history::{Call, Kind};
 use crate::nemesis::InjectedFault;
@@ -16,7 +16,7 @@ use crate::nemesis::InjectedFault;
 pub(super) struct Page<'a> {
     pub(super) result: &'a RunResult,
     pub(super) summary: &'a Summary,
-    pub(super) seen: &'a RunView<'a>,
+    pub(super) view: &'a RunView<'a>,
     pub(super) drawings: &'a [Drawing],
     pub(super) bad: Option<&'a Context<'a>>,
     pub(super) logs: &'a [MemberLog],
@@ -97,28 +97,28 @@ impl Page<'_> {
 
     fn describe_run(&self) -> String {
         let (result, summary) = (self.result, self.summary);
-        let happened = summary.faults.values().sum();
-        let kinds = many(summary.faults.len() as u64, "kind");
-        let disturbed = match happened {
+        let fault_count = summary.faults.values().sum();
+        let kinds = pluralize(summary.faults.len() as u64, "kind");
+        let faults_clause = match fault_count {
             0 => "while no fault happened".to_owned(),
-            _ => format!("while {} of {kinds} happened", many(happened, "fault")),
+            _ => format!("while {} of {kinds} happened", pluralize(fault_count, "fault")),
         };
         let first = match self.bad {
             Some(bad) => format!(
                 " The first violation, found by the {} checker: {}. {}",
                 bad.checker,
                 bad.violation.what,
-                bad.describe_faults(self.seen).unwrap_or_default()
+                bad.describe_faults(self.view).unwrap_or_default()
             ),
             None => String::new(),
         };
         format!(
-            "In {} the clients of the {} workload called {} and {}, with {}, {disturbed}.{first}",
-            millis(self.seen.end_ns / words::MS),
+            "In {} the clients of the {} workload called {} and {}, with {}, {faults_clause}.{first}",
+            millis(self.view.end_ns / words::MS),
             result.workload,
-            many(result.layout.coordinators, "coordinator"),
-            many(result.layout.participants, "participant"),
-            many(summary.operations, "operation"),
+            pluralize(result.layout.coordinators, "coordinator"),
+            pluralize(result.layout.participants, "participant"),
+            pluralize(summary.operations, "operation"),
         )
     }
 
@@ -163,8 +163,8 @@ impl Page<'_> {
             (true, "#logs", "Logs"),
             (true, "#words", "Terms and files"),
         ];
-        for (_, place, name) in links.iter().filter(|(there, ..)| *there) {
-            page.element("a", &[("href", place)], name);
+        for (_, anchor, name) in links.iter().filter(|(is_shown, ..)| *is_shown) {
+            page.element("a", &[("href", anchor)], name);
         }
         page.close("nav");
     }
@@ -212,35 +212,48 @@ impl Page<'_> {
         page.raw("<div class=\"scroll\"><table class=\"cards\"><thead><tr><th class=\"number\"></th><th class=\"number\">invoked (s)</th>")
             .raw("<th class=\"number\">answered (s)</th><th class=\"number\">line</th><th>process</th><th></th><th>what</th><th>effect</th>")
             .raw("<th>in common</th></tr></thead>\n");
-        for (place, near) in bad.around.iter().enumerate() {
-            let (asked, done) = (near.asked, near.done);
+        for (index, related) in bad.around.iter().enumerate() {
+            let (invocation, completion) = (related.invocation, related.completion);
             page.open(
                 "tr",
-                &[("class", &if near.why == Relation::Bad { "bad" } else { "" })],
+                &[(
+                    "class",
+                    &if related.relation == Relation::Bad {
+                        "bad"
+                    } else {
+                        ""
+                    },
+                )],
             );
-            let call = done.map_or(&asked.call, |done| &done.call);
-            cell(page, "number", "", place + 1);
-            cell(page, "number", "invoked", moment(asked.time_ns));
+            let call = completion.map_or(&invocation.call, |completion| &completion.call);
+            cell(page, "number", "", index + 1);
+            cell(page, "number", "invoked", elapsed_seconds(invocation.time_ns));
             cell(
                 page,
                 "number",
                 "answered",
-                done.map_or("never".to_owned(), |done| moment(done.time_ns)),
+                completion.map_or("never".to_owned(), |completion| {
+                    elapsed_seconds(completion.time_ns)
+                }),
             );
-            cell(page, "number", "line", done.unwrap_or(asked).index);
-            cell(page, "number", "process", asked.process.0);
+            cell(page, "number", "line", completion.unwrap_or(invocation).index);
+            cell(page, "number", "process", invocation.process.0);
             page.open("td", &[]);
-            write_end(page, words::ended(done));
+            write_outcome(page, words::outcome_kind(completion));
             page.close("td");
             // Shows only the first cells, because an audit reads dozens.
-            let shown = if near.why == Relation::Bad { usize::MAX } else { 8 };
+            let shown = if related.relation == Relation::Bad {
+                usize::MAX
+            } else {
+                8
+            };
             let tx = call.transaction().map_or("no id".to_owned(), |tx| tx.to_string());
             page.open("td", &[("class", &"wide")])
                 .text(words::call(call, shown))
                 .raw("<br>");
             page.element("code", &[("class", &"soft")], tx).close("td");
-            cell(page, "wide", "", words::outcome(done));
-            cell(page, "common", "in common:", near.why.text());
+            cell(page, "wide", "", words::outcome(completion));
+            cell(page, "common", "in common:", related.relation.text());
             page.close("tr");
         }
         page.raw("</table></div>\n");
@@ -268,14 +281,14 @@ impl Page<'_> {
         page.raw("<div class=\"scroll\"><table class=\"cards\"><thead><tr><th class=\"number\"></th><th>fault</th><th class=\"number\">from (s)</th>")
             .raw("<th class=\"number\">for</th><th>what</th><th>evidence</th><th class=\"number\">ok, fail, info meanwhile</th>")
             .raw("<th class=\"number\">next commit after it</th></tr></thead>\n");
-        for (place, fault) in self.result.faults.iter().enumerate() {
+        for (index, fault) in self.result.faults.iter().enumerate() {
             page.open(
                 "tr",
                 &[("class", &if fault.evidence.is_some() { "" } else { "bad" })],
             );
-            cell(page, "number", "", place + 1);
+            cell(page, "number", "", index + 1);
             page.open("td", &[]).element("b", &[], &fault.fault).close("td");
-            cell(page, "number", "from", moment(fault.begun_ns));
+            cell(page, "number", "from", elapsed_seconds(fault.begun_ns));
             cell(
                 page,
                 "number",
@@ -302,26 +315,28 @@ impl Page<'_> {
 
     /// The results of operations during a fault.
     fn describe_results_during(&self, fault: &InjectedFault) -> String {
-        let ended = |kind: Kind| {
+        let count = |kind: Kind| {
             let within = |at: u64| at >= fault.begun_ns && at <= fault.ended_ns;
-            let operations = self.seen.operations.iter();
-            let ended = operations.filter(|(_, done)| {
-                done.is_some_and(|done| within(done.time_ns)) && words::ended(*done) == kind
+            let operations = self.view.operations.iter();
+            let matching = operations.filter(|(_, completion)| {
+                completion.is_some_and(|completion| within(completion.time_ns))
+                    && words::outcome_kind(*completion) == kind
             });
-            number(ended.count() as u64)
+            number(matching.count() as u64)
         };
-        [Kind::Ok, Kind::Fail, Kind::Info].map(ended).join(", ")
+        [Kind::Ok, Kind::Fail, Kind::Info].map(count).join(", ")
     }
 
     fn next_commit(&self, fault: &InjectedFault) -> String {
         // The end of the fault, as the `availability` checker defines it.
-        let over = fault.healed_ns.unwrap_or(fault.ended_ns);
-        let commits = self.seen.operations.iter().filter_map(|(_, done)| {
-            let done = done.filter(|done| done.kind == Kind::Ok && done.time_ns >= over)?;
-            matches!(done.call, Call::Transact { .. }).then_some(done.time_ns)
+        let fault_end = fault.healed_ns.unwrap_or(fault.ended_ns);
+        let commits = self.view.operations.iter().filter_map(|(_, completion)| {
+            let completion = completion
+                .filter(|completion| completion.kind == Kind::Ok && completion.time_ns >= fault_end)?;
+            matches!(completion.call, Call::Transact { .. }).then_some(completion.time_ns)
         });
         let next = commits.min();
-        next.map_or("none".to_owned(), |at| millis((at - over) / words::MS))
+        next.map_or("none".to_owned(), |at| millis((at - fault_end) / words::MS))
     }
 
     fn write_checkers(&self, page: &mut Markup) {
@@ -367,17 +382,17 @@ impl Page<'_> {
                     .map(|line| line.times)
                     .sum::<u64>()
             };
-            let says = match &log.unreadable {
+            let status = match &log.unreadable {
                 Some(error) => format!(": its log cannot be read: {error}"),
                 None => format!(
                     ": {}, {}",
-                    many(count(Level::Error), "error"),
-                    many(count(Level::Warn), "warning")
+                    pluralize(count(Level::Error), "error"),
+                    pluralize(count(Level::Warn), "warning")
                 ),
             };
             page.raw("<details><summary>")
                 .text(&log.member)
-                .element("span", &[], says)
+                .element("span", &[], status)
                 .close("summary");
             page.raw("<div class=\"scroll\"><table class=\"log\">\n");
             self.write_lines(page, log);
@@ -386,7 +401,7 @@ impl Page<'_> {
                 page.element(
                     "p",
                     &[("class", &"soft")],
-                    format!("{} left out", many(log.left_out, "more line")),
+                    format!("{} left out", pluralize(log.left_out, "more line")),
                 );
             }
             page.close("details");
@@ -396,8 +411,8 @@ impl Page<'_> {
     /// Writes a process's log lines, interleaved by time with the start and end of each fault.
     fn write_lines(&self, page: &mut Markup, log: &MemberLog) {
         let mut notes: Vec<(i128, String)> = Vec::new();
-        for (place, fault) in self.result.faults.iter().enumerate() {
-            let name = format!("{} {}", place + 1, fault.fault);
+        for (index, fault) in self.result.faults.iter().enumerate() {
+            let name = format!("{} {}", index + 1, fault.fault);
             notes.push((
                 i128::from(fault.begun_ns),
                 format!("{name} begins: {}", fault.what),
@@ -457,7 +472,7 @@ fn describe_checker(findings: &Findings) -> String {
     checker.map_or(String::new(), |checker| checker.checks().to_owned())
 }
 
-fn write_end(page: &mut Markup, kind: Kind) {
+fn write_outcome(page: &mut Markup, kind: Kind) {
     match kind {
         Kind::Ok => page.raw("<span class=\"k ok\">ok</span>"),
         Kind::Fail => page.raw("<span class=\"k fail\">fail</span>"),

@@ -80,7 +80,7 @@ impl Axis {
     pub(super) fn between(least: f64, most: f64) -> Self {
         let step = nice_step((most - least).max(1.0) / 4.0).max(1.0);
         let (first, last) = ((least / step).floor() as i64, (most / step).ceil() as i64);
-        let ticks = (first..=last).map(|place| place as f64 * step);
+        let ticks = (first..=last).map(|index| index as f64 * step);
         Self {
             scale: Scale::Linear,
             least: first as f64 * step,
@@ -225,15 +225,15 @@ impl<'a> Plot<'a> {
     fn legend_places(&self) -> Vec<(f64, usize)> {
         let (mut x, mut row) = (0.0, 0);
         let width = |text: &str| 14.0 + text.chars().count() as f64 * LETTER + 12.0;
-        let mut places = Vec::new();
+        let mut coordinates = Vec::new();
         for (_, text) in &self.legend {
             if x > 0.0 && x + width(text) > self.size.width() {
                 (x, row) = (0.0, row + 1);
             }
-            places.push((x, row));
+            coordinates.push((x, row));
             x += width(text);
         }
-        places
+        coordinates
     }
 
     fn legend_rows(&self) -> usize {
@@ -264,7 +264,7 @@ impl<'a> Plot<'a> {
 
     fn write_faults(&self, svg: &mut Markup) {
         let top = self.top();
-        for (place, fault) in self.faults_shown() {
+        for (index, fault) in self.faults_shown() {
             let (from, until) = (self.x(fault.begun_ns), self.x(fault.ended_ns));
             let class = if fault.evidence.is_some() {
                 "fault"
@@ -286,7 +286,7 @@ impl<'a> Plot<'a> {
                 .evidence
                 .as_deref()
                 .unwrap_or("unknown whether it had an effect");
-            let label = format!("{} {}: {}; {evidence}", place + 1, fault.fault, fault.what);
+            let label = format!("{} {}: {}; {evidence}", index + 1, fault.fault, fault.what);
             svg.element("title", &[], label).close("rect");
         }
         for label in &self.labels {
@@ -299,8 +299,9 @@ impl<'a> Plot<'a> {
                 ("y2", &Px(top)),
             ];
             svg.open("line", &line).close("line");
-            let place: [Attribute<'_>; 3] = [("class", &"name"), ("x", &Px(label.x + 3.0)), ("y", &Px(y))];
-            svg.element("text", &place, &label.text);
+            let attributes: [Attribute<'_>; 3] =
+                [("class", &"name"), ("x", &Px(label.x + 3.0)), ("y", &Px(y))];
+            svg.element("text", &attributes, &label.text);
         }
     }
 
@@ -323,17 +324,17 @@ impl<'a> Plot<'a> {
         let (from, until) = (self.span.0 as f64 / 1e9, self.span.1 as f64 / 1e9);
         let step = nice_step((until - from) / ticks);
         let (first, last) = ((from / step).ceil() as u64, (until / step).floor() as u64);
-        for place in first..=last {
-            let second = place as f64 * step;
+        for index in first..=last {
+            let second = index as f64 * step;
             let x = self.x((second * 1e9) as u64);
             line(svg, "grid", (x, bottom), (x, bottom + 4.0));
             let text = format!("{} s", (second * 1e6).round() / 1e6);
-            let place: [Attribute<'_>; 3] = [
+            let attributes: [Attribute<'_>; 3] = [
                 ("class", &"tick middle"),
                 ("x", &Px(x)),
                 ("y", &Px(bottom + 16.0)),
             ];
-            svg.element("text", &place, text);
+            svg.element("text", &attributes, text);
         }
         line(svg, "axis", (LEFT, bottom), (right, bottom));
     }
@@ -343,12 +344,12 @@ impl<'a> Plot<'a> {
         let mut order: Vec<(usize, &InjectedFault)> = self.faults_shown().collect();
         order.sort_by_key(|(_, fault)| fault.begun_ns);
         let mut ends: Vec<f64> = Vec::new();
-        for (place, fault) in order {
+        for (index, fault) in order {
             let x = self.x(fault.begun_ns);
             // The label goes below the last row that is occupied at `x`, so that its vertical line crosses no other label.
             let row = ends.iter().rposition(|end| *end > x).map_or(0, |row| row + 1);
-            let named = format!("{} {}", place + 1, fault.fault);
-            let numbered = (place + 1).to_string();
+            let named = format!("{} {}", index + 1, fault.fault);
+            let numbered = (index + 1).to_string();
             // The row below the names is reserved for numbers, so that a fault without room for its name may still have a label.
             let texts = match self.size {
                 Size::Wide => vec![(named, ROWS), (numbered, ROWS + 1)],

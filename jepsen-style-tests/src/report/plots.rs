@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::markup::{Markup, Px};
 use super::plot::{Axis, Plot, Size, line};
 use super::run_view::RunView;
-use super::shapes::{ENDS, Shapes};
+use super::shapes::{OUTCOMES, Shapes};
 use super::words::{self, MS};
 use super::{money, timeline};
 use crate::checker::IN_DOUBT_BOUND_MS;
@@ -26,7 +26,7 @@ type PlotFunction = fn(&RunView<'_>, Size) -> Option<Markup>;
 const MEMBERS: [&str; 5] = ["m1", "m2", "m3", "m4", "m5"];
 
 /// All plots that have data.
-pub(super) fn all(seen: &RunView<'_>) -> Vec<Drawing> {
+pub(super) fn all(view: &RunView<'_>) -> Vec<Drawing> {
     let drawings: [(&'static str, PlotFunction, String); 5] = [
         ("rate", rate, "Operations by the time of their completion, stacked by outcome.".into()),
         (
@@ -34,7 +34,7 @@ pub(super) fn all(seen: &RunView<'_>) -> Vec<Drawing> {
             latency,
             "Each operation is a point at the time of its invocation; the scale is logarithmic.".into(),
         ),
-        ("money", money::draw, money::caption(seen)),
+        ("money", money::draw, money::caption(view)),
         (
             "in-doubt",
             in_doubt,
@@ -56,31 +56,31 @@ pub(super) fn all(seen: &RunView<'_>) -> Vec<Drawing> {
             Some(Drawing {
                 name,
                 caption,
-                wide: draw(seen, Size::Wide)?,
-                narrow: draw(seen, Size::Narrow)?,
+                wide: draw(view, Size::Wide)?,
+                narrow: draw(view, Size::Narrow)?,
             })
         })
         .collect()
 }
 
-fn latency(seen: &RunView<'_>, size: Size) -> Option<Markup> {
-    let ms = |(asked, done): &(&Event, Option<&Event>)| {
-        let end = done.map_or(seen.end_ns, |done| done.time_ns);
-        end.saturating_sub(asked.time_ns) as f64 / MS as f64
+fn latency(view: &RunView<'_>, size: Size) -> Option<Markup> {
+    let ms = |(invocation, completion): &(&Event, Option<&Event>)| {
+        let end = completion.map_or(view.end_ns, |completion| completion.time_ns);
+        end.saturating_sub(invocation.time_ns) as f64 / MS as f64
     };
-    let least = seen.operations.iter().map(ms).reduce(f64::min)?;
-    let most = seen.operations.iter().map(ms).fold(0.0, f64::max);
-    let mut plot = seen.plot(
+    let least = view.operations.iter().map(ms).reduce(f64::min)?;
+    let most = view.operations.iter().map(ms).fold(0.0, f64::max);
+    let mut plot = view.plot(
         size,
         "Latency of each operation",
         260.0,
         Axis::log_ms(least, most),
     );
-    seen.explain_outcomes(&mut plot);
-    for (kind, class, _) in ENDS {
+    view.explain_outcomes(&mut plot);
+    for (kind, class, _) in OUTCOMES {
         let mut points = Shapes::new(class);
-        for operation in &seen.operations {
-            if words::ended(operation.1) == kind {
+        for operation in &view.operations {
+            if words::outcome_kind(operation.1) == kind {
                 points.point(plot.x(operation.0.time_ns), plot.y(ms(operation)));
             }
         }
@@ -98,25 +98,27 @@ fn scatter(plot: &mut Plot, points: Shapes) {
     plot.draw().add(&drawn);
 }
 
-fn rate(seen: &RunView<'_>, size: Size) -> Option<Markup> {
-    let bin_ns = bin_ns(seen.end_ns);
+fn rate(view: &RunView<'_>, size: Size) -> Option<Markup> {
+    let bin_ns = bin_ns(view.end_ns);
     let mut bins: BTreeMap<u64, [u64; 3]> = BTreeMap::new();
-    for (_, done) in &seen.operations {
-        let at = done.map_or(seen.end_ns, |done| done.time_ns);
-        let place = ENDS.iter().position(|(kind, ..)| *kind == words::ended(*done))?;
-        bins.entry(at / bin_ns).or_default()[place] += 1;
+    for (_, completion) in &view.operations {
+        let at = completion.map_or(view.end_ns, |completion| completion.time_ns);
+        let index = OUTCOMES
+            .iter()
+            .position(|(kind, ..)| *kind == words::outcome_kind(*completion))?;
+        bins.entry(at / bin_ns).or_default()[index] += 1;
     }
     let per_second = |count: u64| count as f64 * 1e9 / bin_ns as f64;
     let most = bins
         .values()
         .map(|bin| per_second(bin.iter().sum()))
         .reduce(f64::max)?;
-    let mut plot = seen.plot(size, "Operations per second", 170.0, Axis::up_to(most));
-    seen.explain_outcomes(&mut plot);
+    let mut plot = view.plot(size, "Operations per second", 170.0, Axis::up_to(most));
+    view.explain_outcomes(&mut plot);
     for (bin, counts) in &bins {
         let (left, right) = (plot.x(bin * bin_ns), plot.x((bin + 1) * bin_ns));
         let mut below = 0;
-        for (count, (_, class, _)) in counts.iter().zip(ENDS) {
+        for (count, (_, class, _)) in counts.iter().zip(OUTCOMES) {
             let (low, high) = (plot.y(per_second(below)), plot.y(per_second(below + count)));
             below += count;
             if *count == 0 {
@@ -154,20 +156,20 @@ fn bin_ns(end_ns: u64) -> u64 {
         .unwrap_or(least.max(1))
 }
 
-fn in_doubt(seen: &RunView<'_>, size: Size) -> Option<Markup> {
-    let began = seen.case.evidence.began_unix_ms?;
+fn in_doubt(view: &RunView<'_>, size: Size) -> Option<Markup> {
+    let began = view.case.evidence.began_unix_ms?;
     // Skips promises dated before the history: those of the opening transactions, and those shifted by a clock fault.
-    let times: Vec<(&String, Vec<(u64, u64)>)> = seen
+    let times: Vec<(&String, Vec<(u64, u64)>)> = view
         .case
         .evidence
         .participants
         .iter()
         .map(|(name, found)| {
-            let heard = found.promised.iter().filter_map(|(tx, promised)| {
+            let waits = found.promised.iter().filter_map(|(tx, promised)| {
                 let ms = found.decision_received_ms.get(tx)?.saturating_sub(*promised);
                 Some((promised.checked_sub(began)?.saturating_mul(MS), ms))
             });
-            (name, heard.collect())
+            (name, waits.collect())
         })
         .collect();
     let most = times
@@ -175,21 +177,21 @@ fn in_doubt(seen: &RunView<'_>, size: Size) -> Option<Markup> {
         .flat_map(|(_, times)| times.iter().map(|(_, ms)| *ms))
         .max()?;
     let axis = Axis::log_ms(1.0, most.max(IN_DOUBT_BOUND_MS) as f64);
-    let mut plot = seen.plot(size, "Time in doubt", 200.0, axis);
-    let class = |place: usize| MEMBERS[place.min(MEMBERS.len() - 1)];
-    for (place, (name, times)) in times.iter().enumerate() {
+    let mut plot = view.plot(size, "Time in doubt", 200.0, axis);
+    let class = |index: usize| MEMBERS[index.min(MEMBERS.len() - 1)];
+    for (index, (name, times)) in times.iter().enumerate() {
         let longest = times.iter().map(|(_, ms)| *ms).max().unwrap_or_default();
         plot.explain(
-            class(place),
+            class(index),
             format!("{name} (longest {})", words::millis(longest)),
         );
     }
     plot.explain("bound", "limit without a fault");
     let y = plot.y(IN_DOUBT_BOUND_MS as f64);
-    let (from, to) = ((plot.x(0), y), (plot.x(seen.end_ns), y));
+    let (from, to) = ((plot.x(0), y), (plot.x(view.end_ns), y));
     line(plot.draw(), "bound", from, to);
-    for (place, (_, times)) in times.iter().enumerate() {
-        let mut points = Shapes::new(class(place));
+    for (index, (_, times)) in times.iter().enumerate() {
+        let mut points = Shapes::new(class(index));
         for (at_ns, ms) in times {
             points.point(plot.x(*at_ns), plot.y((*ms).max(1) as f64));
         }

@@ -1,7 +1,7 @@
 //! A run, prepared for plots.
 
 use super::plot::{Axis, Plot, Size};
-use super::shapes::ENDS;
+use super::shapes::OUTCOMES;
 use super::words::{self, number};
 use crate::checker::Case;
 use crate::history::{Event, Kind};
@@ -30,17 +30,17 @@ impl<'a> RunView<'a> {
     }
 
     /// The number of operations with this result.
-    pub(super) fn ended(&self, kind: Kind) -> u64 {
-        let ended = self
+    pub(super) fn count_with(&self, kind: Kind) -> u64 {
+        let matching = self
             .operations
             .iter()
-            .filter(|(_, done)| words::ended(*done) == kind);
-        ended.count() as u64
+            .filter(|(_, completion)| words::outcome_kind(*completion) == kind);
+        matching.count() as u64
     }
 
     pub(super) fn explain_outcomes(&self, plot: &mut Plot<'_>) {
-        for (kind, class, text) in ENDS {
-            plot.explain(class, format!("{text} ({})", number(self.ended(kind))));
+        for (kind, class, text) in OUTCOMES {
+            plot.explain(class, format!("{text} ({})", number(self.count_with(kind))));
         }
     }
 }

@@ -15,7 +15,7 @@ pub(super) struct Shapes {
 }
 
 /// Each operation result with its CSS class and legend text. Rare results come last, so that they are drawn on top.
-pub(super) const ENDS: [(Kind, &str, &str); 3] = [
+pub(super) const OUTCOMES: [(Kind, &str, &str); 3] = [
     (Kind::Ok, "ok", "ok: it happened"),
     (Kind::Fail, "fail", "fail: it did not happen"),
     (Kind::Info, "info", "info: unknown outcome"),

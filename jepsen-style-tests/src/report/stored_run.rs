@@ -87,10 +87,10 @@ impl StoredRun {
         self.write_file("result.json", &text)?;
         let edn = edn::history(&self.history, &self.result.faults);
         self.write_file("history.edn", edn.as_bytes())?;
-        let seen = RunView::new(self.case());
-        let mut drawings = plots::all(&seen);
-        let bad = context::first_bad(&seen, &self.result.findings);
-        drawings.extend(bad.as_ref().map(|bad| bad.drawing(&seen)));
+        let view = RunView::new(self.case());
+        let mut drawings = plots::all(&view);
+        let bad = context::first_bad(&view, &self.result.findings);
+        drawings.extend(bad.as_ref().map(|bad| bad.drawing(&view)));
         for drawing in &drawings {
             let file = style::standalone(&drawing.wide);
             self.write_file(&format!("{}.svg", drawing.name), file.as_bytes())?;
@@ -104,7 +104,7 @@ impl StoredRun {
         let page = page::Page {
             result: &self.result,
             summary: &summary,
-            seen: &seen,
+            view: &view,
             drawings: &drawings,
             bad: bad.as_ref(),
             logs: &logs,

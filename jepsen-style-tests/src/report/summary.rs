@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::RunResult;
-use super::words::{self, many, millis, number};
+use super::words::{self, millis, number, pluralize};
 use crate::checker::{Findings, Verdict};
 use crate::history::{History, Kind};
 
@@ -75,8 +75,8 @@ impl Summary {
     pub(super) fn of(result: &RunResult, history: &History, report: &Path) -> Self {
         let mut counts: [u64; 3] = [0; 3];
         let operations = history.operations();
-        for (_, done) in &operations {
-            match words::ended(*done) {
+        for (_, completion) in &operations {
+            match words::outcome_kind(*completion) {
                 Kind::Ok => counts[0] += 1,
                 Kind::Fail => counts[1] += 1,
                 Kind::Info | Kind::Invoke => counts[2] += 1,
@@ -120,8 +120,8 @@ fn list_violations(findings: &Findings) -> Vec<ReportedViolation> {
 /// Problems of the harness and missing evidence, each prefixed with its source. Missing faults are not included.
 pub(super) fn missing(result: &RunResult) -> Vec<String> {
     let checkers = result.findings.iter().flat_map(|findings| {
-        let said = |what: &String| format!("{}: {what}", findings.checker);
-        findings.missing.iter().map(said).collect::<Vec<_>>()
+        let with_source = |what: &String| format!("{}: {what}", findings.checker);
+        findings.missing.iter().map(with_source).collect::<Vec<_>>()
     });
     let harness = result
         .problems
@@ -153,14 +153,14 @@ impl fmt::Display for Summary {
         writeln!(
             f,
             "  {}: {ok} ok, {fail} fail, {info} info",
-            many(self.operations, "operation")
+            pluralize(self.operations, "operation")
         )?;
         let faults = self.faults.iter().map(|(name, count)| format!("{name} {count}"));
-        let happened = self.faults.values().sum();
+        let fault_count = self.faults.values().sum();
         writeln!(
             f,
             "  {}: {}",
-            many(happened, "fault"),
+            pluralize(fault_count, "fault"),
             faults.collect::<Vec<_>>().join(", ")
         )?;
         for (what, times) in [("in doubt", self.in_doubt_ms), ("recovery", self.recovery_ms)] {

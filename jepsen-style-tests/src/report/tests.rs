@@ -70,19 +70,19 @@ impl ReportInput {
             began_unix_ms: Some(BEGAN_UNIX_MS),
             ..Evidence::default()
         };
-        let mut made = Self {
+        let mut input = Self {
             result: result(layout),
             history: History::default(),
             evidence,
         };
         for second in 1..=7 {
             let steps = vec![add("a", -1), add("b", 1)];
-            made.operation(0, second, second * 1_000, second * 1_000 + 100, Kind::Ok, steps);
+            input.operation(0, second, second * 1_000, second * 1_000 + 100, Kind::Ok, steps);
         }
-        made.operation(1, 8, 8_000, 8_010, Kind::Ok, vec![read("a", 40), read("b", 59)]);
-        made.operation(2, 9, 3_000, 10_000, Kind::Info, vec![add("a", -1), add("b", 1)]);
-        made.operation(3, 10, 9_000, 9_001, Kind::Fail, vec![add("z", -1), add("a", 1)]);
-        made
+        input.operation(1, 8, 8_000, 8_010, Kind::Ok, vec![read("a", 40), read("b", 59)]);
+        input.operation(2, 9, 3_000, 10_000, Kind::Info, vec![add("a", -1), add("b", 1)]);
+        input.operation(3, 10, 9_000, 9_001, Kind::Fail, vec![add("z", -1), add("a", 1)]);
+        input
     }
 
     fn operation(
@@ -113,7 +113,7 @@ impl ReportInput {
         }
     }
 
-    fn seen(&self) -> RunView<'_> {
+    fn view(&self) -> RunView<'_> {
         RunView::new(Case {
             history: &self.history,
             evidence: &self.evidence,
@@ -205,8 +205,8 @@ fn attribute<'a>(svg: &'a str, words: &[&str], name: &str) -> &'a str {
     tag[from..].split('"').next().unwrap()
 }
 
-fn drawing(made: &ReportInput, name: &str) -> String {
-    let drawings = plots::all(&made.seen());
+fn drawing(input: &ReportInput, name: &str) -> String {
+    let drawings = plots::all(&input.view());
     let drawing = drawings.iter().find(|drawing| drawing.name == name).unwrap();
     drawing.wide.as_str().to_owned()
 }
@@ -223,9 +223,9 @@ fn assert_near(found: f64, expected: f64) {
 
 #[test]
 fn a_fault_is_shaded_from_start_to_end_and_labelled() {
-    let made = ReportInput::new();
+    let input = ReportInput::new();
     for name in ["latency", "rate", "money", "in-doubt", "timeline"] {
-        let svg = drawing(&made, name);
+        let svg = drawing(&input, name);
         let number = |name| {
             attribute(&svg, &["rect ", "class=\"fault\""], name)
                 .parse::<f64>()
@@ -252,8 +252,8 @@ fn points_are_at_the_time_and_latency_of_operations() {
         })
         .collect();
     assert_eq!(points.len(), 8);
-    for (place, point) in points.iter().take(7).enumerate() {
-        assert_near(point.0, x((place as u64 + 1) * 1_000));
+    for (index, point) in points.iter().take(7).enumerate() {
+        assert_near(point.0, x((index as u64 + 1) * 1_000));
     }
     // The axis covers 1 ms to 10 s in four decades; 100 ms is in the middle, 10 ms one decade below.
     let [bottom, top] = [">1 ms</text>", ">10 s</text>"].map(|tick| {
@@ -300,7 +300,7 @@ fn the_page_describes_the_run_and_escapes_untrusted_text() {
     let folder = tempfile::tempdir().unwrap();
     let summary = ReportInput::new().write(folder.path());
     let page = std::fs::read_to_string(folder.path().join("report.html")).unwrap();
-    for said in [
+    for expected in [
         "<b>INVALID</b> A rule was broken: money lost.",
         "The operation was invoked 2.5 s after the end of 2 pause-leader.",
         "run --workload bank --seed 7",
@@ -312,7 +312,7 @@ fn the_page_describes_the_run_and_escapes_untrusted_text() {
         "The first bad operation",
         "<tr class=\"bad\"><td class=\"number\">8</td>",
     ] {
-        assert!(page.contains(said), "{said:?} is not in the page");
+        assert!(page.contains(expected), "{expected:?} is not in the page");
     }
     for absent in [
         "<script",
@@ -336,16 +336,16 @@ fn the_page_describes_the_run_and_escapes_untrusted_text() {
 #[test]
 fn the_json_summary_has_the_documented_fields() {
     let folder = tempfile::tempdir().unwrap();
-    let mut made = ReportInput::new();
+    let mut input = ReportInput::new();
     let counted = [("ms p50", 5), ("ms p99", 900), ("ms max", 1_000)].map(|(name, ms)| (name.to_owned(), ms));
-    made.result.findings.push(Findings {
+    input.result.findings.push(Findings {
         checker: "in-doubt".to_owned(),
         verdict: Verdict::Unknown,
         violations: vec![],
         missing: vec!["the clock".to_owned()],
         counted: counted.into(),
     });
-    let line: serde_json::Value = serde_json::to_value(made.write(folder.path())).unwrap();
+    let line: serde_json::Value = serde_json::to_value(input.write(folder.path())).unwrap();
     assert_eq!(line["verdict"], "invalid");
     assert_eq!(line["seed"], 7);
     assert_eq!(
@@ -404,24 +404,24 @@ fn the_response_to_a_fault_is_recovered_from_a_released_result() {
 
 #[test]
 fn the_first_bad_operation_is_found_by_its_transaction_too() {
-    let mut made = ReportInput::new();
-    let violation = &mut made.result.findings[0].violations[0];
+    let mut input = ReportInput::new();
+    let violation = &mut input.result.findings[0].violations[0];
     (violation.event, violation.what) = (None, format!("{} has no effect", tx(9)));
-    let seen = made.seen();
-    let bad = context::first_bad(&seen, &made.result.findings).unwrap();
-    let is_bad = |near: &&context::RelatedOperation<'_>| near.why == context::Relation::Bad;
-    let asked = bad.around.iter().find(is_bad).unwrap().asked;
+    let view = input.view();
+    let bad = context::first_bad(&view, &input.result.findings).unwrap();
+    let is_bad = |related: &&context::RelatedOperation<'_>| related.relation == context::Relation::Bad;
+    let invocation = bad.around.iter().find(is_bad).unwrap().invocation;
     assert_eq!(
-        (asked.call.transaction(), asked.time_ns),
+        (invocation.call.transaction(), invocation.time_ns),
         (Some(tx(9)), 3_000 * MS)
     );
-    let disturbed = bad.describe_faults(&seen).unwrap();
+    let description = bad.describe_faults(&view).unwrap();
     assert!(
-        disturbed.ends_with("1 kill-leader, 2 pause-leader."),
-        "{disturbed}"
+        description.ends_with("1 kill-leader, 2 pause-leader."),
+        "{description}"
     );
-    made.result.findings[0].violations[0].what = "something else".to_owned();
-    assert!(context::first_bad(&made.seen(), &made.result.findings).is_none());
+    input.result.findings[0].violations[0].what = "something else".to_owned();
+    assert!(context::first_bad(&input.view(), &input.result.findings).is_none());
 }
 
 #[test]
@@ -450,16 +450,16 @@ fn a_run_with_a_missing_fault_is_unknown() {
 
 #[test]
 fn the_edn_history_includes_the_faults() {
-    let made = ReportInput::new();
-    let edn = edn::history(&made.history, &made.result.faults);
+    let input = ReportInput::new();
+    let edn = edn::history(&input.history, &input.result.faults);
     let lines: Vec<&str> = edn.lines().collect();
     assert_eq!(
         lines.len(),
-        made.history.events.len() + 2 * made.result.faults.len()
+        input.history.events.len() + 2 * input.result.faults.len()
     );
-    for (place, line) in lines.iter().enumerate() {
+    for (index, line) in lines.iter().enumerate() {
         assert!(
-            line.starts_with(&format!("{{:index {place}, :time ")) && line.ends_with('}'),
+            line.starts_with(&format!("{{:index {index}, :time ")) && line.ends_with('}'),
             "{line}"
         );
     }
@@ -479,13 +479,13 @@ fn the_edn_history_includes_the_faults() {
 #[test]
 fn an_empty_run_has_a_report() {
     let folder = tempfile::tempdir().unwrap();
-    let mut made = ReportInput::new();
-    made.history.events.clear();
-    made.evidence = Evidence::default();
-    made.result.findings.clear();
-    made.result.faults.clear();
-    made.result.verdict = Verdict::Unknown;
-    let summary = made.write(folder.path());
+    let mut input = ReportInput::new();
+    input.history.events.clear();
+    input.evidence = Evidence::default();
+    input.result.findings.clear();
+    input.result.faults.clear();
+    input.result.verdict = Verdict::Unknown;
+    let summary = input.write(folder.path());
     assert_eq!(summary.operations, 0);
     let page = std::fs::read_to_string(summary.report).unwrap();
     assert!(page.contains("A fault did not happen: pause-leader"));

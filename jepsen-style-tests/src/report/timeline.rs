@@ -5,25 +5,25 @@ use std::collections::BTreeMap;
 use super::markup::Markup;
 use super::plot::{Axis, Size};
 use super::run_view::RunView;
-use super::shapes::{ENDS, Shapes};
-use super::words::{self, many};
+use super::shapes::{OUTCOMES, Shapes};
+use super::words::{self, pluralize};
 use crate::history::Process;
 
 /// Maximum number of rows.
 const LANES: usize = 32;
 
-pub(super) fn draw(seen: &RunView<'_>, size: Size) -> Option<Markup> {
-    let lanes = lanes(seen);
+pub(super) fn draw(view: &RunView<'_>, size: Size) -> Option<Markup> {
+    let lanes = lanes(view);
     let count = lanes.values().max()? + 1;
     let shown = count.min(LANES);
     let row = 14.0;
     let height = shown as f64 * row;
-    let mut plot = seen.plot(size, "What each process did", height, Axis::none());
-    seen.explain_outcomes(&mut plot);
+    let mut plot = view.plot(size, "What each process did", height, Axis::none());
+    view.explain_outcomes(&mut plot);
     if shown < count {
         plot.explain(
             "none",
-            format!("{} not shown", many((count - shown) as u64, "more row")),
+            format!("{} not shown", pluralize((count - shown) as u64, "more row")),
         );
     }
     for lane in 0..shown {
@@ -32,13 +32,13 @@ pub(super) fn draw(seen: &RunView<'_>, size: Size) -> Option<Markup> {
             plot.name_row(y + 4.0, &format!("{}", lane + 1));
         }
     }
-    for (kind, class, _) in ENDS {
+    for (kind, class, _) in OUTCOMES {
         let mut bars: BTreeMap<usize, Vec<(f64, f64)>> = BTreeMap::new();
-        for (asked, done) in &seen.operations {
-            let lane = lanes[&asked.process];
-            if lane < shown && words::ended(*done) == kind {
-                let end = done.map_or(seen.end_ns, |done| done.time_ns);
-                let (from, to) = (plot.x(asked.time_ns), plot.x(end));
+        for (invocation, completion) in &view.operations {
+            let lane = lanes[&invocation.process];
+            if lane < shown && words::outcome_kind(*completion) == kind {
+                let end = completion.map_or(view.end_ns, |completion| completion.time_ns);
+                let (from, to) = (plot.x(invocation.time_ns), plot.x(end));
                 // A minimum width and gap, so that short and consecutive operations are visible.
                 bars.entry(lane)
                     .or_default()
@@ -48,7 +48,7 @@ pub(super) fn draw(seen: &RunView<'_>, size: Size) -> Option<Markup> {
         let mut shapes = Shapes::new(class);
         for (lane, bars) in bars {
             let y = plot.top() + (lane as f64 + 0.5) * row;
-            for (from, to) in merged(bars) {
+            for (from, to) in merge(bars) {
                 shapes.bar(from, to, y);
             }
         }
@@ -62,11 +62,13 @@ pub(super) fn draw(seen: &RunView<'_>, size: Size) -> Option<Markup> {
 }
 
 /// Assigns each process the first row that is free at its start.
-fn lanes(seen: &RunView<'_>) -> BTreeMap<Process, usize> {
+fn lanes(view: &RunView<'_>) -> BTreeMap<Process, usize> {
     let mut spans: BTreeMap<Process, (u64, u64)> = BTreeMap::new();
-    for (asked, done) in &seen.operations {
-        let end = done.map_or(seen.end_ns, |done| done.time_ns);
-        let span = spans.entry(asked.process).or_insert((asked.time_ns, end));
+    for (invocation, completion) in &view.operations {
+        let end = completion.map_or(view.end_ns, |completion| completion.time_ns);
+        let span = spans
+            .entry(invocation.process)
+            .or_insert((invocation.time_ns, end));
         span.1 = span.1.max(end);
     }
     let mut in_order: Vec<_> = spans.into_iter().collect();
@@ -85,7 +87,7 @@ fn lanes(seen: &RunView<'_>) -> BTreeMap<Process, usize> {
 }
 
 /// Merges bars that are too close to be distinguished.
-fn merged(bars: Vec<(f64, f64)>) -> Vec<(f64, f64)> {
+fn merge(bars: Vec<(f64, f64)>) -> Vec<(f64, f64)> {
     let mut merged: Vec<(f64, f64)> = Vec::new();
     for (from, to) in bars {
         match merged.last_mut() {

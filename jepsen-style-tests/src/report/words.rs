@@ -13,8 +13,8 @@ pub(super) fn number(value: impl Into<i128>) -> String {
     let value = value.into();
     let digits = value.unsigned_abs().to_string();
     let mut text = String::from(if value < 0 { "−" } else { "" });
-    for (place, digit) in digits.chars().enumerate() {
-        if place > 0 && (digits.len() - place).is_multiple_of(3) {
+    for (index, digit) in digits.chars().enumerate() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
             text.push(',');
         }
         text.push(digit);
@@ -23,7 +23,7 @@ pub(super) fn number(value: impl Into<i128>) -> String {
 }
 
 /// "3 faults", "1 fault".
-pub(super) fn many(count: u64, one: &str) -> String {
+pub(super) fn pluralize(count: u64, one: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{} {one}{plural}", number(count))
 }
@@ -38,7 +38,7 @@ pub(super) fn millis(ms: u64) -> String {
 }
 
 /// Seconds since the start of the history: "12.345".
-pub(super) fn moment(ns: u64) -> String {
+pub(super) fn elapsed_seconds(ns: u64) -> String {
     format!("{}.{:03}", ns / 1_000_000_000, ns / MS % 1_000)
 }
 
@@ -56,7 +56,7 @@ pub(super) fn kind(kind: &str) -> String {
 }
 
 /// The result of an operation. Without a completion its outcome is unknown.
-pub(super) fn ended(completion: Option<&Event>) -> Kind {
+pub(super) fn outcome_kind(completion: Option<&Event>) -> Kind {
     match completion.map(|event| event.kind) {
         Some(Kind::Ok) => Kind::Ok,
         Some(Kind::Fail) => Kind::Fail,
@@ -140,9 +140,9 @@ mod tests {
             [millis(999), millis(1_240), millis(100_900)],
             ["999 ms", "1.2 s", "100 s"]
         );
-        assert_eq!(moment(12_345_678_901), "12.345");
+        assert_eq!(elapsed_seconds(12_345_678_901), "12.345");
         assert_eq!(
-            [many(1, "fault"), many(2_000, "fault")],
+            [pluralize(1, "fault"), pluralize(2_000, "fault")],
             ["1 fault", "2,000 faults"]
         );
     }

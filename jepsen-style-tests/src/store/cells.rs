@@ -16,7 +16,7 @@ use unanimo_participant::{Durable, Preparation, ResourceError, ResourceManager};
 use unanimo_table::{Batch, Checkpointer, Table, TableError};
 
 use super::locks::Locks;
-use super::steps::{changed, wants};
+use super::steps::{apply_step, required_locks};
 use crate::wire::{Cell, Effect, Step, Steps, step};
 
 /// Timeout for each lock: a few times the duration of a transaction.
@@ -124,13 +124,13 @@ impl Cells {
     /// audit would never find all cells free simultaneously.
     async fn take_locks(&self, transaction: TransactionId, steps: &[Step]) -> bool {
         let _guard = LockQueueGuard(self, transaction);
-        for (cell, want) in wants(steps) {
+        for (cell, mode) in required_locks(steps) {
             let began = Instant::now();
             loop {
                 let released = self.released.notified();
                 let timeout = {
                     let mut state = self.lock();
-                    if state.locks.take_or_wait(transaction, &cell, want) {
+                    if state.locks.take_or_wait(transaction, &cell, mode) {
                         break;
                     }
                     match state.locks.waits_for_older(transaction, &cell) {
@@ -147,13 +147,13 @@ impl Cells {
     }
 
     /// Executes steps, and buffers the changes as the transaction's uncommitted writes.
-    fn carry_out(
+    fn execute_steps(
         &self,
         transaction: TransactionId,
         steps: &[Step],
     ) -> Result<Result<(), String>, CellsError> {
         for step in steps {
-            let cell = match changed(self.seen_by(transaction, &step.cell)?, step) {
+            let cell = match apply_step(self.seen_by(transaction, &step.cell)?, step) {
                 Ok(Some(cell)) => cell,
                 Ok(None) => continue,
                 Err(reason) => return Ok(Err(reason)),
@@ -171,20 +171,20 @@ impl Cells {
     async fn promise(
         &self,
         transaction: TransactionId,
-        before: Vec<Step>,
+        earlier_steps: Vec<Step>,
         operation: Bytes,
     ) -> Result<Preparation, ResourceError> {
         let no = |reason: String| Ok(Preparation::No { reason });
-        let Ok(asked) = Steps::decode(operation) else {
+        let Ok(requested) = Steps::decode(operation) else {
             return no("the operation is not a list of steps".to_owned());
         };
-        if !self.take_locks(transaction, &asked.steps).await {
+        if !self.take_locks(transaction, &requested.steps).await {
             return no(LOCKED.to_owned());
         }
-        if let Err(reason) = self.carry_out(transaction, &asked.steps)? {
+        if let Err(reason) = self.execute_steps(transaction, &requested.steps)? {
             return no(reason);
         }
-        let steps = before.into_iter().chain(asked.steps).collect();
+        let steps = earlier_steps.into_iter().chain(requested.steps).collect();
         let redo = Steps { steps }.encode_to_vec().into();
         Ok(Preparation::Yes { redo })
     }
@@ -201,7 +201,7 @@ impl Cells {
                     Some(cell) => cell,
                     None => self.cell(&step.cell)?,
                 };
-                cells.insert(step.cell.clone(), applied(cell, step));
+                cells.insert(step.cell.clone(), apply_unchecked(cell, step));
             }
             let effect = Effect {
                 transaction: transaction.to_string(),
@@ -233,7 +233,7 @@ impl Cells {
 }
 
 /// Applies a step of a prepared branch to a cell, without checking it again.
-fn applied(mut cell: Cell, step: &Step) -> Cell {
+fn apply_unchecked(mut cell: Cell, step: &Step) -> Cell {
     match &step.action {
         Some(step::Action::Add(add)) => cell.number = cell.number.wrapping_add(add.delta),
         Some(step::Action::Append(value)) => cell.list.push(*value),
@@ -333,8 +333,8 @@ impl ResourceManager for Cells {
         }
         // Does not check the balance again, because a Yes vote cannot be revoked.
         let mut state = self.lock();
-        for (cell, want) in wants(&steps) {
-            state.locks.hold(transaction, &cell, want);
+        for (cell, mode) in required_locks(&steps) {
+            state.locks.hold(transaction, &cell, mode);
         }
         Ok(())
     }

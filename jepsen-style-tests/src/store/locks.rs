@@ -26,26 +26,26 @@ pub(super) enum LockMode {
 
 impl Locks {
     /// Acquires a lock, or joins its queue.
-    pub(super) fn take_or_wait(&mut self, transaction: TransactionId, cell: &str, want: LockMode) -> bool {
+    pub(super) fn take_or_wait(&mut self, transaction: TransactionId, cell: &str, mode: LockMode) -> bool {
         let lock = self.cells.entry(cell.to_owned()).or_default();
-        if !lock.is_free(transaction, want) {
+        if !lock.is_free(transaction, mode) {
             if !lock.waiting.iter().any(|(waiter, _)| *waiter == transaction) {
-                lock.waiting.push_back((transaction, want));
+                lock.waiting.push_back((transaction, mode));
             }
             return false;
         }
         lock.waiting.retain(|(waiter, _)| *waiter != transaction);
-        lock.hold(transaction, want);
+        lock.hold(transaction, mode);
         true
     }
 
     /// Restores a lock that a transaction held before a restart, even if it conflicts with another. A conflict arises if the previous
     /// holder's abort was applied but not yet journaled, so that both are restored.
-    pub(super) fn hold(&mut self, transaction: TransactionId, cell: &str, want: LockMode) {
+    pub(super) fn hold(&mut self, transaction: TransactionId, cell: &str, mode: LockMode) {
         self.cells
             .entry(cell.to_owned())
             .or_default()
-            .hold(transaction, want);
+            .hold(transaction, mode);
     }
 
     /// Whether an older transaction holds the lock, or precedes this one in the queue.
@@ -86,8 +86,8 @@ impl Locks {
 }
 
 impl Lock {
-    fn hold(&mut self, transaction: TransactionId, want: LockMode) {
-        match want {
+    fn hold(&mut self, transaction: TransactionId, mode: LockMode) {
+        match mode {
             LockMode::Read => self.readers.insert(transaction),
             LockMode::Write => self.writers.insert(transaction),
         };
@@ -97,21 +97,21 @@ impl Lock {
         !self.writers.is_empty() || !self.readers.is_empty() || !self.waiting.is_empty()
     }
 
-    fn is_free(&self, transaction: TransactionId, want: LockMode) -> bool {
+    fn is_free(&self, transaction: TransactionId, mode: LockMode) -> bool {
         let others_write = self.writers.iter().any(|writer| *writer != transaction);
         let others_read = self.readers.iter().any(|reader| *reader != transaction);
-        let held = match want {
+        let has_conflict = match mode {
             LockMode::Read => others_write,
             LockMode::Write => others_write || others_read,
         };
         // An upgrade ignores the queue: queued transactions may be waiting for this transaction's read lock.
-        let has_it = self.writers.contains(&transaction) || self.readers.contains(&transaction);
+        let is_holder = self.writers.contains(&transaction) || self.readers.contains(&transaction);
         let mut before = self
             .waiting
             .iter()
             .take_while(|(waiter, _)| *waiter != transaction);
-        let turn = before.all(|(_, waits)| (want, *waits) == (LockMode::Read, LockMode::Read));
-        !held && (has_it || turn)
+        let is_next = before.all(|(_, queued_mode)| (mode, *queued_mode) == (LockMode::Read, LockMode::Read));
+        !has_conflict && (is_holder || is_next)
     }
 }
 

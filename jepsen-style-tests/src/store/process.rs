@@ -123,7 +123,7 @@ pub async fn run(config: StoreConfig) -> Result<(), StoreError> {
             address: config.listen.clone(),
             source,
         })?;
-    let said = ReplyLog::open(&config.reply_log).map_err(|source| StoreError::Data {
+    let log = ReplyLog::open(&config.reply_log).map_err(|source| StoreError::Data {
         path: config.reply_log.clone(),
         source,
     })?;
@@ -131,7 +131,7 @@ pub async fn run(config: StoreConfig) -> Result<(), StoreError> {
         path: config.data.clone(),
         source,
     })?;
-    let replies = Arc::new(said);
+    let replies = Arc::new(log);
     let mut options = ParticipantOptions::new(
         config.cluster,
         config.name,
@@ -244,7 +244,7 @@ async fn serve<B: Backend>(
     let (join, incoming) = (JoinLayer::new(&participant), participant.incoming(listener));
     let router = Keepalive::default()
         .server()
-        .add_service(tap.before(participant.service()))
+        .add_service(tap.wrap(participant.service()))
         .add_service(TapServer::new(tap))
         .add_service(participant.health_service())
         .add_service(join.layer(StoreServer::new(service)));

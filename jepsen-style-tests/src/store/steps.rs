@@ -9,7 +9,7 @@ use crate::wire::{Cell, Step, step};
 pub(crate) const TOO_LITTLE: &str = "would leave less than";
 
 /// The cell after a step; None if the step only reads. The error is the reason of a No.
-pub(super) fn changed(mut cell: Cell, step: &Step) -> Result<Option<Cell>, String> {
+pub(super) fn apply_step(mut cell: Cell, step: &Step) -> Result<Option<Cell>, String> {
     match &step.action {
         Some(step::Action::Add(add)) => {
             let sum = cell.number.checked_add(add.delta);
@@ -38,8 +38,8 @@ pub(super) fn apply_all(
         let Some(cell) = cells.get_mut(&step.cell) else {
             return Err(format!("cell {} is not locked", step.cell));
         };
-        if let Some(changed) = changed(cell.clone(), step)? {
-            *cell = changed;
+        if let Some(updated) = apply_step(cell.clone(), step)? {
+            *cell = updated;
             written.insert(step.cell.clone());
         }
     }
@@ -54,20 +54,20 @@ pub(super) fn cells_read(cells: &BTreeMap<String, Cell>, steps: &[Step]) -> Vec<
 }
 
 /// The required locks, sorted by name. A write lock covers reads.
-pub(super) fn wants(steps: &[Step]) -> Vec<(String, LockMode)> {
-    let mut wants = BTreeMap::new();
+pub(super) fn required_locks(steps: &[Step]) -> Vec<(String, LockMode)> {
+    let mut locks = BTreeMap::new();
     for step in steps {
-        let want = if is_read(step) {
+        let mode = if is_read(step) {
             LockMode::Read
         } else {
             LockMode::Write
         };
-        let known = wants.entry(step.cell.clone()).or_insert(want);
-        if want == LockMode::Write {
-            *known = want;
+        let known = locks.entry(step.cell.clone()).or_insert(mode);
+        if mode == LockMode::Write {
+            *known = mode;
         }
     }
-    wants.into_iter().collect()
+    locks.into_iter().collect()
 }
 
 fn is_read(step: &Step) -> bool {

@@ -34,9 +34,9 @@ pub(super) struct Tap {
 #[derive(Default)]
 struct TapState {
     next: u64,
-    kept: BTreeMap<u64, TappedCall>,
+    recorded: BTreeMap<u64, TappedCall>,
     /// Sampling: only transactions whose ids end in this many zero bits are recorded.
-    sampled: u32,
+    sample_bits: u32,
     hold: tap::HoldRequest,
     /// Transactions whose Prepares are held.
     waiting: BTreeSet<String>,
@@ -83,7 +83,7 @@ impl Tap {
     }
 
     /// Wraps the participant's service in this tap.
-    pub(super) fn before(&self, service: ParticipantServer<Endpoint>) -> ParticipantServer<TappedService> {
+    pub(super) fn wrap(&self, service: ParticipantServer<Endpoint>) -> ParticipantServer<TappedService> {
         let inner = ParticipantClient::new(service)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -110,11 +110,11 @@ impl Tap {
         self.state().arrive(transaction, call)
     }
 
-    fn answered(&self, number: Option<u64>, answer: &Reaction) {
+    fn record_reply(&self, number: Option<u64>, answer: &Reaction) {
         let mut state = self.state();
-        if let Some(kept) = number.and_then(|number| state.kept.get_mut(&number)) {
-            kept.call.answer = answer.word();
-            kept.done = true;
+        if let Some(tapped) = number.and_then(|number| state.recorded.get_mut(&number)) {
+            tapped.call.answer = answer.word();
+            tapped.done = true;
         }
     }
 }
@@ -128,13 +128,13 @@ impl TapState {
         }
         let number = self.next;
         self.next += 1;
-        let kept = TappedCall {
+        let tapped = TappedCall {
             transaction: transaction.to_owned(),
             call,
             done: held,
         };
-        self.kept.insert(number, kept);
-        while self.kept.len() > MAX_CALLS {
+        self.recorded.insert(number, tapped);
+        while self.recorded.len() > MAX_CALLS {
             self.halve_sample();
         }
         match (held, silent) {
@@ -167,34 +167,34 @@ impl TapState {
     fn samples(&self, transaction: &str) -> bool {
         let last = transaction.get(transaction.len().saturating_sub(8)..);
         let bits = last.and_then(|last| u32::from_str_radix(last, 16).ok());
-        bits.is_none_or(|bits| bits.trailing_zeros() >= self.sampled)
+        bits.is_none_or(|bits| bits.trailing_zeros() >= self.sample_bits)
     }
 
     /// Halves the sample. Held calls are kept as long as possible.
     fn halve_sample(&mut self) {
-        if self.sampled < 32 {
-            self.sampled += 1;
-            let mut kept = std::mem::take(&mut self.kept);
-            kept.retain(|_, kept| kept.call.held || self.samples(&kept.transaction));
-            self.kept = kept;
+        if self.sample_bits < 32 {
+            self.sample_bits += 1;
+            let mut recorded = std::mem::take(&mut self.recorded);
+            recorded.retain(|_, tapped| tapped.call.held || self.samples(&tapped.transaction));
+            self.recorded = recorded;
         } else {
-            self.kept.pop_first();
+            self.recorded.pop_first();
         }
     }
 
     fn take(&mut self) -> Vec<tap::Call> {
-        let done = self.kept.iter().filter(|(_, kept)| kept.done);
+        let done = self.recorded.iter().filter(|(_, tapped)| tapped.done);
         let numbers: Vec<u64> = done.map(|(number, _)| *number).take(PAGE).collect();
         if numbers.len() < PAGE {
-            self.sampled = 0;
+            self.sample_bits = 0;
         }
-        let taken = numbers.iter().filter_map(|number| self.kept.remove(number));
-        taken.map(|kept| kept.call).collect()
+        let taken = numbers.iter().filter_map(|number| self.recorded.remove(number));
+        taken.map(|tapped| tapped.call).collect()
     }
 }
 
 /// The reply to a held call.
-async fn held<A>(silent: bool) -> Result<A, Status> {
+async fn reply_to_held<A>(silent: bool) -> Result<A, Status> {
     if silent {
         // Never replies, so that the caller times out.
         std::future::pending::<()>().await;
@@ -213,14 +213,14 @@ impl Participant for TappedService {
         let transaction = request.get_ref().transaction.clone();
         let number = match self.tap.arrive("Prepare", &transaction, &request) {
             Arrival::Forwarded(number) => number,
-            Arrival::Refused => return held(false).await,
-            Arrival::Unanswered => return held(true).await,
+            Arrival::Refused => return reply_to_held(false).await,
+            Arrival::Unanswered => return reply_to_held(true).await,
         };
         let reply = self.inner.clone().prepare(request).await;
         let answer = reply.map(Response::into_inner);
         let reaction = Reaction::to_prepare(&answer);
         self.tap.note("Prepare", &transaction, &reaction)?;
-        self.tap.answered(number, &reaction);
+        self.tap.record_reply(number, &reaction);
         answer.map(Response::new)
     }
 
@@ -228,13 +228,13 @@ impl Participant for TappedService {
         let transaction = request.get_ref().transaction.clone();
         let number = match self.tap.arrive("Commit", &transaction, &request) {
             Arrival::Forwarded(number) => number,
-            Arrival::Refused => return held(false).await,
-            Arrival::Unanswered => return held(true).await,
+            Arrival::Refused => return reply_to_held(false).await,
+            Arrival::Unanswered => return reply_to_held(true).await,
         };
         let reply = self.inner.clone().commit(request).await;
         let reaction = Reaction::to_decision(&reply);
         self.tap.note("Commit", &transaction, &reaction)?;
-        self.tap.answered(number, &reaction);
+        self.tap.record_reply(number, &reaction);
         reply
     }
 
@@ -242,11 +242,11 @@ impl Participant for TappedService {
         let transaction = request.get_ref().transaction.clone();
         let number = match self.tap.arrive("Abort", &transaction, &request) {
             Arrival::Forwarded(number) => number,
-            Arrival::Refused => return held(false).await,
-            Arrival::Unanswered => return held(true).await,
+            Arrival::Refused => return reply_to_held(false).await,
+            Arrival::Unanswered => return reply_to_held(true).await,
         };
         let reply = self.inner.clone().abort(request).await;
-        self.tap.answered(number, &Reaction::to_decision(&reply));
+        self.tap.record_reply(number, &Reaction::to_decision(&reply));
         reply
     }
 
@@ -340,10 +340,10 @@ mod tests {
             passes(&mut state, &transaction, "Prepare");
             passes(&mut state, &transaction, "Commit");
         }
-        assert!((100..=MAX_CALLS).contains(&state.kept.len()));
+        assert!((100..=MAX_CALLS).contains(&state.recorded.len()));
         let mut calls: BTreeMap<&str, u32> = BTreeMap::new();
-        for kept in state.kept.values() {
-            *calls.entry(&kept.transaction).or_default() += 1;
+        for tapped in state.recorded.values() {
+            *calls.entry(&tapped.transaction).or_default() += 1;
         }
         assert!(calls.values().filter(|calls| **calls != 2).count() <= 1);
     }

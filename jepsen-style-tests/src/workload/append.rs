@@ -8,7 +8,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 
-use super::chance::{PercentChoice, skewed};
+use super::chance::{PercentChoice, skewed_index};
 use super::money::{read, transact};
 use super::{Request, Work, Workload};
 use crate::cluster::Layout;
@@ -70,12 +70,12 @@ impl Workload for AppendWorkload {
 
 impl Work for Writer {
     fn next(&mut self) -> Request {
-        let mut lot = PercentChoice::draw(&mut self.random);
-        let call = if lot.is(ONE_SHOT) {
+        let mut choice = PercentChoice::draw(&mut self.random);
+        let call = if choice.is(ONE_SHOT) {
             self.one_shot()
-        } else if lot.is(SNAPSHOTS) {
+        } else if choice.is(SNAPSHOTS) {
             self.snapshot()
-        } else if lot.is(REVISITS) {
+        } else if choice.is(REVISITS) {
             self.revisit()
         } else {
             let names = self.some_names();
@@ -136,32 +136,32 @@ impl Writer {
     }
 
     fn append(&mut self, participant: &str) -> Step {
-        let place = self.place(participant);
+        let slot = self.draw_slot(participant);
         let mut lists = self.lists.lock().unwrap_or_else(PoisonError::into_inner);
         lists.values += 1;
         let value = lists.values;
-        let appends = lists.appends.entry((participant.to_owned(), place)).or_default();
-        let turn = *appends / MAX_APPENDS;
+        let appends = lists.appends.entry((participant.to_owned(), slot)).or_default();
+        let rotation = *appends / MAX_APPENDS;
         *appends += 1;
         Step {
             participant: participant.to_owned(),
-            cell: list(place, turn),
+            cell: list(slot, rotation),
             action: Action::Append(value),
         }
     }
 
     fn read(&mut self, participant: &str) -> Step {
-        let place = self.place(participant);
+        let slot = self.draw_slot(participant);
         let previous = self.random.random_ratio(1, PREVIOUS_IN);
         let lists = self.lists.lock().unwrap_or_else(PoisonError::into_inner);
-        let appends = lists.appends.get(&(participant.to_owned(), place)).copied();
+        let appends = lists.appends.get(&(participant.to_owned(), slot)).copied();
         // The list of the latest append, which may be full.
-        let turn = appends.unwrap_or_default().saturating_sub(1) / MAX_APPENDS;
-        let turn = turn.saturating_sub(u64::from(previous));
-        read((participant.to_owned(), list(place, turn)))
+        let rotation = appends.unwrap_or_default().saturating_sub(1) / MAX_APPENDS;
+        let rotation = rotation.saturating_sub(u64::from(previous));
+        read((participant.to_owned(), list(slot, rotation)))
     }
 
-    fn place(&mut self, participant: &str) -> u64 {
+    fn draw_slot(&mut self, participant: &str) -> u64 {
         let at_hot = self
             .layout
             .names()
@@ -169,11 +169,11 @@ impl Writer {
             .is_some_and(|first| first == participant);
         match at_hot && self.random.random_ratio(1, HOT_IN) {
             true => 0,
-            false => skewed(&mut self.random, LISTS),
+            false => skewed_index(&mut self.random, LISTS),
         }
     }
 }
 
-fn list(place: u64, turn: u64) -> String {
-    format!("list-{place}-{turn}")
+fn list(slot: u64, rotation: u64) -> String {
+    format!("list-{slot}-{rotation}")
 }

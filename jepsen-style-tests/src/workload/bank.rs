@@ -58,21 +58,23 @@ impl Workload for Bank {
 impl Work for BankClient {
     fn next(&mut self) -> Request {
         if self.random.random_ratio(1, ONE_LEAVES_LOCKS_IN) {
-            return Request::One(ClientRequest::from(self.interactive()).leaves(ClientCrash::AfterCalls));
+            return Request::One(
+                ClientRequest::from(self.interactive_transfer()).leaves(ClientCrash::AfterCalls),
+            );
         }
-        let mut lot = PercentChoice::draw(&mut self.random);
-        if lot.is(AUDITS) {
+        let mut choice = PercentChoice::draw(&mut self.random);
+        if choice.is(AUDITS) {
             audit(self.layout).into()
-        } else if lot.is(REFUSED) {
-            self.refused().into()
-        } else if lot.is(LOCAL) {
+        } else if choice.is(REFUSED) {
+            self.refused_transfer().into()
+        } else if choice.is(LOCAL) {
             self.local_transfer().into()
-        } else if lot.is(INTERACTIVE) {
-            self.interactive().into()
-        } else if lot.is(UNANSWERED) {
-            Request::One(self.unanswered())
-        } else if lot.is(AFTER_BEGIN) {
-            Request::One(ClientRequest::from(self.interactive()).leaves(ClientCrash::AfterBegin))
+        } else if choice.is(INTERACTIVE) {
+            self.interactive_transfer().into()
+        } else if choice.is(UNANSWERED) {
+            Request::One(self.unanswered_transfer())
+        } else if choice.is(AFTER_BEGIN) {
+            Request::One(ClientRequest::from(self.interactive_transfer()).leaves(ClientCrash::AfterBegin))
         } else {
             let steps = self.transfer();
             money::transact(Style::OneShot, steps).into()
@@ -94,7 +96,7 @@ impl BankClient {
     }
 
     /// A transfer that the payer's participant refuses.
-    fn refused(&mut self) -> Call {
+    fn refused_transfer(&mut self) -> Call {
         let amount = money::too_much(&mut self.random);
         money::transact(Style::OneShot, money::transfer(&self.some_accounts(), amount))
     }
@@ -118,21 +120,21 @@ impl BankClient {
     }
 
     /// An interactive transfer that reads each account before changing it. Participants are sorted by name to avoid deadlocks.
-    fn interactive(&mut self) -> Call {
+    fn interactive_transfer(&mut self) -> Call {
         let mut moves = self.transfer();
         moves.sort_by(|one, other| one.participant.cmp(&other.participant));
         let steps = moves.into_iter().flat_map(|step| {
-            let look = money::read((step.participant.clone(), step.cell.clone()));
-            [look, step]
+            let read = money::read((step.participant.clone(), step.cell.clone()));
+            [read, step]
         });
         money::transact(Style::Interactive, steps.collect())
     }
 
     /// A transfer whose client does not wait for the outcome.
-    fn unanswered(&mut self) -> ClientRequest {
+    fn unanswered_transfer(&mut self) -> ClientRequest {
         let call = match self.random.random() {
             true => money::transact(Style::OneShot, self.transfer()),
-            false => self.interactive(),
+            false => self.interactive_transfer(),
         };
         let after = Duration::from_millis(self.random.random_range(0..30));
         ClientRequest::from(call).leaves(ClientCrash::Unanswered(after))

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::chance::{PercentChoice, skewed};
+use super::chance::{PercentChoice, skewed_index};
 use super::money::{self, add, transact};
 use super::{ClientCrash, ClientRequest, Request, Work, Workload};
 use crate::cluster::Layout;
@@ -72,14 +72,14 @@ impl Workload for Booking {
     fn opening(&self, layout: Layout) -> Vec<Step> {
         let parts = Parts::of(layout);
         let mut steps = Vec::new();
-        for place in 0..PLACES {
-            let credit = if place == PLACES - 1 { 0 } else { CREDIT };
-            steps.push(add(&parts.seats, &format!("flight-{place}"), FREE));
-            steps.push(add(&parts.seats, &format!("flight-{place}-taken"), 0));
-            steps.push(add(&parts.rooms, &format!("hotel-{place}"), FREE));
-            steps.push(add(&parts.rooms, &format!("hotel-{place}-taken"), 0));
-            steps.push(add(&parts.cards, &format!("card-{place}"), credit));
-            steps.push(add(&parts.cards, &format!("card-{place}-paid"), 0));
+        for index in 0..PLACES {
+            let credit = if index == PLACES - 1 { 0 } else { CREDIT };
+            steps.push(add(&parts.seats, &format!("flight-{index}"), FREE));
+            steps.push(add(&parts.seats, &format!("flight-{index}-taken"), 0));
+            steps.push(add(&parts.rooms, &format!("hotel-{index}"), FREE));
+            steps.push(add(&parts.rooms, &format!("hotel-{index}-taken"), 0));
+            steps.push(add(&parts.cards, &format!("card-{index}"), credit));
+            steps.push(add(&parts.cards, &format!("card-{index}-paid"), 0));
         }
         steps
     }
@@ -105,18 +105,18 @@ impl Work for Traveller {
         if self.random.random_ratio(1, ONE_LEAVES_LOCKS_IN) {
             return Request::One(ClientRequest::from(self.book()).leaves(ClientCrash::AfterCalls));
         }
-        let mut lot = PercentChoice::draw(&mut self.random);
-        if lot.is(AUDITS) {
+        let mut choice = PercentChoice::draw(&mut self.random);
+        if choice.is(AUDITS) {
             return audit(self.layout).into();
         }
-        if lot.is(CANCELLED) && !self.booked.is_empty() {
+        if choice.is(CANCELLED) && !self.booked.is_empty() {
             return self.cancel().into();
         }
-        if lot.is(UNANSWERED) {
+        if choice.is(UNANSWERED) {
             let after = Duration::from_millis(self.random.random_range(0..30));
             return Request::One(ClientRequest::from(self.book()).leaves(ClientCrash::Unanswered(after)));
         }
-        if lot.is(AFTER_BEGIN) {
+        if choice.is(AFTER_BEGIN) {
             return Request::One(ClientRequest::from(self.book()).leaves(ClientCrash::AfterBegin));
         }
         let call = self.book();
@@ -148,7 +148,7 @@ impl Traveller {
     /// Books a random journey. At each participant it first reads what is available.
     fn book(&mut self) -> Call {
         let journey = Journey {
-            flight: skewed(&mut self.random, PLACES),
+            flight: skewed_index(&mut self.random, PLACES),
             hotel: self.random.random_range(0..PLACES),
             card: self.random.random_range(0..PLACES),
             price: self.random.random_range(1..=MAX_PRICE),
@@ -158,8 +158,8 @@ impl Traveller {
     }
 
     fn cancel(&mut self) -> Call {
-        let place = self.random.random_range(0..self.booked.len());
-        let journey = self.booked.swap_remove(place);
+        let index = self.random.random_range(0..self.booked.len());
+        let journey = self.booked.swap_remove(index);
         self.pending = PendingOperation::Cancellation(journey);
         transact(Style::Interactive, self.parts.steps(journey, -1))
     }
@@ -195,7 +195,7 @@ impl Parts {
             card,
             price,
         } = journey;
-        let moved = |participant: &str, cell: String, delta: i64, taken: &str| {
+        let move_steps = |participant: &str, cell: String, delta: i64, taken: &str| {
             [
                 money::read((participant.to_owned(), cell.clone())),
                 add(participant, &cell, -delta),
@@ -203,9 +203,9 @@ impl Parts {
             ]
         };
         let steps = [
-            moved(&self.seats, format!("flight-{flight}"), times, "taken"),
-            moved(&self.rooms, format!("hotel-{hotel}"), times, "taken"),
-            moved(&self.cards, format!("card-{card}"), price * times, "paid"),
+            move_steps(&self.seats, format!("flight-{flight}"), times, "taken"),
+            move_steps(&self.rooms, format!("hotel-{hotel}"), times, "taken"),
+            move_steps(&self.cards, format!("card-{card}"), price * times, "paid"),
         ];
         steps.into_iter().flatten().collect()
     }

@@ -130,15 +130,15 @@ impl Executor {
     /// changes after an unknown outcome.
     pub async fn turn(&self, process: Process, work: &mut dyn Work) -> Process {
         match work.next() {
-            Request::One(ask) => {
-                let (next, call, answer) = self.ask(process, ask).await;
+            Request::One(request) => {
+                let (next, call, answer) = self.run_request(process, request).await;
                 work.completed(&call, answer.as_ref());
                 next
             }
-            Request::Together(asks) => {
-                let all = asks
+            Request::Together(requests) => {
+                let all = requests
                     .into_iter()
-                    .map(|ask| self.ask(self.recorder.new_process(), ask));
+                    .map(|request| self.run_request(self.recorder.new_process(), request));
                 for (_, call, answer) in futures::future::join_all(all).await {
                     work.completed(&call, answer.as_ref());
                 }
@@ -149,16 +149,16 @@ impl Executor {
 
     /// Executes a call as this process. Returns the process for the next call, the call as sent, and the answer.
     pub async fn perform(&self, process: Process, call: Call) -> (Process, Call, Option<Answer>) {
-        self.ask(process, call.into()).await
+        self.run_request(process, call.into()).await
     }
 
-    async fn ask(&self, process: Process, ask: ClientRequest) -> (Process, Call, Option<Answer>) {
-        if !ask.after.is_zero() {
-            tokio::time::sleep(ask.after).await;
+    async fn run_request(&self, process: Process, request: ClientRequest) -> (Process, Call, Option<Answer>) {
+        if !request.after.is_zero() {
+            tokio::time::sleep(request.after).await;
         }
-        let mut call = ask.call;
+        let mut call = request.call;
         let pending = self.recorder.invoke(process, call.clone());
-        let outcome = match self.carry_out(&mut call, ask.through, ask.leaves).await {
+        let outcome = match self.dispatch(&mut call, request.through, request.leaves).await {
             Ok(outcome) => outcome,
             // Refused locally, before anything was sent.
             Err(error) => Outcome::Fail(None, error.to_string()),
@@ -186,7 +186,7 @@ impl Executor {
         }
     }
 
-    async fn carry_out(
+    async fn dispatch(
         &self,
         call: &mut Call,
         through: Option<u64>,
@@ -248,14 +248,14 @@ impl Executor {
         let submitted = match leaves {
             Some(ClientCrash::Unanswered(after)) => match timeout(after, submitted).await {
                 Ok(submitted) => submitted,
-                Err(_) => return went_away_unanswered(),
+                Err(_) => return unanswered_outcome(),
             },
             Some(ClientCrash::AfterBegin | ClientCrash::AfterCalls) | None => submitted.await,
         };
         match submitted {
             Ok((id, decision)) => {
                 *transaction = Some(Tx(id));
-                decided(decision)
+                outcome_of(decision)
             }
             Err(SubmitFailure::Error(error @ SubmitError::Refused { .. })) => {
                 Outcome::Fail(None, error.to_string())
@@ -371,14 +371,14 @@ fn answer(decision: Decision) -> Answer {
     }
 }
 
-pub(super) fn decided(decision: Decision) -> Outcome {
+pub(super) fn outcome_of(decision: Decision) -> Outcome {
     match answer(decision) {
         Answer::Aborted(reason) => Outcome::Fail(Some(Answer::Aborted(reason.clone())), reason),
         committed => Outcome::Ok(committed),
     }
 }
 
-pub(super) fn went_away_unanswered() -> Outcome {
+pub(super) fn unanswered_outcome() -> Outcome {
     Outcome::Info(format!("{CLIENT_GONE} without waiting for an answer"))
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use unanimo_client::{CommitError, Decision, InteractiveTransaction};
 
-use super::executor::{Outcome, decided, to_wire, went_away_unanswered};
+use super::executor::{Outcome, outcome_of, to_wire, unanswered_outcome};
 use super::{ClientCrash, Executor};
 use crate::history::{Action, Answer, CLIENT_GONE, Step, Tx};
 use crate::wire::ExecuteRequest;
@@ -26,11 +26,11 @@ impl Executor {
         steps: &mut [Step],
         leaves: Option<ClientCrash>,
     ) -> Outcome {
-        let (time, is_abandoned) = match leaves {
+        let (deadline, is_abandoned) = match leaves {
             Some(ClientCrash::AfterBegin | ClientCrash::AfterCalls) => (ABANDONED_DEADLINE, true),
             Some(ClientCrash::Unanswered(_)) | None => (self.timeout / DEADLINE_DIVISOR, false),
         };
-        let interactive = match self.client.begin(time).await {
+        let interactive = match self.client.begin(deadline).await {
             Ok(interactive) => interactive,
             // The short deadline may expire on a busy machine, or while the cluster has no leader.
             Err(error) if is_abandoned => {
@@ -54,7 +54,7 @@ impl Executor {
         match leaves {
             Some(ClientCrash::Unanswered(after)) => timeout(after, committed)
                 .await
-                .unwrap_or_else(|_| went_away_unanswered()),
+                .unwrap_or_else(|_| unanswered_outcome()),
             Some(ClientCrash::AfterBegin | ClientCrash::AfterCalls) | None => committed.await,
         }
     }
@@ -66,8 +66,8 @@ impl Executor {
             let Some(channel) = self.stores.get(participant) else {
                 return Err(format!("there is no participant {participant}"));
             };
-            let asked = visit.iter().map(to_wire).collect();
-            let mut request = tonic::Request::new(ExecuteRequest { steps: asked });
+            let wire_steps = visit.iter().map(to_wire).collect();
+            let mut request = tonic::Request::new(ExecuteRequest { steps: wire_steps });
             request.set_timeout(self.timeout / CALL_DIVISOR);
             let mut store = StoreClient::new(transaction.channel(channel.clone()));
             let reply = store
@@ -96,7 +96,7 @@ fn abandon(transaction: InteractiveTransaction, when: &str) -> Outcome {
 
 async fn commit(transaction: InteractiveTransaction, timeout: Duration) -> Outcome {
     match transaction.commit(timeout).await {
-        Ok(decision) => decided(decision),
+        Ok(decision) => outcome_of(decision),
         Err(error @ (CommitError::Unknown { .. } | CommitError::Expired { .. })) => {
             Outcome::Info(error.to_string())
         }

@@ -33,7 +33,7 @@ struct Payer {
     /// Used keys with their first requests.
     known: VecDeque<(String, Vec<Step>)>,
     /// A call whose reply was lost, to be retried next.
-    again: Option<Call>,
+    pending_retry: Option<Call>,
 }
 
 impl Workload for KeysWorkload {
@@ -52,40 +52,40 @@ impl Workload for KeysWorkload {
             random,
             keys: 0,
             known: VecDeque::new(),
-            again: None,
+            pending_retry: None,
         })
     }
 }
 
 impl Work for Payer {
     fn next(&mut self) -> Request {
-        if let Some(call) = self.again.take() {
+        if let Some(call) = self.pending_retry.take() {
             return self.through_any_node(call);
         }
-        let mut lot = PercentChoice::draw(&mut self.random);
-        if lot.is(SINGLE) {
+        let mut choice = PercentChoice::draw(&mut self.random);
+        if choice.is(SINGLE) {
             let call = self.new_key();
             return self.through_any_node(call);
         }
-        if lot.is(RETRY) && !self.known.is_empty() {
+        if choice.is(RETRY) && !self.known.is_empty() {
             let (key, steps) = self.known_key();
             return self.through_any_node(keyed(key, steps));
         }
-        if lot.is(MISMATCH) && !self.known.is_empty() {
+        if choice.is(MISMATCH) && !self.known.is_empty() {
             let (key, steps) = self.known_key();
             let other = self.other_than(&steps);
             return self.through_any_node(keyed(key, other));
         }
-        if lot.is(CONCURRENT_MISMATCH) {
+        if choice.is(CONCURRENT_MISMATCH) {
             let (key, steps) = self.take_key();
             // The winner is unknown, so the key is not remembered.
             self.known.pop_back();
             let other = self.other_than(&steps);
             return self.through_different_nodes([keyed(key.clone(), steps), keyed(key, other)]);
         }
-        if lot.is(LOST_REPLY) {
+        if choice.is(LOST_REPLY) {
             let call = self.new_key();
-            self.again = Some(call.clone());
+            self.pending_retry = Some(call.clone());
             let after = Duration::from_millis(self.random.random_range(0..30));
             return Request::One(ClientRequest::from(call).leaves(ClientCrash::Unanswered(after)));
         }
@@ -121,8 +121,8 @@ impl Payer {
     }
 
     fn known_key(&mut self) -> (String, Vec<Step>) {
-        let place = self.random.random_range(0..self.known.len());
-        self.known[place].clone()
+        let index = self.random.random_range(0..self.known.len());
+        self.known[index].clone()
     }
 
     /// The same transfer with another amount.
@@ -148,11 +148,11 @@ impl Payer {
         let mut nodes: Vec<u64> = self.layout.nodes().collect();
         nodes.shuffle(&mut self.random);
         let nodes = nodes.into_iter().cycle();
-        let asks = calls
+        let requests = calls
             .into_iter()
             .zip(nodes)
             .map(|(call, node)| ClientRequest::from(call).through(node));
-        Request::Together(asks.collect())
+        Request::Together(requests.collect())
     }
 }
 

@@ -46,8 +46,8 @@ pub(super) fn too_much(random: &mut StdRng) -> i64 {
 /// A transfer of this amount from the first account to each of the others.
 pub(super) fn transfer(accounts: &[(String, String)], amount: i64) -> Vec<Step> {
     let others = accounts.len() as i64 - 1;
-    let steps = accounts.iter().enumerate().map(|(place, (participant, cell))| {
-        let delta = if place == 0 { -amount * others } else { amount };
+    let steps = accounts.iter().enumerate().map(|(index, (participant, cell))| {
+        let delta = if index == 0 { -amount * others } else { amount };
         add(participant, cell, delta)
     });
     steps.collect()

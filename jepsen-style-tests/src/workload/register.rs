@@ -76,17 +76,17 @@ impl Work for RegisterClient {
         if let Some(request) = self.next.pop_front() {
             return request;
         }
-        let mut lot = PercentChoice::draw(&mut self.random);
-        if lot.is(LATE_QUERY) && !self.known.is_empty() {
-            let (old, _) = self.known();
+        let mut choice = PercentChoice::draw(&mut self.random);
+        if choice.is(LATE_QUERY) && !self.known.is_empty() {
+            let (old, _) = self.draw_known();
             return Request::Together(self.query_all_nodes(old, 0));
         }
-        if lot.is(RETRY) && !self.known.is_empty() {
-            let (_, call) = self.known();
+        if choice.is(RETRY) && !self.known.is_empty() {
+            let (_, call) = self.draw_known();
             return self.through_any_node(call);
         }
-        if lot.is(MISMATCH) && !self.known.is_empty() {
-            let (old, _) = self.known();
+        if choice.is(MISMATCH) && !self.known.is_empty() {
+            let (old, _) = self.draw_known();
             let other = submission(old, self.transfer());
             return self.through_any_node(other);
         }
@@ -96,12 +96,12 @@ impl Work for RegisterClient {
             self.known.pop_front();
         }
         self.known.push_back(call.clone());
-        if lot.is(ABORTED_FIRST) {
+        if choice.is(ABORTED_FIRST) {
             // A later submission under the aborted id must not commit.
             let abort = abort_of(tx, &call);
             let submit = self.through_any_node(call);
-            let questions = Request::Together(self.query_all_nodes(tx, 0));
-            self.next.extend([submit, questions]);
+            let queries = Request::Together(self.query_all_nodes(tx, 0));
+            self.next.extend([submit, queries]);
             return abort.into();
         }
         self.race(tx, call)
@@ -117,8 +117,8 @@ impl Work for RegisterClient {
             None,
         ) = (call, answer)
         {
-            let questions = self.query_all_nodes(*tx, 0);
-            self.next.push_back(Request::Together(questions));
+            let queries = self.query_all_nodes(*tx, 0);
+            self.next.push_back(Request::Together(queries));
         }
     }
 }
@@ -126,14 +126,14 @@ impl Work for RegisterClient {
 impl RegisterClient {
     /// A transaction with concurrent queries and aborts.
     fn race(&mut self, tx: Tx, call: Call) -> Request {
-        let mut asks = self.query_all_nodes(tx, MAX_RACE_DELAY_MS);
+        let mut requests = self.query_all_nodes(tx, MAX_RACE_DELAY_MS);
         if self.random.random_ratio(1, ONE_ABORTED_IN) {
             let after = self.random_delay(MAX_RACE_DELAY_MS);
-            asks.push(ClientRequest::from(abort_of(tx, &call)).after(after));
+            requests.push(ClientRequest::from(abort_of(tx, &call)).after(after));
         }
         let node = self.random.random_range(1..=self.layout.coordinators);
-        asks.insert(0, ClientRequest::from(call).through(node));
-        Request::Together(asks)
+        requests.insert(0, ClientRequest::from(call).through(node));
+        Request::Together(requests)
     }
 
     /// Queries the outcome at every node, each after a random delay of up to `within_ms`.
@@ -156,9 +156,9 @@ impl RegisterClient {
     }
 
     /// A random remembered transaction.
-    fn known(&mut self) -> (Tx, Call) {
-        let place = self.random.random_range(0..self.known.len());
-        let call = self.known[place].clone();
+    fn draw_known(&mut self) -> (Tx, Call) {
+        let index = self.random.random_range(0..self.known.len());
+        let call = self.known[index].clone();
         match call.transaction() {
             Some(tx) => (tx, call),
             None => unreachable!("every transaction here was made with an id"),

@@ -29,31 +29,31 @@ fn registers() -> RegisterWorkload {
 }
 
 /// The operations of clients that take turns, and whose transactions always commit.
-fn drawn(workload: &dyn Workload, seed: u64) -> Vec<Request> {
+fn draw_requests(workload: &dyn Workload, seed: u64) -> Vec<Request> {
     let mut clients: Vec<_> = (0..CLIENTS)
         .map(|number| workload.client(LAYOUT, number, Seed(seed).stream(&format!("client-{number}"))))
         .collect();
-    let mut drawn = Vec::new();
+    let mut requests = Vec::new();
     for turn in 0..CLIENTS * DRAWN {
         let client = &mut clients[turn % CLIENTS];
         let request = client.next();
-        for ask in asks(&request) {
-            client.completed(&ask.call, Some(&Answer::Committed));
+        for client_request in client_requests(&request) {
+            client.completed(&client_request.call, Some(&Answer::Committed));
         }
-        drawn.push(request);
+        requests.push(request);
     }
-    drawn
+    requests
 }
 
-fn asks(request: &Request) -> &[ClientRequest] {
+fn client_requests(request: &Request) -> &[ClientRequest] {
     match request {
-        Request::One(ask) => std::slice::from_ref(ask),
-        Request::Together(asks) => asks,
+        Request::One(client_request) => std::slice::from_ref(client_request),
+        Request::Together(client_requests) => client_requests,
     }
 }
 
-fn all_asks(requests: &[Request]) -> Vec<&ClientRequest> {
-    requests.iter().flat_map(asks).collect()
+fn all_client_requests(requests: &[Request]) -> Vec<&ClientRequest> {
+    requests.iter().flat_map(client_requests).collect()
 }
 
 fn members(call: &Call) -> BTreeSet<&str> {
@@ -74,17 +74,18 @@ fn delta(step: &Step) -> i64 {
     }
 }
 
-fn style(ask: &ClientRequest) -> Option<Style> {
-    match ask.call {
+fn style(client_request: &ClientRequest) -> Option<Style> {
+    match client_request.call {
         Call::Transact { style, .. } => Some(style),
         Call::Query { .. } | Call::Abort { .. } => None,
     }
 }
 
-fn leaves(asks: &[&ClientRequest]) -> [usize; 3] {
+fn count_crashes(client_requests: &[&ClientRequest]) -> [usize; 3] {
     let count = |is: fn(&ClientCrash) -> bool| {
-        asks.iter()
-            .filter(|ask| ask.leaves.as_ref().is_some_and(is))
+        client_requests
+            .iter()
+            .filter(|client_request| client_request.leaves.as_ref().is_some_and(is))
             .count()
     };
     [
@@ -108,7 +109,7 @@ fn operations_depend_on_the_seed() {
     let all: Vec<_> = all().iter().map(|workload| workload.name()).collect();
     assert_eq!(names, all);
     for make in make {
-        let [one, again, other] = [7, 7, 8].map(|seed| drawn(make().as_ref(), seed));
+        let [one, again, other] = [7, 7, 8].map(|seed| draw_requests(make().as_ref(), seed));
         let name = make().name();
         assert!(one == again, "{name}: the same seed gave different operations");
         assert!(one != other, "{name}: every seed gives the same operations");
@@ -120,10 +121,16 @@ fn every_participant_has_an_opening_state() {
     for workload in all() {
         let opening = workload.opening(LAYOUT);
         let opened: BTreeSet<_> = opening.iter().map(|step| step.participant.clone()).collect();
-        let used: BTreeSet<_> = drawn(workload.as_ref(), 7)
+        let used: BTreeSet<_> = draw_requests(workload.as_ref(), 7)
             .iter()
-            .flat_map(asks)
-            .flat_map(|ask| ask.call.steps().iter().map(|step| step.participant.clone()))
+            .flat_map(client_requests)
+            .flat_map(|client_request| {
+                client_request
+                    .call
+                    .steps()
+                    .iter()
+                    .map(|step| step.participant.clone())
+            })
             .collect();
         assert_eq!(opened, used, "{}", workload.name());
     }
@@ -132,28 +139,28 @@ fn every_participant_has_an_opening_state() {
 #[test]
 fn every_transaction_sums_to_zero() {
     for workload in [&Bank as &dyn Workload, &Booking, &KeysWorkload, &registers()] {
-        for ask in all_asks(&drawn(workload, 7)) {
-            let total: i64 = ask.call.steps().iter().map(delta).sum();
-            assert_eq!(total, 0, "{}: {ask:?}", workload.name());
+        for client_request in all_client_requests(&draw_requests(workload, 7)) {
+            let total: i64 = client_request.call.steps().iter().map(delta).sum();
+            assert_eq!(total, 0, "{}: {client_request:?}", workload.name());
         }
     }
 }
 
 #[test]
 fn the_bank_has_transfers_of_every_size_audits_refusals_and_crashed_clients() {
-    let requests = drawn(&Bank, 7);
-    let asks = all_asks(&requests);
+    let requests = draw_requests(&Bank, 7);
+    let client_requests = all_client_requests(&requests);
     let mut sizes: BTreeMap<usize, usize> = BTreeMap::new();
     let (mut audits, mut refused, mut hot) = (0, 0, 0);
-    for ask in &asks {
-        let steps = ask.call.steps();
+    for client_request in &client_requests {
+        let steps = client_request.call.steps();
         if steps.iter().all(is_read) {
             assert_eq!(steps.len(), Bank.opening(LAYOUT).len());
-            assert_eq!(style(ask), Some(Style::Interactive));
+            assert_eq!(style(client_request), Some(Style::Interactive));
             audits += 1;
             continue;
         }
-        *sizes.entry(members(&ask.call).len()).or_default() += 1;
+        *sizes.entry(members(&client_request.call).len()).or_default() += 1;
         refused += usize::from(steps.iter().map(delta).any(|delta| delta < -100_000));
         let is_hot = |step: &Step| step.participant == "p1" && step.cell == "account-0";
         hot += usize::from(steps.iter().any(is_hot));
@@ -162,23 +169,31 @@ fn the_bank_has_transfers_of_every_size_audits_refusals_and_crashed_clients() {
     assert!(sizes.values().all(|count| *count > DRAWN / 10), "{sizes:?}");
     assert!(audits > DRAWN / 50 && refused > DRAWN / 10, "{audits} {refused}");
     // Of 160 accounts, 32 at each participant, the hot one is in more than 4% of the transfers.
-    assert!(hot * 25 > asks.len(), "{hot} of {}", asks.len());
     assert!(
-        leaves(&asks).iter().all(|count| *count > 0),
-        "{:?}",
-        leaves(&asks)
+        hot * 25 > client_requests.len(),
+        "{hot} of {}",
+        client_requests.len()
     );
-    assert!(asks.iter().any(|ask| style(ask) == Some(Style::OneShot)));
+    assert!(
+        count_crashes(&client_requests).iter().all(|count| *count > 0),
+        "{:?}",
+        count_crashes(&client_requests)
+    );
+    assert!(
+        client_requests
+            .iter()
+            .any(|client_request| style(client_request) == Some(Style::OneShot))
+    );
 }
 
 #[test]
 fn lists_have_unique_values_and_a_limited_length() {
-    let requests = drawn(&AppendWorkload::default(), 7);
+    let requests = draw_requests(&AppendWorkload::default(), 7);
     let mut values = BTreeSet::new();
     let mut lists: BTreeMap<(&str, &str), u64> = BTreeMap::new();
-    let (mut one_shot, mut mixed, mut snapshots, mut comes_back) = (0, 0, 0, 0);
-    for ask in all_asks(&requests) {
-        let steps = ask.call.steps();
+    let (mut one_shot, mut mixed, mut snapshots, mut revisits) = (0, 0, 0, 0);
+    for client_request in all_client_requests(&requests) {
+        let steps = client_request.call.steps();
         for step in steps {
             if let Action::Append(value) = step.action {
                 assert!(values.insert(value), "duplicate value {value}");
@@ -188,11 +203,11 @@ fn lists_have_unique_values_and_a_limited_length() {
         let visits = steps
             .chunk_by(|one, next| one.participant == next.participant)
             .count();
-        let interactive = style(ask) == Some(Style::Interactive);
+        let interactive = style(client_request) == Some(Style::Interactive);
         one_shot += usize::from(!interactive);
         mixed += usize::from(interactive && steps.iter().any(is_read) && !steps.iter().all(is_read));
-        snapshots += usize::from(steps.iter().all(is_read) && members(&ask.call).len() == 5);
-        comes_back += usize::from(interactive && visits > members(&ask.call).len());
+        snapshots += usize::from(steps.iter().all(is_read) && members(&client_request.call).len() == 5);
+        revisits += usize::from(interactive && visits > members(&client_request.call).len());
     }
     let longest = lists.values().max().copied();
     assert_eq!(longest, Some(MAX_APPENDS));
@@ -200,23 +215,29 @@ fn lists_have_unique_values_and_a_limited_length() {
         .keys()
         .filter(|(name, cell)| *name == "p1" && cell.starts_with("list-0-"))
         .count();
-    assert!(hot > 10, "the hot list had {hot} turns");
-    for count in [one_shot, mixed, snapshots, comes_back] {
-        assert!(count > DRAWN / 10, "{one_shot} {mixed} {snapshots} {comes_back}");
+    assert!(hot > 10, "the hot list had {hot} rotations");
+    for count in [one_shot, mixed, snapshots, revisits] {
+        assert!(count > DRAWN / 10, "{one_shot} {mixed} {snapshots} {revisits}");
     }
 }
 
 #[test]
 fn keys_are_used_concurrently_through_two_nodes_and_reused_for_retries_and_other_requests() {
-    let requests = drawn(&KeysWorkload, 7);
+    let requests = draw_requests(&KeysWorkload, 7);
     let mut first: BTreeMap<&str, &[Step]> = BTreeMap::new();
     let (mut duplicates, mut conflicts, mut again, mut other) = (0, 0, 0, 0);
     for request in &requests {
-        let keys: Vec<(&str, &[Step])> = asks(request).iter().map(|ask| keyed(&ask.call)).collect();
+        let keys: Vec<(&str, &[Step])> = client_requests(request)
+            .iter()
+            .map(|client_request| keyed(&client_request.call))
+            .collect();
         if let [(key, one), (same, two)] = keys[..] {
             assert_eq!(key, same);
             assert!(!first.contains_key(key), "{key} is not new");
-            let nodes: BTreeSet<_> = asks(request).iter().filter_map(|ask| ask.through).collect();
+            let nodes: BTreeSet<_> = client_requests(request)
+                .iter()
+                .filter_map(|client_request| client_request.through)
+                .collect();
             assert_eq!(nodes.len(), 2);
             match one == two {
                 true => duplicates += 1,
@@ -233,7 +254,7 @@ fn keys_are_used_concurrently_through_two_nodes_and_reused_for_retries_and_other
     for count in [duplicates, conflicts, again, other] {
         assert!(count > DRAWN / 10, "{duplicates} {conflicts} {again} {other}");
     }
-    assert!(leaves(&all_asks(&requests))[2] > 0);
+    assert!(count_crashes(&all_client_requests(&requests))[2] > 0);
 }
 
 fn keyed(call: &Call) -> (&str, &[Step]) {
@@ -249,13 +270,13 @@ fn keyed(call: &Call) -> (&str, &[Step]) {
 
 #[test]
 fn every_node_is_queried_during_a_transaction_and_some_are_aborted() {
-    let requests = drawn(&registers(), 7);
+    let requests = draw_requests(&registers(), 7);
     let (mut races, mut aborted, mut too_late, mut repeated, mut other, mut old) = (0, 0, 0, 0, 0, 0);
     let mut submitted: BTreeMap<Tx, &[Step]> = BTreeMap::new();
     let mut aborted_first = BTreeSet::new();
     for request in &requests {
-        let asks = asks(request);
-        let calls = || asks.iter().map(|ask| &ask.call);
+        let client_requests = client_requests(request);
+        let calls = || client_requests.iter().map(|client_request| &client_request.call);
         let nodes: BTreeSet<u64> = calls()
             .filter_map(|call| match call {
                 Call::Query { node, .. } => Some(*node),
@@ -268,10 +289,10 @@ fn every_node_is_queried_during_a_transaction_and_some_are_aborted() {
         let aborts = calls().filter(|call| matches!(call, Call::Abort { .. })).count();
         let transact = calls().find(|call| matches!(call, Call::Transact { .. }));
         match (transact, submitted.get(&id)) {
-            (Some(_), Some(_)) | (None, _) if asks.len() > 1 => old += 1,
+            (Some(_), Some(_)) | (None, _) if client_requests.len() > 1 => old += 1,
             (Some(call), Some(steps)) if call.steps() == *steps => repeated += 1,
             (Some(_), Some(_)) => other += 1,
-            (Some(_), None) if asks.len() > 1 => {
+            (Some(_), None) if client_requests.len() > 1 => {
                 races += 1;
                 aborted += aborts;
             }
@@ -279,7 +300,7 @@ fn every_node_is_queried_during_a_transaction_and_some_are_aborted() {
             (Some(_), None) => panic!("no query for {request:?}"),
             (None, _) => assert!(aborted_first.insert(id)),
         }
-        if asks.len() > 1 {
+        if client_requests.len() > 1 {
             assert_eq!(nodes, BTreeSet::from([1, 2, 3]), "{request:?}");
         }
         if let Some(call) = transact {
@@ -304,24 +325,27 @@ fn a_client_without_an_answer_queries_every_node() {
     };
     client.completed(&call, None);
     let request = client.next();
-    let asked: Vec<_> = asks(&request).iter().map(|ask| ask.call.transaction()).collect();
+    let asked: Vec<_> = client_requests(&request)
+        .iter()
+        .map(|client_request| client_request.call.transaction())
+        .collect();
     assert_eq!(asked, [transaction; 3]);
 }
 
 #[test]
 fn journeys_have_three_participants_are_cancelled_and_some_cards_are_empty() {
-    let requests = drawn(&Booking, 7);
+    let requests = draw_requests(&Booking, 7);
     let (mut booked, mut cancelled, mut audits, mut on_the_empty_card) = (0, 0, 0, 0);
     let mut taken: BTreeMap<(&str, &str), i64> = BTreeMap::new();
-    for ask in all_asks(&requests) {
-        let steps = ask.call.steps();
-        assert_eq!(style(ask), Some(Style::Interactive));
+    for client_request in all_client_requests(&requests) {
+        let steps = client_request.call.steps();
+        assert_eq!(style(client_request), Some(Style::Interactive));
         if steps.iter().all(is_read) {
             assert_eq!(steps.len(), Booking.opening(LAYOUT).len());
             audits += 1;
             continue;
         }
-        assert_eq!(members(&ask.call), BTreeSet::from(["p1", "p2", "p3"]));
+        assert_eq!(members(&client_request.call), BTreeSet::from(["p1", "p2", "p3"]));
         match delta(&steps[1]) {
             -1 => booked += 1,
             1 => cancelled += 1,
@@ -333,18 +357,18 @@ fn journeys_have_three_participants_are_cancelled_and_some_cards_are_empty() {
         }
     }
     // Only booked journeys are cancelled.
-    let given = |(cell, taken): (&(&str, &str), &i64)| {
+    let is_over_cancelled = |(cell, taken): (&(&str, &str), &i64)| {
         !cell.1.contains("taken") && *taken < 0 && !cell.1.contains("paid")
     };
-    assert!(!taken.iter().any(given), "{taken:?}");
+    assert!(!taken.iter().any(is_over_cancelled), "{taken:?}");
     for count in [booked, cancelled, audits, on_the_empty_card] {
         assert!(
             count > DRAWN / 20,
             "{booked} {cancelled} {audits} {on_the_empty_card}"
         );
     }
-    let leaves = leaves(&all_asks(&requests));
-    assert!(leaves.iter().all(|count| *count > 0), "{leaves:?}");
+    let crashes = count_crashes(&all_client_requests(&requests));
+    assert!(crashes.iter().all(|count| *count > 0), "{crashes:?}");
     let empty = Booking
         .opening(LAYOUT)
         .into_iter()
@@ -358,7 +382,7 @@ fn a_failed_cancellation_is_retried() {
     let (mut booked, mut tried) = (false, 0);
     for _ in 0..DRAWN {
         let request = client.next();
-        let call = &asks(&request)[0].call;
+        let call = &client_requests(&request)[0].call;
         let books = call.steps().get(1).is_some_and(|step| delta(step) < 0);
         tried += usize::from(call.steps().get(1).is_some_and(|step| delta(step) > 0));
         // Only the first booking commits.

@@ -11,7 +11,7 @@ use jepsen_style_tests::report::{RunResult, StoredRun};
 use jepsen_style_tests::run::{Plan, run};
 use jepsen_style_tests::workload;
 
-use crate::ALONE;
+use crate::SERIAL;
 
 /// The faults that only the run without data folders injects. The run with folders injects the remaining faults. Split this way, the two
 /// runs take only slightly longer than a single run with all faults.
@@ -20,7 +20,7 @@ const WITHOUT_FOLDERS: [&str; 3] = ["database-connections", "database-user", "da
 const IN_BOTH: [&str; 2] = ["database-rollback", "database-kill"];
 
 /// Violations of time limits. CPU starvation may cause them.
-const LATE: [&str; 4] = [
+const TIMING_VIOLATIONS: [&str; 4] = [
     "slow_recovery",
     "unavailable",
     "in_doubt_too_long",
@@ -30,17 +30,21 @@ const LATE: [&str; 4] = [
 const ATTEMPTS: u32 = 3;
 
 /// Runs the bank workload until each of these faults has happened once. Returns the result with its folder.
-async fn run_bank(parent: &Path, is_asked: fn(&str) -> bool, without_folders: bool) -> (RunResult, PathBuf) {
+async fn run_bank(
+    parent: &Path,
+    is_selected: fn(&str) -> bool,
+    without_folders: bool,
+) -> (RunResult, PathBuf) {
     for attempt in 1.. {
         let folder = parent.join(format!("attempt-{attempt}"));
-        let result = run_once(&folder, is_asked, without_folders).await;
+        let result = run_once(&folder, is_selected, without_folders).await;
         if result.verdict == Verdict::Valid {
             return (result, folder);
         }
         let mut violations = result.findings.iter().flat_map(|findings| &findings.violations);
-        let is_late = violations.all(|violation| LATE.contains(&violation.kind.as_str()));
+        let is_timing_only = violations.all(|violation| TIMING_VIOLATIONS.contains(&violation.kind.as_str()));
         assert!(
-            result.verdict == Verdict::Invalid && is_late && attempt < ATTEMPTS,
+            result.verdict == Verdict::Invalid && is_timing_only && attempt < ATTEMPTS,
             "{:#?}\n{:#?}",
             result.findings,
             result.faults
@@ -49,9 +53,9 @@ async fn run_bank(parent: &Path, is_asked: fn(&str) -> bool, without_folders: bo
     unreachable!("the attempts are limited")
 }
 
-async fn run_once(folder: &Path, is_asked: fn(&str) -> bool, without_folders: bool) -> RunResult {
+async fn run_once(folder: &Path, is_selected: fn(&str) -> bool, without_folders: bool) -> RunResult {
     let mut faults = nemesis::of_databases();
-    faults.retain(|fault| is_asked(fault.name()));
+    faults.retain(|fault| is_selected(fault.name()));
     for fault in &faults {
         assert_eq!(
             fault.unavailable(),
@@ -89,18 +93,18 @@ async fn run_once(folder: &Path, is_asked: fn(&str) -> bool, without_folders: bo
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_processes_without_folders_survive_faults_of_their_databases() {
-    let _alone = ALONE.lock().await;
+    let _serial = SERIAL.lock().await;
     let folder = tempfile::tempdir().unwrap();
-    let is_asked = |name: &str| WITHOUT_FOLDERS.contains(&name) || IN_BOTH.contains(&name);
-    run_bank(folder.path(), is_asked, true).await;
+    let is_selected = |name: &str| WITHOUT_FOLDERS.contains(&name) || IN_BOTH.contains(&name);
+    run_bank(folder.path(), is_selected, true).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_bank_survives_faults_of_its_databases_and_an_unexplained_loss_is_found() {
-    let _alone = ALONE.lock().await;
+    let _serial = SERIAL.lock().await;
     let folder = tempfile::tempdir().unwrap();
-    let is_asked = |name: &str| !WITHOUT_FOLDERS.contains(&name);
-    let (mut result, folder) = run_bank(folder.path(), is_asked, false).await;
+    let is_selected = |name: &str| !WITHOUT_FOLDERS.contains(&name);
+    let (mut result, folder) = run_bank(folder.path(), is_selected, false).await;
 
     // Once the rollback is removed from the recorded faults, the checker has to report the lost promise as a violation.
     result.faults.retain(|fault| fault.fault != "database-rollback");
@@ -115,6 +119,6 @@ async fn the_bank_survives_faults_of_its_databases_and_an_unexplained_loss_is_fo
         .collect();
     assert!(kinds.contains(&"promise_lost"), "{kinds:?}");
     // With the fault removed from the result, the delays that it caused count as violations, too.
-    kinds.retain(|kind| !LATE.contains(kind));
+    kinds.retain(|kind| !TIMING_VIOLATIONS.contains(kind));
     assert!(kinds.iter().all(|kind| *kind == "promise_lost"), "{kinds:?}");
 }

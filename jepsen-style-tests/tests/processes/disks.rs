@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 use crate::{LAYOUT, TIMEOUT};
 
 /// Serialises these tests. A test of another module may run at the same time, because both mostly wait.
-static ALONE: Mutex<()> = Mutex::const_new(());
+static SERIAL: Mutex<()> = Mutex::const_new(());
 
 /// How long a fault without an effect is retried. One attempt with a failed sync may take three minutes.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(600);
@@ -102,8 +102,8 @@ fn write(cluster: &Cluster, folder: &Path) -> JoinHandle<()> {
 }
 
 /// Injects these faults on the best network that the machine supports, and runs checkers on their evidence.
-fn inject_all(names: &'static [&'static str], judges: &[&str], seed: u64) {
-    let _alone = ALONE.blocking_lock();
+fn inject_all(names: &'static [&'static str], checkers: &[&str], seed: u64) {
+    let _serial = SERIAL.blocking_lock();
     let folder = tempfile::tempdir().unwrap();
     let (place, addresses) = Place::best(LAYOUT, Seed(seed)).unwrap();
     let runtime = place.clients_runtime().unwrap();
@@ -114,7 +114,7 @@ fn inject_all(names: &'static [&'static str], judges: &[&str], seed: u64) {
     let injected = runtime.block_on(injecting).unwrap();
     runtime.shutdown_background();
     assert_cleaned_up(folder.path());
-    judge(&injected, judges);
+    judge(&injected, checkers);
 }
 
 /// Checks that no mount, copy or strace log is left.
@@ -131,7 +131,7 @@ fn assert_cleaned_up(folder: &Path) {
 }
 
 /// Checks that these checkers find no violation, and that evidence of the faults is complete.
-fn judge(injected: &[InjectedFault], judges: &[&str]) {
+fn judge(injected: &[InjectedFault], checkers: &[&str]) {
     let (history, evidence) = (History::default(), Evidence::default());
     let case = Case {
         history: &history,
@@ -139,7 +139,7 @@ fn judge(injected: &[InjectedFault], judges: &[&str]) {
         faults: injected,
     };
     for findings in checker::judge(&case) {
-        if judges.contains(&findings.checker.as_str()) {
+        if checkers.contains(&findings.checker.as_str()) {
             assert_ne!(findings.verdict, Verdict::Invalid, "{findings:?}");
             let is_effect = |missing: &String| missing.starts_with("the effect of");
             assert!(!findings.missing.iter().any(is_effect), "{findings:?}");

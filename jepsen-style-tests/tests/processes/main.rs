@@ -31,7 +31,7 @@ const LAYOUT: Layout = Layout {
 const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Serialises the tests: each cluster has many processes, and load would cause additional elections.
-static ALONE: Mutex<()> = Mutex::const_new(());
+static SERIAL: Mutex<()> = Mutex::const_new(());
 
 async fn cluster(folder: &Path) -> Cluster {
     let executable = Path::new(env!("CARGO_BIN_EXE_jepsen-style-tests"));
@@ -59,7 +59,7 @@ async fn inject_fault(fault: &mut dyn Fault, cluster: &mut Cluster, random: &mut
 
 /// Injects these faults, and checks that each took effect and left a healthy cluster.
 async fn inject_all(names: &[&str], seed: u64) {
-    let _alone = ALONE.lock().await;
+    let _serial = SERIAL.lock().await;
     let folder = tempfile::tempdir().unwrap();
     let mut cluster = cluster(folder.path()).await;
     let mut random = Seed(seed).stream("faults");
@@ -88,7 +88,7 @@ async fn kills_and_restarts_take_effect() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_exit_without_a_fault_is_unexcused() {
-    let _alone = ALONE.lock().await;
+    let _serial = SERIAL.lock().await;
     let folder = tempfile::tempdir().unwrap();
     let mut cluster = cluster(folder.path()).await;
     assert!(cluster.unexcused_exits().is_empty());
@@ -147,20 +147,20 @@ fn deposit() -> Call {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_memory_fault_takes_effect() {
-    let _alone = ALONE.lock().await;
+    let _serial = SERIAL.lock().await;
     let folder = tempfile::tempdir().unwrap();
     let mut cluster = cluster(folder.path()).await;
     let mut fault = fault("memory");
     let recorder = Recorder::create(&folder.path().join("history.jsonl")).unwrap();
     let executor = Executor::new(&cluster, recorder.clone(), TIMEOUT).unwrap();
     // Generates load, because an idle process may need no further memory.
-    let working = async {
+    let load = async {
         loop {
             executor.perform(recorder.new_process(), deposit()).await;
         }
     };
     let mut random = Seed(6).stream("faults");
-    let happening = async {
+    let injections = async {
         for _ in 0..3 {
             let evidence = inject_fault(fault.as_mut(), &mut cluster, &mut random).await;
             assert!(evidence.is_some());
@@ -168,14 +168,14 @@ async fn the_memory_fault_takes_effect() {
         }
     };
     tokio::select! {
-        () = working => {}
-        () = happening => {}
+        () = load => {}
+        () = injections => {}
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_and_participants_continue_after_every_node_was_replaced() {
-    let _alone = ALONE.lock().await;
+    let _serial = SERIAL.lock().await;
     let folder = tempfile::tempdir().unwrap();
     let mut cluster = cluster(folder.path()).await;
     let recorder = Recorder::create(&folder.path().join("history.jsonl")).unwrap();
@@ -202,7 +202,7 @@ async fn clients_and_participants_continue_after_every_node_was_replaced() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fault_without_an_effect_has_no_evidence() {
-    let _alone = ALONE.lock().await;
+    let _serial = SERIAL.lock().await;
     let folder = tempfile::tempdir().unwrap();
     let mut cluster = cluster(folder.path()).await;
     let mut random = Seed(5).stream("faults");

@@ -171,7 +171,7 @@ fn find_programs() -> Result<PathBuf, ServerError> {
         .or_else(|| versions.filter(is_complete).max_by_key(version))
         .ok_or_else(|| ServerError::NotInstalled {
             program: Postgres::PROGRAM,
-            places: format!("PATH or {DEBIAN}"),
+            searched: format!("PATH or {DEBIAN}"),
             package: "postgresql",
         })
 }

@@ -37,7 +37,8 @@ pub struct RabbitMq(PathBuf);
 
 impl Product for RabbitMq {
     const PROGRAM: &'static str = "rabbitmq-server";
-    // A start takes up to ten processor seconds, and Erlang may get only a fifteenth of a processor beside the database tests.
+    // A start takes up to ten processor seconds, and may get only a fifteenth of a processor beside PostgreSQL: each backend is a
+    // session of its own, and Linux gives every session the same share (autogroups).
     const TIMEOUT: Duration = Duration::from_secs(600);
     // High, because Erlang logs a long crash report after the cause of a failed start.
     const REPORTED_LINES: usize = 200;
@@ -90,8 +91,8 @@ impl RabbitMqServer {
         format!("amqp://guest:guest@{}", self.address())
     }
 
-    fn port_at(&self, place: u16) -> String {
-        self.ports().port(place).to_string()
+    fn port_at(&self, index: u16) -> String {
+        self.ports().port(index).to_string()
     }
 
     fn write_settings(&self) -> io::Result<()> {
@@ -158,7 +159,7 @@ fn find_scripts() -> Result<PathBuf, ServerError> {
         })
         .ok_or_else(|| ServerError::NotInstalled {
             program: RabbitMq::PROGRAM,
-            places: format!("PATH or {DEBIAN}"),
+            searched: format!("PATH or {DEBIAN}"),
             package: "rabbitmq-server",
         })
 }
@@ -182,7 +183,7 @@ mod tests {
     fn stop_closes_ports_and_drop_removes_the_folder() {
         let folder = std::env::temp_dir().join(format!("unanimo-rabbitmq-server-{}", std::process::id()));
         let mut server = RabbitMqServer::start(&folder).unwrap();
-        let addresses = [AMQP, ERLANG_DISTRIBUTION, NAME_SERVICE].map(|place| server.ports().address(place));
+        let addresses = [AMQP, ERLANG_DISTRIBUTION, NAME_SERVICE].map(|index| server.ports().address(index));
         let listens = |address: &String| TcpStream::connect(address).is_ok();
         assert!(addresses.iter().all(listens));
         let error = server.control(&["no_such_command"]).unwrap_err();

@@ -153,8 +153,8 @@ impl<P: Product> Server<P> {
     }
 
     /// Whether the port at this zero-based index of the block accepts connections.
-    pub(crate) fn listens(&self, place: u16) -> bool {
-        TcpStream::connect(self.ports.address(place)).is_ok()
+    pub(crate) fn listens(&self, index: u16) -> bool {
+        TcpStream::connect(self.ports.address(index)).is_ok()
     }
 
     /// Starts a program that ends with the server, and waits until it is ready. The server itself has to be started last.
@@ -279,7 +279,7 @@ pub(crate) fn find_program(
         .find(|program| is_complete(program))
         .ok_or_else(|| ServerError::NotInstalled {
             program,
-            places: format!("PATH or {DEBIAN}"),
+            searched: format!("PATH or {DEBIAN}"),
             package,
         })
 }

@@ -91,9 +91,9 @@ impl Graph {
             stack.push(root);
             while let Some((node, rest)) = path.last_mut() {
                 let node = *node as usize;
-                if let Some(place) = rest.next() {
+                if let Some(index) = rest.next() {
                     self.steps += 1;
-                    let Edge { to, why, .. } = self.edges[place];
+                    let Edge { to, why, .. } = self.edges[index];
                     let next = to as usize;
                     if !follow.contains(&why) {
                     } else if order[next] == NEW {
@@ -157,19 +157,19 @@ impl Graph {
         let mut queue = VecDeque::from([from]);
         let give_up = self.steps.saturating_add(most);
         while let Some(node) = queue.pop_front() {
-            for place in self.out(node) {
+            for index in self.out(node) {
                 self.steps += 1;
                 if self.steps > give_up {
                     return None;
                 }
-                let edge = self.edges[place];
+                let edge = self.edges[index];
                 let Ok(next) = within.binary_search(&edge.to) else {
                     continue;
                 };
                 if !follow.contains(&edge.why) || reached[next].is_some() {
                     continue;
                 }
-                reached[next] = Some(place);
+                reached[next] = Some(index);
                 if edge.to == to {
                     return Some(self.reconstruct_path(from, to, within, &reached));
                 }
@@ -183,9 +183,9 @@ impl Graph {
     fn reconstruct_path(&self, from: u32, to: u32, within: &[u32], reached: &[Option<usize>]) -> Vec<Edge> {
         let mut path = Vec::new();
         let mut at = to;
-        while let Some(place) = within.binary_search(&at).ok().and_then(|node| reached[node]) {
-            path.push(self.edges[place]);
-            at = self.edges[place].from;
+        while let Some(index) = within.binary_search(&at).ok().and_then(|node| reached[node]) {
+            path.push(self.edges[index]);
+            at = self.edges[index].from;
             if at == from {
                 break;
             }

@@ -76,8 +76,8 @@ impl Checker for Append {
         lists.judge(&mut findings);
         let txns = lists.txns.len();
         let mut edges = edges(&lists);
-        let moments = time(&lists, &mut edges);
-        let mut graph = Graph::new(txns + moments, edges);
+        let completion_nodes = add_real_time_edges(&lists, &mut edges);
+        let mut graph = Graph::new(txns + completion_nodes, edges);
         search(&mut graph, &lists, &mut findings);
         findings.count("edges", graph.len() as u64);
         findings.count("steps", graph.steps);
@@ -141,7 +141,7 @@ fn edges(lists: &Lists<'_>) -> Vec<Edge> {
 
 /// Adds real-time dependencies. To keep the number of edges linear, they run through a chain of extra nodes, one for each completion.
 /// Returns the number of added nodes.
-fn time(lists: &Lists<'_>, edges: &mut Vec<Edge>) -> usize {
+fn add_real_time_edges(lists: &Lists<'_>, edges: &mut Vec<Edge>) -> usize {
     let mut lines: Vec<(u64, bool, u32)> = Vec::new();
     for (number, txn) in lists
         .txns
@@ -156,7 +156,7 @@ fn time(lists: &Lists<'_>, edges: &mut Vec<Edge>) -> usize {
         }
     }
     lines.sort_unstable();
-    let mut moments = 0;
+    let mut completion_nodes = 0;
     let mut add = |from, to| {
         edges.push(Edge {
             from,
@@ -174,15 +174,15 @@ fn time(lists: &Lists<'_>, edges: &mut Vec<Edge>) -> usize {
             }
             continue;
         }
-        let moment = (lists.txns.len() + moments) as u32;
-        moments += 1;
-        add(txn, moment);
+        let completion = (lists.txns.len() + completion_nodes) as u32;
+        completion_nodes += 1;
+        add(txn, completion);
         if let Some(last) = last {
-            add(last, moment);
+            add(last, completion);
         }
-        last = Some(moment);
+        last = Some(completion);
     }
-    moments
+    completion_nodes
 }
 
 /// Reports one cycle for each strongly connected component, worst kind of anomaly first.
@@ -193,7 +193,7 @@ fn search(graph: &mut Graph, lists: &Lists<'_>, findings: &mut Findings) {
     }
     // The step budget that all calls of `find_single_rw_cycle` share.
     let budget = 4 * graph.len() as u64;
-    let enough = graph.steps + budget;
+    let step_limit = graph.steps + budget;
     let mut named = vec![false; lists.txns.len()];
     for (name, follow) in NAMES {
         for component in graph.components(follow) {
@@ -210,15 +210,15 @@ fn search(graph: &mut Graph, lists: &Lists<'_>, findings: &mut Findings) {
                 named[*node as usize] = true;
             }
             let Some(first) = txns.first() else { continue };
-            let single = find_single_rw_cycle(graph, &component, follow, enough);
+            let single = find_single_rw_cycle(graph, &component, follow, step_limit);
             let path = single
                 .or_else(|| graph.shortest_path(*first, *first, &component, follow, u64::MAX))
                 .unwrap_or_default();
-            let missed = path
+            let rw_count = path
                 .iter()
                 .filter(|edge| edge.why == DependencyKind::ReadWrite)
                 .count();
-            let name = if missed == 1 {
+            let name = if rw_count == 1 {
                 name.replace("G2", "G-single")
             } else {
                 name.to_owned()
@@ -229,12 +229,12 @@ fn search(graph: &mut Graph, lists: &Lists<'_>, findings: &mut Findings) {
     }
 }
 
-/// Searches for a cycle with exactly one rw edge, which distinguishes G-single from G2. Gives up when `graph.steps` reaches `enough`.
+/// Searches for a cycle with exactly one rw edge, which distinguishes G-single from G2. Gives up when `graph.steps` reaches `step_limit`.
 fn find_single_rw_cycle(
     graph: &mut Graph,
     component: &[u32],
     follow: &[DependencyKind],
-    enough: u64,
+    step_limit: u64,
 ) -> Option<Vec<Edge>> {
     if !follow.contains(&DependencyKind::ReadWrite) {
         return None;
@@ -244,9 +244,9 @@ fn find_single_rw_cycle(
         .copied()
         .filter(|why| *why != DependencyKind::ReadWrite)
         .collect();
-    let missed: Vec<Edge> = graph.between(component, DependencyKind::ReadWrite).collect();
-    for edge in missed {
-        let left = enough.saturating_sub(graph.steps);
+    let rw_edges: Vec<Edge> = graph.between(component, DependencyKind::ReadWrite).collect();
+    for edge in rw_edges {
+        let left = step_limit.saturating_sub(graph.steps);
         if left == 0 {
             return None;
         }
@@ -279,7 +279,7 @@ fn describe_cycle(path: &[Edge], lists: &Lists<'_>) -> String {
             {
                 let (one, other) = (&lists.txns[before], &lists.txns[to]);
                 parts.push(format!(
-                    "{one} completed before line {} started {other}",
+                    "{one} completed before {other} started at line {}",
                     other.asked
                 ));
             }

@@ -149,8 +149,8 @@ impl Database {
     /// Runs statements as the administrator, on a connection of their own, and returns the rows. At most one may be a query. Blocks.
     pub fn query(&self, sql: &str) -> Result<Vec<Row>, DatabaseError> {
         match &self.server {
-            DatabaseServer::Postgres(server) => blocking(query_postgres(&server.url("postgres"), sql)),
-            DatabaseServer::MariaDb(server) => blocking(query_mariadb(&server.url("main"), sql)),
+            DatabaseServer::Postgres(server) => run_blocking(query_postgres(&server.url("postgres"), sql)),
+            DatabaseServer::MariaDb(server) => run_blocking(query_mariadb(&server.url("main"), sql)),
         }
     }
 }
@@ -161,7 +161,7 @@ fn first_text(rows: &[Row], column: usize) -> Option<String> {
 
 /// Runs a query on a thread of its own, because the calling thread may already be inside a tokio runtime. The thread inherits the network
 /// namespace.
-fn blocking(
+fn run_blocking(
     query: impl Future<Output = Result<Vec<Row>, QueryError>> + Send,
 ) -> Result<Vec<Row>, DatabaseError> {
     let run = || {

@@ -106,6 +106,14 @@ impl Database {
         }
     }
 
+    /// The server's log, which is on its disk.
+    pub fn server_log(&self) -> PathBuf {
+        match &self.server {
+            DatabaseServer::Postgres(server) => server.log(),
+            DatabaseServer::MariaDb(server) => server.log(),
+        }
+    }
+
     /// The server's own disk; `None` if the run has no test disks.
     pub fn disk(&self) -> Option<&Disk> {
         self.disk.as_ref()
@@ -176,11 +184,7 @@ impl Database {
 
 impl Drop for Database {
     fn drop(&mut self) {
-        let log = match &self.server {
-            DatabaseServer::Postgres(server) => server.log(),
-            DatabaseServer::MariaDb(server) => server.log(),
-        };
-        if let Err(error) = fs::copy(log, &self.log) {
+        if let Err(error) = fs::copy(self.server_log(), &self.log) {
             tracing::warn!(log = %self.log.display(), %error, "cannot copy the log of the database server");
         }
     }

@@ -29,7 +29,7 @@ impl MonotonicOffset {
 }
 
 /// The options to start a process whose monotonic clock is shifted by this many seconds.
-fn shifted(seconds: i64) -> StartOptions {
+fn options_with_offset(seconds: i64) -> StartOptions {
     let words = [
         "unshare",
         "--time",
@@ -51,7 +51,7 @@ impl Fault for MonotonicOffset {
     }
 
     fn unavailable(&self) -> Option<String> {
-        let StartOptions { wrapper, .. } = shifted(1000);
+        let StartOptions { wrapper, .. } = options_with_offset(1000);
         let (program, arguments) = wrapper.split_first()?;
         let tried = Command::new(program)
             .args(arguments)
@@ -94,7 +94,7 @@ impl Fault for MonotonicOffset {
             let seconds = offset(random);
             cluster.kill_together(&members)?;
             for member in &members {
-                cluster.start_with_options(*member, &shifted(seconds))?;
+                cluster.start_with_options(*member, &options_with_offset(seconds))?;
             }
             cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
             let what = format!(

@@ -269,11 +269,11 @@ impl WrongClock {
                 Some(ahead) if is_right(&ahead, self.wrong_by_ms) => right = Some(ahead),
                 Some(_) | None => {}
             }
-            let enough = match self.clock {
+            let is_conclusive = match self.clock {
                 ClockState::Steady(_) => wrong.is_some() || right.is_some(),
                 ClockState::Strobing(_) => wrong.is_some() && right.is_some(),
             };
-            if enough {
+            if is_conclusive {
                 break;
             }
             // An interval that differs from the strobe's, so that the readings see both states.

@@ -1,5 +1,6 @@
-//! Fills the disk of a database server temporarily. The server refuses changes, or exits.
+//! Fills the disk of a database server until one of its writes fails. The server refuses changes, or exits.
 
+use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -7,14 +8,49 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rand::Rng as _;
 use rand::rngs::StdRng;
+use tokio::time::{Instant, sleep};
 
 use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, one};
-use crate::cluster::{Cluster, Member};
-use crate::nemesis::disk::{failed, fill, is_full, no_disks, remove};
+use crate::cluster::{Cluster, Disk, Member};
+use crate::nemesis::disk::{failed, fill, no_disks, remove};
+
+/// Space for the server's log, which is the evidence and shares the disk.
+const LOG_RESERVE: u64 = 4 << 20;
+/// How long the disk stays full beyond the fault's duration if no write has failed. Servers allocate space in advance.
+const FAILED_WRITE_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How PostgreSQL and MariaDB log `ENOSPC`.
+const NO_SPACE: [&str; 3] = ["No space left on device", "failed with error 28", " is full"];
 
 #[derive(Default)]
 pub(super) struct DatabaseDiskFull {
-    filled: Option<(Member, PathBuf, u64)>,
+    filled: Option<FullDisk>,
+}
+
+struct FullDisk {
+    member: Member,
+    filler: PathBuf,
+    log: PathBuf,
+    /// The length of the log before the fault.
+    log_start: usize,
+}
+
+impl FullDisk {
+    /// Waits for the first line of the server's log that reports a lack of space.
+    async fn wait_for_failed_write(&self) -> Result<Option<String>, NemesisError> {
+        let deadline = Instant::now() + FAILED_WRITE_TIMEOUT;
+        loop {
+            let log = fs::read(&self.log).map_err(failed(self.log.display()))?;
+            let since = String::from_utf8_lossy(log.get(self.log_start..).unwrap_or_default());
+            let line = since
+                .lines()
+                .find(|line| NO_SPACE.iter().any(|text| line.contains(text)));
+            if line.is_some() || Instant::now() > deadline {
+                return Ok(line.map(str::to_owned));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
 }
 
 impl Fault for DatabaseDiskFull {
@@ -24,6 +60,10 @@ impl Fault for DatabaseDiskFull {
 
     fn unavailable(&self) -> Option<String> {
         no_disks()
+    }
+
+    fn may_pass_unnoticed(&self) -> bool {
+        true
     }
 
     fn lasts(&self, random: &mut StdRng) -> Duration {
@@ -37,12 +77,21 @@ impl Fault for DatabaseDiskFull {
     ) -> BoxFuture<'a, Result<String, NemesisError>> {
         async move {
             let member = one(cluster, random)?;
-            let disk = cluster.database(member).and_then(|database| database.disk());
-            let disk =
-                disk.ok_or_else(|| NemesisError::Other(format!("the server of {member} has no disk")))?;
-            let filler = disk.folder().join("filler");
-            let bytes = fill(&filler).await?;
-            self.filled = Some((member, filler, bytes));
+            let database = cluster.database(member);
+            let Some((database, disk)) = database.and_then(|database| Some((database, database.disk()?)))
+            else {
+                return Err(NemesisError::Other(format!("the server of {member} has no disk")));
+            };
+            let (filler, log) = (disk.folder().join("filler"), database.server_log());
+            Disk::reserve_appends(&log, LOG_RESERVE).map_err(failed(log.display()))?;
+            let log_start = fs::metadata(&log).map_err(failed(log.display()))?.len() as usize;
+            fill(&filler).await?;
+            self.filled = Some(FullDisk {
+                member,
+                filler,
+                log,
+                log_start,
+            });
             Ok(format!("the disk of the database server of {member} is full"))
         }
         .boxed()
@@ -53,24 +102,23 @@ impl Fault for DatabaseDiskFull {
         cluster: &'a mut Cluster,
     ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
-            let Some((member, filler, bytes)) = self.filled.take() else {
+            let Some(filled) = self.filled.take() else {
                 return Ok(None);
             };
-            let full_still = is_full(&filler);
-            remove(&filler).map_err(failed(filler.display()))?;
-            // A server without space for its log has exited, or blocks.
+            let (member, failed_write) = (filled.member, filled.wait_for_failed_write().await);
+            remove(&filled.filler).map_err(failed(filled.filler.display()))?;
+            // A server without space for its write-ahead log has exited, or blocks.
             let answers = cluster.at_database(member, |database| Ok(database.query("select 1").is_ok()))?;
             if !answers {
                 cluster.at_database(member, |database| database.start_again())?;
             }
             cluster.note_healed();
             cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
-            let how = match (answers, full_still) {
-                (false, _) => "the server stopped responding and was restarted",
-                (true, true) => "the server continued, with a full disk until the end",
-                (true, false) => "the server continued, in space that it had released itself",
+            let how = match answers {
+                true => "continued",
+                false => "stopped responding and was restarted",
             };
-            Ok(Some(format!("{bytes} more bytes filled the disk; {how}").into()))
+            Ok(failed_write?.map(|line| format!("the server logged {line:?}, and {how}").into()))
         }
         .boxed()
     }

@@ -119,7 +119,7 @@ fn shared_generation(cluster: &Cluster, member: Member) -> Result<Option<u32>, N
     Ok(replies(cluster, member)?.starts.into_iter().max())
 }
 
-/// Each start of the server has to begin a generation, or the cluster would not notice a restored copy (R11).
+/// Each start of the server has to begin a new generation, or the cluster would not notice a restored copy (R11).
 async fn wait_for_later_generation(
     cluster: &Cluster,
     member: Member,

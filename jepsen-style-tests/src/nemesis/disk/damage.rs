@@ -43,17 +43,17 @@ impl Damage {
             .iter()
             .rposition(|byte| *byte != 0)
             .map_or(1, |last| last + 1);
-        let place = random.random_range(0..written);
+        let offset = random.random_range(0..written);
         let what = match kind {
             DamageKind::Flip => {
                 let bit = random.random_range(0..8);
-                bytes[place] ^= 1 << bit;
+                bytes[offset] ^= 1 << bit;
                 fs::write(file, &bytes)?;
-                format!("bit {bit} of byte {place} flipped")
+                format!("bit {bit} of byte {offset} flipped")
             }
             DamageKind::Truncate => {
-                File::options().write(true).open(file)?.set_len(place as u64)?;
-                format!("cut from {} bytes to {place}", bytes.len())
+                File::options().write(true).open(file)?.set_len(offset as u64)?;
+                format!("cut from {} bytes to {offset}", bytes.len())
             }
         };
         let file = file.strip_prefix(folder).unwrap_or(file).to_owned();

@@ -85,7 +85,7 @@ impl Fault for DamagedFile {
             let Some(started) = self.started.take() else {
                 return Ok(None);
             };
-            let mut effect = started.outcome(cluster).await?;
+            let mut effect = started.wait_for_effect(cluster).await?;
             restore_health(cluster, Some(started.member)).await?;
             let panics = started.start.expected_panics();
             effect.description += &panics.map_err(failed("cannot read the process log"))?;
@@ -97,7 +97,7 @@ impl Fault for DamagedFile {
 
 impl DamagedProcess {
     /// Waits for the outcome of the start. Restores the original files where necessary.
-    async fn outcome(&self, cluster: &mut Cluster) -> Result<FaultEffect, NemesisError> {
+    async fn wait_for_effect(&self, cluster: &mut Cluster) -> Result<FaultEffect, NemesisError> {
         let member = self.member;
         let outcome = self.start.outcome(cluster).await?;
         let output = self

@@ -124,7 +124,7 @@ fn write_until_full(filler: &Path) -> io::Result<u64> {
     Ok(bytes)
 }
 
-pub(crate) fn is_full(filler: &Path) -> bool {
+fn is_full(filler: &Path) -> bool {
     let more = File::options()
         .append(true)
         .open(filler)

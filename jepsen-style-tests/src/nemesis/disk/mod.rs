@@ -16,7 +16,7 @@ mod start;
 mod strace;
 mod syncs;
 
-pub(super) use full_disk::{fill, is_full, remove};
+pub(super) use full_disk::{fill, remove};
 use rand::rngs::StdRng;
 use tokio::time::Instant;
 

@@ -30,7 +30,7 @@ const REFUSALS: [&str; 4] = [
     "the raft log is inconsistent",
 ];
 /// Timeout of a graceful shutdown.
-const END: Duration = Duration::from_secs(180);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(180);
 const POLL_EVERY: Duration = Duration::from_millis(20);
 
 /// Fault that restarts a process from a stale copy of its data, then restores the current data.
@@ -38,7 +38,7 @@ const POLL_EVERY: Duration = Duration::from_millis(20);
 /// For a participant, the whole data folder is replaced, which the cluster detects by its stale generation. For a coordinator node, only
 /// the Raft log is replaced, which the node detects because its table records a later term. (A consistent old copy of log and table cannot
 /// be detected; see `docs/durability.md`.) The node is isolated during the fault, so that an undetected copy causes no further violations.
-/// In that case the fault itself reports [`Response::Accepted`].
+/// If the copy goes undetected, the fault itself reports [`Response::Accepted`].
 struct OldCopy {
     target: Target,
     taken: Option<NodeCopy>,
@@ -48,7 +48,7 @@ struct NodeCopy {
     member: Member,
     old: FolderCopy,
     /// The node's progress when the copy was made.
-    then: Progress,
+    at_copy: Progress,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -84,13 +84,13 @@ impl Fault for OldCopy {
     ) -> BoxFuture<'a, Result<String, NemesisError>> {
         async move {
             let (member, process) = one_of(cluster, self.target, random).await?;
-            let then = progress_of(cluster, member).await?;
+            let at_copy = progress_of(cluster, member).await?;
             cluster.kill_together(&[member])?;
             let old = FolderCopy::of(cluster, member, part(member)).await;
             let old = old.map_err(failed(format!("cannot copy the data of {member}")))?;
             cluster.start_again(member)?;
             cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
-            self.taken = Some(NodeCopy { member, old, then });
+            self.taken = Some(NodeCopy { member, old, at_copy });
             Ok(format!(
                 "kill -9 of {member} (process {process}); it is restarted, and later gets an old copy of {}",
                 match member {
@@ -124,7 +124,7 @@ impl NodeCopy {
         let now = self.wait_for_progress(cluster).await?;
         // Stops the process gracefully, so that the node's table is complete.
         cluster.terminate(member)?;
-        cluster.wait_for_end(member, END).await?;
+        cluster.wait_for_end(member, SHUTDOWN_TIMEOUT).await?;
         let newest = FolderCopy::of(cluster, member, part(member)).await;
         let newest = newest.map_err(failed(format!("cannot copy the data of {member}")))?;
         self.old.restore().await.map_err(failed(member))?;
@@ -144,10 +144,10 @@ impl NodeCopy {
             Err(error) => Err(error),
         };
         cluster.network().set_all(Host::Member(member), Rule::default());
-        let (mut effect, then) = (effect?, self.then);
+        let (mut effect, at_copy) = (effect?, self.at_copy);
         effect.description = format!(
             "the copied log ends in term {} at entry {} or later, the node's table had entry {} of term {}; {}",
-            then.term, then.log, now.applied, now.term, effect.description
+            at_copy.term, at_copy.log, now.applied, now.term, effect.description
         );
         Ok(Some(effect))
     }
@@ -167,7 +167,7 @@ impl NodeCopy {
 
     /// Whether the table of a coordinator node is ahead of the copy. Otherwise the node cannot detect the copy.
     fn is_outdated(&self, now: Progress) -> bool {
-        now.term > self.then.term && now.applied > self.then.log
+        now.term > self.at_copy.term && now.applied > self.at_copy.log
     }
 }
 
@@ -182,7 +182,7 @@ pub(super) async fn outcome(
 ) -> Result<FaultEffect, NemesisError> {
     let outcome = start.outcome(cluster).await?;
     cluster.kill(member)?;
-    // Read before the newest data replaces it.
+    // Reads the journal before the newest data replaces it.
     let written = match member {
         Member::Participant(_) => written_since(old.map(FolderCopy::copied), &cluster.data(member)),
         Member::Coordinator(_) => Ok(None),
@@ -197,7 +197,7 @@ pub(super) async fn outcome(
             (Response::Refused, format!("{member} was refused: {why}"))
         }
         (StartOutcome::Refused { why, .. }, None) => {
-            let what = format!("{member} exited for another reason than its old data: {why}");
+            let what = format!("{member} exited for a reason other than its old data: {why}");
             return Err(NemesisError::Other(what));
         }
         (StartOutcome::Served, None) => (Response::Accepted, format!("{member} served with old data")),
@@ -359,7 +359,7 @@ mod tests {
             "the participant stopped: it runs from an old copy of its data, or a second time: participant p3 at \
              10.77.2.3:7000 starts as g2.2c97 with its journal at @1236, but the cluster has seen g2.21db and @1290",
             "this node's data folder is empty, but the cluster already knows node n3, as 10.77.1.1:7000 reports",
-            "the raft log is older than the decision table: its last vote is of term 9, but entry 5473 of term 10 was taken",
+            "the raft log is older than the decision table: its last vote is of term 9, but entry 5473 of term 10 is applied",
         ] {
             assert!(is_refusal(known), "{known}");
         }

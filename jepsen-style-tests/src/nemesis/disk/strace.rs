@@ -68,7 +68,7 @@ impl Injection {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
-            // A process group of its own, so that Ctrl-C in a terminal does not reach it.
+            // A process group of its own, so that Ctrl-C in a terminal does not reach strace.
             .process_group(0)
             .spawn()?;
         let Some(stderr) = strace.stderr.take() else {

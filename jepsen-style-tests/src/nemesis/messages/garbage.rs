@@ -124,7 +124,7 @@ async fn send_garbage(
         &half_a_frame,
         &broken_tls,
     ] {
-        answers.push(("bytes", raw(address, bytes).await));
+        answers.push(("bytes", send_raw(address, bytes).await));
     }
     let methods: &[(&str, &str)] = match to {
         Member::Coordinator(_) => &COORDINATOR,
@@ -159,7 +159,7 @@ fn sender(to: Member, method: &str) -> Caller {
 }
 
 /// Sends these bytes over a new connection.
-async fn raw(address: &str, bytes: &[u8]) -> Reaction {
+async fn send_raw(address: &str, bytes: &[u8]) -> Reaction {
     let closed = async {
         let Ok(mut stream) = TcpStream::connect(address).await else {
             return Reaction::Nothing("not sent".to_owned());
@@ -262,7 +262,7 @@ mod tests {
         let channel = TcpConnector::default().channel(&address).unwrap();
         let path = PathAndQuery::from_static(PARTICIPANT[0].1);
         for reaction in [
-            raw(&address, TRUNCATED).await,
+            send_raw(&address, TRUNCATED).await,
             call(channel, path, Bytes::from_static(TRUNCATED)).await,
         ] {
             assert!(matches!(reaction, Reaction::Nothing(_)), "{reaction:?}");

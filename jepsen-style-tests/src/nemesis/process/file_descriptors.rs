@@ -32,7 +32,7 @@ struct LimitedProcess {
     member: Member,
     process: u32,
     /// Its limit on open files before the fault.
-    usual: String,
+    original_limit: String,
     limit: u64,
     /// The offset in its log at the start of the fault.
     log_from: usize,
@@ -67,7 +67,7 @@ impl Fault for FileDescriptors {
             let member = target.member(cluster, random).await?;
             let missing = || NemesisError::Other(format!("{member} is not running"));
             let process = process_of(cluster, member)?;
-            let usual = file_limit(process).ok_or_else(missing)?;
+            let original_limit = file_limit(process).ok_or_else(missing)?;
             let open = open_files(process).map_err(|_| missing())?;
             // A new file gets the lowest free descriptor number. The limit is half that number, so it also excludes some descriptors in
             // use, and closing files does not help for long.
@@ -85,7 +85,7 @@ impl Fault for FileDescriptors {
             self.limited = Some(LimitedProcess {
                 member,
                 process,
-                usual,
+                original_limit,
                 limit,
                 log_from,
             });
@@ -109,7 +109,7 @@ impl Fault for FileDescriptors {
                 .wait_until_healthy_except(limited.member, HEALTHY_TIMEOUT)
                 .await?
             {
-                return Ok(Some(limited.ended(cluster, ended)?.into()));
+                return Ok(Some(limited.explain_exit(cluster, ended)?.into()));
             }
             Ok(evidence.map(FaultEffect::from))
         }
@@ -121,7 +121,7 @@ impl LimitedProcess {
     /// Restores the original limit. Returns the evidence if the process still runs.
     async fn lift(&self, cluster: &mut Cluster) -> Result<Option<String>, NemesisError> {
         let Self { member, limit, .. } = *self;
-        let was = file_limit(self.process);
+        let current_limit = file_limit(self.process);
         // Probes the limit with a new connection, for which the process needs a new file descriptor.
         let status = async {
             match member {
@@ -133,15 +133,15 @@ impl LimitedProcess {
         if cluster.exit_status(member)?.is_some() {
             return Ok(None);
         }
-        limit_files(self.process, &self.usual)?;
-        let limited = was.is_some_and(|now| now == limit.to_string());
+        limit_files(self.process, &self.original_limit)?;
+        let limited = current_limit.is_some_and(|now| now == limit.to_string());
         Ok((limited && !answers).then(|| {
             format!("{member} was limited to {limit} file descriptors and did not answer a new connection")
         }))
     }
 
     /// Checks that the process exited because of the limit.
-    fn ended(&self, cluster: &Cluster, ended: ExitStatus) -> Result<String, NemesisError> {
+    fn explain_exit(&self, cluster: &Cluster, ended: ExitStatus) -> Result<String, NemesisError> {
         let member = self.member;
         let text = read_log_from(cluster, member, self.log_from)?;
         let Some(reason) = text.lines().rev().find(|line| line.contains(REASON)) else {

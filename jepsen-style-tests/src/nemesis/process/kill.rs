@@ -51,7 +51,7 @@ impl Fault for Kill {
     fn lasts(&self, random: &mut StdRng) -> Duration {
         Duration::from_millis(match self.target {
             Target::Leader | Target::Participant | Target::Several => random.random_range(200..3000),
-            // Long enough to see whether the others continue.
+            // Long enough to check that the other nodes keep committing.
             Target::Follower => random.random_range(200..5500),
             Target::All => random.random_range(0..1500),
         })

@@ -90,15 +90,15 @@ impl ControlGroup {
 
 /// The folder for groups with a memory limit.
 fn parent() -> io::Result<(&'static Path, &'static ControlFiles)> {
-    let first = Path::new(CGROUP_V1);
-    if first.join(V1_FILES.limit).exists() {
-        return Ok((first, &V1_FILES));
+    let v1_root = Path::new(CGROUP_V1);
+    if v1_root.join(V1_FILES.limit).exists() {
+        return Ok((v1_root, &V1_FILES));
     }
-    for second in CGROUP_V2.map(Path::new) {
-        let controllers = fs::read_to_string(second.join("cgroup.controllers")).unwrap_or_default();
+    for v2_root in CGROUP_V2.map(Path::new) {
+        let controllers = fs::read_to_string(v2_root.join("cgroup.controllers")).unwrap_or_default();
         if controllers.split_whitespace().any(|name| name == "memory") {
-            fs::write(second.join("cgroup.subtree_control"), "+memory")?;
-            return Ok((second, &V2_FILES));
+            fs::write(v2_root.join("cgroup.subtree_control"), "+memory")?;
+            return Ok((v2_root, &V2_FILES));
         }
     }
     Err(io::Error::other("no memory controller found"))
@@ -108,12 +108,12 @@ fn parent() -> io::Result<(&'static Path, &'static ControlFiles)> {
 fn sweep(parent: &Path) {
     for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
         let name = entry.file_name();
-        let maker = name
+        let creator = name
             .to_str()
             .and_then(|name| name.strip_prefix(PREFIX)?.split_once('-'))
-            .and_then(|(maker, _)| maker.parse::<u32>().ok());
-        let is_gone = |maker: u32| !Path::new("/proc").join(maker.to_string()).exists();
-        if maker.is_some_and(is_gone)
+            .and_then(|(creator, _)| creator.parse::<u32>().ok());
+        let is_gone = |creator: u32| !Path::new("/proc").join(creator.to_string()).exists();
+        if creator.is_some_and(is_gone)
             && let Err(error) = fs::remove_dir(entry.path())
         {
             tracing::warn!(%error, group = %entry.path().display(), "cannot remove a control group of an earlier run");
@@ -182,8 +182,8 @@ impl MemoryLimit {
     fn group_before(&self) -> io::Result<PathBuf> {
         let root = self.group.parent().unwrap_or(&self.group);
         let text = fs::read_to_string(format!("/proc/{}/cgroup", self.process))?;
-        let first = *self.files == V1_FILES;
-        let of_ours = |line: &&str| match first {
+        let is_v1 = *self.files == V1_FILES;
+        let is_our_hierarchy = |line: &&str| match is_v1 {
             true => line
                 .split(':')
                 .nth(1)
@@ -192,7 +192,7 @@ impl MemoryLimit {
         };
         let path = text
             .lines()
-            .find(of_ours)
+            .find(is_our_hierarchy)
             .and_then(|line| line.splitn(3, ':').nth(2));
         Ok(root.join(path.unwrap_or_default().trim_start_matches('/')))
     }

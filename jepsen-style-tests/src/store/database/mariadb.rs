@@ -15,11 +15,11 @@ use unanimo_participant::{Enlistment, ParticipantOptions};
 use super::{PAGE, effects_of, list_from_text, list_to_text};
 use crate::store::LOCKED;
 use crate::store::backend::{Backend, BoxError};
-use crate::store::steps::{apply_all, cells_read, wants};
+use crate::store::steps::{apply_all, cells_read, required_locks};
 use crate::wire::{Cell, Effect, Step, Steps};
 
 /// Error codes of lock conflicts: a lock timeout, a deadlock, and a row that has changed since it was read.
-const BUSY: [u16; 3] = [1205, 1213, 1020];
+const LOCK_CONFLICTS: [u16; 3] = [1205, 1213, 1020];
 
 #[derive(Clone)]
 pub(in crate::store) struct MariaDbCells {
@@ -87,7 +87,7 @@ impl Tables {
 impl Backend for MariaDbCells {
     async fn join(&self, enlistment: &Enlistment, steps: Vec<Step>) -> Result<Vec<Cell>, Status> {
         let joined = self.xa.join(enlistment, async move |mut sql: Sql| {
-            carry_out(&mut sql, &steps).await
+            execute_steps(&mut sql, &steps).await
         });
         Ok(joined.await?)
     }
@@ -109,12 +109,12 @@ impl Backend for MariaDbCells {
 }
 
 async fn run(mut sql: Sql, operation: Bytes) -> Result<Vote, BoxError> {
-    carry_out(&mut sql, &Steps::decode(operation)?.steps).await?;
+    execute_steps(&mut sql, &Steps::decode(operation)?.steps).await?;
     Ok(Vote::Yes)
 }
 
 /// Executes steps, and returns the cells that they read. After an error the branch votes No.
-async fn carry_out(sql: &mut Sql, steps: &[Step]) -> Result<Vec<Cell>, BoxError> {
+async fn execute_steps(sql: &mut Sql, steps: &[Step]) -> Result<Vec<Cell>, BoxError> {
     let mut cells = lock(sql, steps).await.map_err(refusal)?;
     for name in apply_all(&mut cells, steps)? {
         let Cell { number, list, .. } = &cells[&name];
@@ -135,7 +135,7 @@ async fn carry_out(sql: &mut Sql, steps: &[Step]) -> Result<Vec<Cell>, BoxError>
 
 /// Locks the cells of these steps, and reads them.
 async fn lock(sql: &mut Sql, steps: &[Step]) -> Result<BTreeMap<String, Cell>, BoxError> {
-    let names: Vec<String> = wants(steps).into_iter().map(|(name, _)| name).collect();
+    let names: Vec<String> = required_locks(steps).into_iter().map(|(name, _)| name).collect();
     let list = |value: &str| vec![value; names.len()].join(", ");
     let lock = format!(
         "update cells set locked = locked + 1 where name in ({})",
@@ -170,7 +170,7 @@ pub(super) fn cell(row: Row) -> Result<Cell, BoxError> {
 /// Maps a lock conflict to `LOCKED`, the reason with which every kind of store votes No on a conflict.
 pub(super) fn refusal(error: BoxError) -> BoxError {
     match error.downcast_ref::<mysql_async::Error>() {
-        Some(mysql_async::Error::Server(refused)) if BUSY.contains(&refused.code) => {
+        Some(mysql_async::Error::Server(refused)) if LOCK_CONFLICTS.contains(&refused.code) => {
             format!("{LOCKED} ({})", refused.code).into()
         }
         _ => error,

@@ -16,11 +16,11 @@ use super::{OWNER, PAGE, effects_of, list_from_text, list_to_text};
 use crate::store::LOCKED;
 use crate::store::backend::{Backend, BoxError};
 use crate::store::locks::LockMode;
-use crate::store::steps::{apply_all, cells_read, wants};
+use crate::store::steps::{apply_all, cells_read, required_locks};
 use crate::wire::{Cell, Effect, Step, Steps};
 
 /// SQLSTATE codes of lock conflicts: a lock timeout, a deadlock, and a serialisation failure.
-const BUSY: [&str; 3] = ["55P03", "40P01", "40001"];
+const LOCK_CONFLICTS: [&str; 3] = ["55P03", "40P01", "40001"];
 
 #[derive(Clone)]
 pub(in crate::store) struct PostgresCells {
@@ -55,7 +55,7 @@ impl PostgresCells {
 impl Backend for PostgresCells {
     async fn join(&self, enlistment: &Enlistment, steps: Vec<Step>) -> Result<Vec<Cell>, Status> {
         let joined = self.postgres.join(enlistment, async move |sql: &mut Sql| {
-            carry_out(sql, &steps).await
+            execute_steps(sql, &steps).await
         });
         Ok(joined.await?)
     }
@@ -85,12 +85,12 @@ impl Backend for PostgresCells {
 }
 
 async fn run(sql: &mut Sql, operation: Bytes) -> Result<Vote, BoxError> {
-    carry_out(sql, &Steps::decode(operation)?.steps).await?;
+    execute_steps(sql, &Steps::decode(operation)?.steps).await?;
     Ok(Vote::Yes)
 }
 
 /// Executes steps, and returns the cells that they read. After an error the branch votes No.
-async fn carry_out(sql: &Sql, steps: &[Step]) -> Result<Vec<Cell>, BoxError> {
+async fn execute_steps(sql: &Sql, steps: &[Step]) -> Result<Vec<Cell>, BoxError> {
     let mut cells = lock(sql, steps).await.map_err(refusal)?;
     for name in apply_all(&mut cells, steps)? {
         let Cell { number, list, .. } = &cells[&name];
@@ -109,8 +109,8 @@ async fn carry_out(sql: &Sql, steps: &[Step]) -> Result<Vec<Cell>, BoxError> {
 
 /// Locks the cells of these steps in the order of their names, and reads them.
 async fn lock(sql: &Sql, steps: &[Step]) -> Result<BTreeMap<String, Cell>, BoxError> {
-    let (names, wants): (Vec<String>, Vec<LockMode>) = wants(steps).into_iter().unzip();
-    let mode = if wants.contains(&LockMode::Write) {
+    let (names, modes): (Vec<String>, Vec<LockMode>) = required_locks(steps).into_iter().unzip();
+    let mode = if modes.contains(&LockMode::Write) {
         "update"
     } else {
         "share"
@@ -140,7 +140,7 @@ fn cell(row: &Row) -> Result<Cell, BoxError> {
 fn refusal(error: BoxError) -> BoxError {
     let refused = error.downcast_ref::<tokio_postgres::Error>();
     match refused.and_then(tokio_postgres::Error::code) {
-        Some(code) if BUSY.contains(&code.code()) => format!("{LOCKED} ({})", code.code()).into(),
+        Some(code) if LOCK_CONFLICTS.contains(&code.code()) => format!("{LOCKED} ({})", code.code()).into(),
         _ => error,
     }
 }

@@ -17,7 +17,7 @@ use unanimo_participant::{Enlistment, ParticipantOptions};
 use super::mariadb::{Tables, cell, refusal};
 use crate::store::LOCKED;
 use crate::store::backend::{Backend, BoxError};
-use crate::store::steps::{apply_all, cells_read, wants};
+use crate::store::steps::{apply_all, cells_read, required_locks};
 use crate::wire::{Cell, Effect, Step, Steps};
 
 /// Cells in MariaDB that transactions reserve. `mariadb.sql` has the tables.
@@ -162,7 +162,7 @@ async fn free(sql: &mut Sql, steps: &[Step]) -> Result<(), BoxError> {
 }
 
 fn names(steps: &[Step]) -> Vec<String> {
-    wants(steps).into_iter().map(|(name, _)| name).collect()
+    required_locks(steps).into_iter().map(|(name, _)| name).collect()
 }
 
 fn select(names: &[String]) -> String {
@@ -173,8 +173,8 @@ fn select(names: &[String]) -> String {
 }
 
 /// A placeholder for each name.
-fn placeholders(names: &[String], place: &str) -> String {
-    vec![place; names.len()].join(", ")
+fn placeholders(names: &[String], placeholder: &str) -> String {
+    vec![placeholder; names.len()].join(", ")
 }
 
 fn by_name(rows: Vec<Row>) -> Result<BTreeMap<String, Cell>, BoxError> {
